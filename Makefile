@@ -6,6 +6,9 @@ PYTEST_ARGS ?=
 BOOT := python3 tools/bootstrap.py
 RUN := .venv/bin/python
 export PYTHON
+# a process that may not keep what it has compiled takes three times as long to start, and the tests start hundreds
+unexport PYTHONDONTWRITEBYTECODE
+export PYTHONPYCACHEPREFIX := $(CURDIR)/.tools/pycache
 
 .PHONY: help demo test test-slow lint drill stop clean environment
 
@@ -22,7 +25,7 @@ test: environment ## Run the tests (a part of them: PYTEST_ARGS=tests/domain)
 	@$(RUN) -m pytest $(PYTEST_ARGS)
 
 test-slow: environment ## Run the tests that start whole projects and processes
-	@$(RUN) -m pytest -m "slow and not drill and not benchmark" $(PYTEST_ARGS)
+	@$(RUN) -m tools.halves -m "slow and not drill and not benchmark" $(PYTEST_ARGS)
 
 drill: environment ## Run the long drills (random histories for longer: DRILL_SECONDS=3600)
 	@$(RUN) -m pytest -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)

@@ -1,34 +1,73 @@
 """PostgreSQL as a job broker for Django. The public names; none of them imports a model."""
 
-from django_pgbroker.domain.backoff import Constant, Exponential, RetryPolicy
+from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
 from django_pgbroker.domain.errors import (
+    AmbiguousDependency,
     ConfigurationError,
+    CyclicDependency,
+    DependencyRefused,
     DuplicateJobType,
+    ErrorGroupNotFound,
+    ForeignDependency,
+    GroupNotFound,
+    GroupSealed,
     InvalidArguments,
     InvalidName,
     InvalidOption,
     InvalidPayload,
+    InvalidSchedule,
     JobFailed,
     JobFinished,
     JobNotFinished,
     JobNotFound,
+    MissingDependency,
+    NameTaken,
     NotPermitted,
     PayloadTooLarge,
     PgbrokerError,
     QueueNotServed,
     ResultNotStored,
+    ScheduleExists,
+    ScheduleNotFound,
+    SelfDependency,
+    TooManyResults,
+    UnknownBreaker,
     UnknownJobType,
     UnknownQueue,
     VerbRefused,
     WorkerNotFound,
 )
+from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
+from django_pgbroker.domain.failures.breakers import CircuitBreaker
+from django_pgbroker.domain.failures.error_filter import ErrorFilter
+from django_pgbroker.domain.failures.job_failure import JobFailure
+from django_pgbroker.domain.failures.retry_by_error import ByError
+from django_pgbroker.domain.failures.retry_preview import DelayBounds, preview_delays
 from django_pgbroker.domain.job_filter import JobFilter
+from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, cron, every, once
+from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.domain.verb_report import Refusal, RefusalKind, VerbReport
-from django_pgbroker.domain.verdicts import Cancel, Retry, Snooze
+from django_pgbroker.domain.workflows.completion import at_least, share
+from django_pgbroker.domain.workflows.dependencies import Dependency
+from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.operations.cancel import CancelResult, cancel_job
 from django_pgbroker.operations.enqueue import aenqueue, enqueue
+from django_pgbroker.operations.failures.breakers import close_breaker, open_breaker
+from django_pgbroker.operations.failures.error_groups import (
+    find_error,
+    list_errors,
+    mute_error,
+    note_error,
+    unmute_error,
+)
+from django_pgbroker.operations.failures.quarantine import (
+    quarantine_error,
+    quarantine_job_type,
+    release_error,
+    release_job_type,
+)
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.job_types import job
 from django_pgbroker.operations.job_verbs import (
@@ -46,6 +85,16 @@ from django_pgbroker.operations.job_verbs import (
     set_job_priorities,
 )
 from django_pgbroker.operations.queues import QueueChange, pause_queue, resume_queue, set_queue
+from django_pgbroker.operations.schedules.schedule_runs import Backfill, backfill_schedule, run_schedule_now
+from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
+from django_pgbroker.operations.schedules.schedule_verbs import (
+    create_schedule,
+    delete_schedule,
+    disable_schedule,
+    edit_schedule,
+    enable_schedule,
+)
+from django_pgbroker.operations.signatures import Signature
 from django_pgbroker.operations.workers import (
     drain_worker,
     pause_queue_on_worker,
@@ -53,31 +102,65 @@ from django_pgbroker.operations.workers import (
     resume_queue_on_worker,
     stop_worker,
 )
+from django_pgbroker.operations.workflows.canvas import Chain, Chord, Group, chain, chord, group
+from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group, seal_group
+from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
+from django_pgbroker.operations.workflows.run_groups import find_group, open_group, run_group
+from django_pgbroker.operations.workflows.send_signal import asend_signal, send_signal
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict
-from django_pgbroker.worker.context import JobContext, current_job
+from django_pgbroker.worker.handlers.chunk import ChunkJob
+from django_pgbroker.worker.handlers.context import JobContext, current_job
 
 __all__ = [
+    "AmbiguousDependency",
+    "Backfill",
     "BrokerDatabaseError",
+    "ByError",
     "Cancel",
     "CancelResult",
+    "Chain",
+    "Chord",
+    "ChunkJob",
+    "CircuitBreaker",
     "ConfigurationError",
     "Constant",
+    "CyclicDependency",
+    "Decorrelated",
+    "DelayBounds",
+    "Delays",
+    "Dependency",
+    "DependencyRefused",
+    "Discard",
     "DuplicateJobType",
     "EnqueueConflict",
+    "ErrorFilter",
+    "ErrorGroupNotFound",
     "Exponential",
+    "ForeignDependency",
+    "Group",
+    "GroupNotFound",
+    "GroupSealed",
+    "GroupState",
     "InvalidArguments",
     "InvalidName",
     "InvalidOption",
     "InvalidPayload",
+    "InvalidSchedule",
     "JobContext",
     "JobFailed",
+    "JobFailure",
     "JobFilter",
     "JobFinished",
     "JobHandle",
     "JobNotFinished",
     "JobNotFound",
+    "JobOccurrence",
+    "JobSchedule",
     "JobState",
     "JobStopped",
+    "Linear",
+    "MissingDependency",
+    "NameTaken",
     "NotPermitted",
     "PayloadTooLarge",
     "PgbrokerError",
@@ -88,36 +171,80 @@ __all__ = [
     "ResultNotStored",
     "Retry",
     "RetryPolicy",
+    "RunGroupHandle",
+    "ScheduleExists",
+    "ScheduleNotFound",
+    "SelfDependency",
+    "Signature",
     "Snooze",
     "StopKind",
+    "SyncReport",
+    "TooManyResults",
+    "UnknownBreaker",
     "UnknownJobType",
     "UnknownQueue",
     "VerbRefused",
     "VerbReport",
     "WorkerNotFound",
     "aenqueue",
+    "asend_signal",
+    "at_least",
+    "backfill_schedule",
+    "cancel_group",
     "cancel_job",
     "cancel_jobs",
+    "chain",
+    "chord",
     "clone_job",
+    "close_breaker",
+    "create_schedule",
+    "cron",
     "current_job",
+    "delete_schedule",
+    "disable_schedule",
     "discard_jobs",
     "drain_worker",
     "edit_job",
+    "edit_schedule",
+    "enable_schedule",
     "enqueue",
+    "every",
+    "find_error",
+    "find_group",
+    "group",
     "job",
+    "list_errors",
     "move_jobs",
+    "mute_error",
+    "note_error",
+    "once",
+    "open_breaker",
+    "open_group",
     "pause_queue",
     "pause_queue_on_worker",
     "postpone_jobs",
+    "preview_delays",
     "purge_queue",
+    "quarantine_error",
+    "quarantine_job_type",
+    "redrive_group",
     "redrive_jobs",
+    "release_error",
+    "release_job_type",
     "release_jobs",
     "resize_worker",
     "resume_queue",
     "resume_queue_on_worker",
     "retry_jobs",
+    "run_group",
     "run_jobs_now",
+    "run_schedule_now",
+    "seal_group",
+    "send_signal",
     "set_job_priorities",
     "set_queue",
+    "share",
     "stop_worker",
+    "sync_schedules",
+    "unmute_error",
 ]

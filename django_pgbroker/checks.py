@@ -9,10 +9,12 @@ from django.core.checks import Warning as Concern
 from django.db import connections
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
+from django_pgbroker.operations.schedules.occurrences import check_target
+from django_pgbroker.operations.schedules.schedule_sync import list_declared
 from django_pgbroker.plugins import import_middleware
 from django_pgbroker.registry import registry
-from django_pgbroker.worker.middleware import is_able, load_chain
+from django_pgbroker.worker.handlers.middleware import is_able, load_chain
 
 #: Options of an alias that keep something on a server connection, which a pooler then hands to others.
 _KEPT = {
@@ -35,7 +37,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         messages += _check_vendor("LISTEN_DATABASE", settings.listen_database)
     if settings.transaction_pooler and not messages:
         messages += _check_pooled(settings.database)
-    return messages + _check_middleware(settings.middleware)
+    return messages + _check_middleware(settings.middleware) + _check_schedules()
 
 
 @register()
@@ -76,6 +78,27 @@ def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:
                 )
             ]
     return []
+
+
+def _check_schedules() -> list[CheckMessage]:
+    """Names are given once, and the jobs of each could be enqueued. An error would stop migrate: the latter warns."""
+    try:
+        declared = list_declared()
+    except ConfigurationError as error:
+        return [Error(str(error), hint="Every schedule of a tenant has its own name.", id="django_pgbroker.E005")]
+    messages: list[CheckMessage] = []
+    for each in declared:
+        try:
+            check_target(each.spec, each.tenant, each.name)
+        except PgbrokerError as error:
+            messages.append(
+                Concern(
+                    f"{each.place} cannot be synced: {error}",
+                    hint="A sync leaves it out, or as it was, and syncs the others.",
+                    id="django_pgbroker.W004",
+                )
+            )
+    return messages
 
 
 def _check_vendor(key: str, alias: str) -> list[CheckMessage]:

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import Field, dataclass, field, fields
-from functools import cache
+from functools import cache, cached_property
 from types import MappingProxyType
 from typing import Any
 
@@ -10,35 +10,26 @@ from django.conf import settings as django_settings
 from django.core.signals import setting_changed
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
-from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
+from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
+from django_pgbroker.domain.failures.error_classes import ErrorName, read_error_names
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.priorities import resolve_priority
+from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings, read_queues
+from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule, read_schedules_setting
 
-#: 200 steps of priority times this is 6.3 years: ``claim_order`` stays a date that PostgreSQL and Python can hold.
-LONGEST_AGEING_SECONDS = 1_000_000
 LONGEST_TIMEOUT_SECONDS = 30 * 24 * 3600
 #: An open transaction holds back VACUUM.
 LONGEST_ATOMIC_SECONDS = 3600
 MOST_ATTEMPTS = 1000
 MOST_INTERRUPTIONS = 1000
+#: The column that counts them is a smallint.
+MOST_SNOOZES = 32_000
 
 #: How history can be parted, and how many days that is at least.
 PARTITION_PERIODS = {"day": 1, "week": 7, "month": 28}
 
 #: Every open transaction that looks a job up locks four relations in each partition; 40 are comfortable.
 MOST_PARTITIONS = 200
-
-
-@dataclass(frozen=True)
-class QueueSettings:
-    """What the settings say of one declared queue."""
-
-    ageing_seconds: int
-    executor: ExecutorKind | None = None
-
-
-#: What ``QUEUES`` may say of a queue.
-_QUEUE_OPTIONS = ("ageing_seconds", "executor")
 
 
 def _setting(
@@ -61,8 +52,9 @@ class Settings:
     )
     queues: Mapping[str, QueueSettings] | None = _setting(
         None,
-        "The queues that exist: a list of names, or a dict of name to options (`ageing_seconds`, `executor`). "
-        "Where it is given, enqueueing to another queue is an error; where not, a queue begins with its first job.",
+        "The queues that exist: a list of names, or a dict of name to options (`ageing_seconds`, `executor`, "
+        "`retry_share`, `breaker`). Where it is given, enqueueing to another queue is an error; where not, a queue "
+        "begins with its first job.",
     )
     routes: Mapping[str, str] = _setting(
         {},
@@ -76,6 +68,21 @@ class Settings:
         {"user": 50, "normal": 0, "backfill": -50}, "Names for priorities; replaces the default names."
     )
     default_max_attempts: int = _setting(3, "Attempts before a failing job is a dead letter.", 1, MOST_ATTEMPTS)
+    retry_share: float = _setting(
+        0.25, "Retries are at most this share of what a queue gives while as many fresh jobs wait; 1 sets no limit.",
+        0.01, 1,
+    )  # fmt: skip
+    max_snoozes: int = _setting(
+        10_000, "How often a job may be put off by `Snooze`; once more, and it is a dead letter.", 1, MOST_SNOOZES
+    )
+    retry_on: tuple[ErrorName, ...] = _setting(
+        (),
+        "Exception classes, or their dotted names, that are retried; where some are given, no others are "
+        "(docs/how-to/retries.md).",
+    )
+    no_retry_on: tuple[ErrorName, ...] = _setting(
+        (), "Exception classes, or their dotted names, that are not retried: the job is a dead letter at once."
+    )
     default_timeout_seconds: int = _setting(
         300, "Longest attempt of a job for which nothing else names one.", 1, LONGEST_TIMEOUT_SECONDS
     )
@@ -118,6 +125,19 @@ class Settings:
     child_max_jobs: int | None = _setting(
         None, "A child process is replaced after so many jobs. `None`: never.", 1, 1_000_000_000, is_optional=True
     )
+    quarantine_after_deaths: int | None = _setting(
+        3,
+        "A job under which so many workers or child processes died waits in quarantine if attempts are left; `@job` "
+        "may say another number. `None`: never.",
+        1, MOST_ATTEMPTS, is_optional=True,
+    )  # fmt: skip
+    quarantine_type_after_deaths: int | None = _setting(
+        10,
+        "A job type whose handlers died with their process so often within `QUARANTINE_WINDOW_SECONDS` is quarantined; "
+        "many lost at once count once. `None`: never.",
+        1, 1_000_000, is_optional=True,
+    )  # fmt: skip
+    quarantine_window_seconds: float = _setting(3600, "Over how long the deaths of a job type are counted.", 1, 86_400)
     drain_seconds: float = _setting(30, "A stopping worker lets its jobs run for this long.", 0, 86_400)
     poll_min_seconds: float = _setting(0.01, "Shortest pause between two looks for work.", 0.001, 60)
     poll_max_seconds: float = _setting(5, "Longest pause between two looks for work.", 0.01, 3_600)
@@ -142,6 +162,15 @@ class Settings:
         "Queue of the broker's own jobs, which carry out verbs on very many jobs. `None`: `DEFAULT_QUEUE`. Choose one "
         "that is rarely paused.",
     )
+    schedules: tuple[DeclaredSchedule, ...] = _setting(
+        (),
+        "Schedules that the project declares: a dict of name to definition (docs/how-to/schedules.md). They are synced "
+        "after migrate, and by `pgbroker_schedules sync`.",
+    )
+    schedule_owner: str = _setting(
+        "code",
+        "Name of this code base as the owner of the schedules that it declares. Two projects on one database need two.",
+    )
     listen: bool = _setting(
         True, "Whether new jobs are announced by NOTIFY and workers LISTEN; polling finds them either way."
     )
@@ -154,9 +183,19 @@ class Settings:
         "`DATABASE`, or not at all where that is behind a pooler in transaction mode.",
     )
 
+    @cached_property
+    def error_rules(self) -> ErrorRules:
+        """Which errors are retried, where the job type does not say."""
+        return read_error_rules("the settings", self.retry_on, self.no_retry_on)
+
     def is_pooled(self, alias: str) -> bool:
         """Whether a pooler in transaction mode stands before the database ``alias``."""
         return self.transaction_pooler and alias == self.database
+
+    def retry_share_of(self, queue: str) -> float:
+        """The share of retries in this queue while fresh jobs wait."""
+        declared = (self.queues or {}).get(queue)
+        return self.retry_share if declared is None or declared.retry_share is None else declared.retry_share
 
     def listening_alias(self, alias: str) -> str | None:
         """Where a worker of the database ``alias`` can LISTEN; ``None`` where it can not."""
@@ -224,38 +263,6 @@ def _bad(key: str, value: object, rule: str) -> ConfigurationError:
     return ConfigurationError(f"PGBROKER[{key!r}] {rule}, not {show_value(value)}")
 
 
-def _read_queues(value: Any, ageing: int) -> Mapping[str, QueueSettings] | None:
-    if value is None:
-        return None
-    if isinstance(value, list | tuple | set | frozenset):
-        value = {name: {} for name in value}
-    if not isinstance(value, Mapping) or not value:
-        raise _bad("QUEUES", value, "must be None, a list of names, or a dict of name to options")
-    return MappingProxyType(
-        {_queue("QUEUES", name): _read_queue(name, options, ageing) for name, options in value.items()}
-    )
-
-
-def _read_queue(name: str, options: Any, ageing: int) -> QueueSettings:
-    if not isinstance(options, Mapping):
-        raise _bad("QUEUES", options, f"must give a dict of options for {name!r}")
-    for option in options:
-        if option not in _QUEUE_OPTIONS:
-            known = ", ".join(map(repr, _QUEUE_OPTIONS))
-            raise ConfigurationError(f"PGBROKER['QUEUES'][{name!r}] has no option {option!r}. Known: {known}.")
-    seconds = options.get("ageing_seconds", ageing)
-    if type(seconds) is not int or not 0 <= seconds <= LONGEST_AGEING_SECONDS:
-        raise _bad(
-            "QUEUES",
-            seconds,
-            f"[{name!r}]['ageing_seconds'] must be a whole number from 0 to {LONGEST_AGEING_SECONDS:,}",
-        )
-    try:
-        return QueueSettings(seconds, read_executor(options.get("executor")))
-    except InvalidOption as error:
-        raise ConfigurationError(f"PGBROKER['QUEUES'][{name!r}]['executor']: {error}") from None
-
-
 def _read_routes(value: Any, _: int) -> Mapping[str, str]:
     if not isinstance(value, Mapping) or not all(isinstance(pattern, str) and pattern for pattern in value):
         raise _bad("ROUTES", value, "must be a dict of job type or pattern to queue")
@@ -277,6 +284,18 @@ def _read_middleware(value: Any, _: int) -> tuple[str, ...]:
     if repeated := {path for path in value if value.count(path) > 1}:
         raise ConfigurationError(f"PGBROKER['MIDDLEWARE'] names {min(repeated)!r} twice; once is enough")
     return tuple(value)
+
+
+def _read_schedules(value: Any, _: int) -> tuple[DeclaredSchedule, ...]:
+    return read_schedules_setting(value)
+
+
+def _read_retry_on(value: Any, _: int) -> tuple[ErrorName, ...]:
+    return read_error_names("PGBROKER['RETRY_ON']", value)
+
+
+def _read_no_retry_on(value: Any, _: int) -> tuple[ErrorName, ...]:
+    return read_error_names("PGBROKER['NO_RETRY_ON']", value)
 
 
 def _queue(key: str, name: object) -> str:
@@ -301,6 +320,7 @@ def _check_aliases(chosen: Settings, databases: Iterable[str]) -> None:
 
 def _check_together(chosen: Settings, databases: Iterable[str]) -> None:
     _check_aliases(chosen, databases)
+    read_error_rules("the settings", chosen.retry_on, chosen.no_retry_on, "PGBROKER: ")
     if chosen.partition_period not in PARTITION_PERIODS:
         raise _bad("PARTITION_PERIOD", chosen.partition_period, f"must be one of {', '.join(PARTITION_PERIODS)}")
     partitions = (chosen.retention_days or 0) // PARTITION_PERIODS[chosen.partition_period]
@@ -352,9 +372,12 @@ def _forget_settings(*, setting: str, **_: object) -> None:
 
 
 _READERS = {
-    "QUEUES": _read_queues,
+    "QUEUES": read_queues,
     "ROUTES": _read_routes,
     "PRIORITY_LEVELS": _read_levels,
     "MIDDLEWARE": _read_middleware,
+    "RETRY_ON": _read_retry_on,
+    "NO_RETRY_ON": _read_no_retry_on,
+    "SCHEDULES": _read_schedules,
 }
 setting_changed.connect(_forget_settings)

@@ -1,5 +1,6 @@
 """The broker's own job types; found like those of every app."""
 
 from django_pgbroker.operations.bulk_job import BULK_JOB
+from django_pgbroker.operations.workflows.group_job import GROUP_JOB
 
-__all__ = ["BULK_JOB"]
+__all__ = ["BULK_JOB", "GROUP_JOB"]

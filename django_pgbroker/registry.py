@@ -1,18 +1,34 @@
 """The job types that this process knows, by name. Filled by ``@job``, read by enqueue and by the workers."""
 
 import inspect
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction
 from django.utils.module_loading import autodiscover_modules
 
-from django_pgbroker.domain.arguments import HandlerSignature, bind_arguments, read_signature
-from django_pgbroker.domain.backoff import Exponential, RetryPolicy
-from django_pgbroker.domain.errors import ConfigurationError, DuplicateJobType, InvalidName, UnknownJobType
+from django_pgbroker.domain.arguments import ANY_ARGUMENTS, HandlerSignature, bind_arguments, read_signature
+from django_pgbroker.domain.errors import ConfigurationError, DuplicateJobType, InvalidName, UnknownJobType, show_value
 from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
+from django_pgbroker.domain.failures.breakers import CircuitBreaker
+from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
+from django_pgbroker.domain.failures.error_classes import ErrorName
+from django_pgbroker.domain.failures.job_failure import JobFailure
+from django_pgbroker.domain.failures.retry_by_error import Substitute, read_policy
+from django_pgbroker.domain.failures.stored_policy import find_stored_policy
 from django_pgbroker.domain.names import check_job_type_name, suggest
+from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
+
+type Hook = Callable[[JobFailure], object]
+type ErrorNames = ErrorName | Collection[ErrorName]
+
+#: The options of a job type that are told of failures.
+HOOKS = ("on_failure", "on_dead", "on_lost")
+
+#: As many jobs as one call of a chunked handler may take.
+LARGEST_CHUNK = 1_000
 
 
 @dataclass(frozen=True, eq=False)
@@ -28,11 +44,19 @@ class JobType:
             for a lock; ``None`` leaves them as the connection has them.
         heartbeat_timeout_seconds: how long a handler may go without ``ctx.heartbeat()``; ``None`` asks for none.
         max_interruptions: how often its jobs may be interrupted by stopping workers; ``None`` is without limit.
-        retry_policy: how long to wait after a failed attempt.
+        max_snoozes: how often its jobs may be put off by ``Snooze``; ``None`` means the setting's.
+        retry_policy: how long to wait after a failed attempt; a function of the attempt becomes one.
+        retry_on, no_retry_on: classes of errors, or dotted names, that are retried, and that are not.
+        on_failure, on_dead, on_lost: functions that are told of it by a ``JobFailure``, after the commit.
         version: of the arguments' shape.
         store_result: whether the handler's answer is kept.
         is_atomic: whether the handler's transaction holds the acknowledge too.
         executor: where the handler runs; ``None`` leaves it to the queue, and else to what kind of function it is.
+        chunk: most jobs of one call of a handler that takes several at once; ``None`` for one that takes one.
+        arguments: for a chunked handler, what takes the arguments of one job; its signature is that of the jobs.
+        breaker: when its jobs are held back because too many fail; ``None`` is never.
+        quarantine_after: so many deaths of its worker put a job aside; ``None`` means the setting's.
+        schedules: those that are declared with it.
 
     Raises:
         ConfigurationError: a name or the handler's signature is impossible.
@@ -49,14 +73,26 @@ class JobType:
     statement_timeout_seconds: float | None = None
     lock_timeout_seconds: float | None = None
     max_interruptions: int | None = None
+    max_snoozes: int | None = None
     retry_policy: RetryPolicy = Exponential()  # noqa: RUF009 - frozen
+    retry_on: ErrorNames = ()
+    no_retry_on: ErrorNames = ()
+    on_failure: Hook | None = None
+    on_dead: Hook | None = None
+    on_lost: Hook | None = None
     version: int = 1
     store_result: bool = True
     executor: ExecutorKind | None = None
     is_atomic: bool = False
+    chunk: int | None = None
+    arguments: Callable[..., Any] | None = None
+    breaker: CircuitBreaker | None = None
+    quarantine_after: int | None = None
+    schedules: tuple[DeclaredSchedule, ...] = ()
     is_async: bool = field(init=False)
     signature: HandlerSignature = field(init=False, repr=False)
     session_limits: Mapping[str, float] = field(init=False, repr=False)
+    error_rules: ErrorRules = field(init=False, repr=False)
 
     def __post_init__(self) -> None:
         for name in (self.name, *self.aliases):
@@ -66,20 +102,32 @@ class JobType:
                 raise ConfigurationError(str(error)) from None
         if type(self.version) is not int or not 1 <= self.version <= 32_767:
             raise ConfigurationError(f"job type {self.name!r}: version must be a whole number from 1 to 32,767")
-        if not isinstance(self.retry_policy, RetryPolicy):
-            raise ConfigurationError(
-                f"job type {self.name!r}: retry must have a delay_seconds(attempt, random), as Exponential() and "
-                f"Constant(30) have, not {self.retry_policy!r}"
-            )
         if inspect.isgeneratorfunction(self.handler) or inspect.isasyncgenfunction(self.handler):
             raise ConfigurationError(
                 f"job type {self.name!r}: {self.place} is a generator function, and calling one runs nothing. "
                 "Remove the yield, or iterate it inside an ordinary function"
             )
         object.__setattr__(self, "is_async", _is_async(self.handler))
-        object.__setattr__(self, "signature", read_signature(self.handler))
+        self._check_chunk()
+        object.__setattr__(
+            self,
+            "signature",
+            ANY_ARGUMENTS if self.arguments is dict else read_signature(self.arguments or self.handler),
+        )
         object.__setattr__(self, "session_limits", self._read_session_limits())
         self._check_executor()
+        self._read_failure_options()
+
+    def _read_failure_options(self) -> None:
+        try:
+            policy = read_policy(self.retry_policy)
+            rules = read_error_rules("the job type", self.retry_on, self.no_retry_on)
+        except ConfigurationError as error:
+            raise ConfigurationError(f"job type {self.name!r}: {error}") from None
+        object.__setattr__(self, "retry_policy", policy)
+        object.__setattr__(self, "error_rules", rules)
+        for option in HOOKS:
+            _check_hook(self.name, option, getattr(self, option))
 
     def _read_session_limits(self) -> dict[str, float]:
         limits = {"statement_timeout": self.statement_timeout_seconds, "lock_timeout": self.lock_timeout_seconds}
@@ -102,6 +150,34 @@ class JobType:
                 f"job type {self.name!r}: executor='async' needs a handler that is declared async def, and "
                 f"{self.place} is not: it would hold up every other job of the event loop"
             )
+
+    def _check_chunk(self) -> None:
+        if self.chunk is None:
+            if self.arguments is not None:
+                raise ConfigurationError(
+                    f"job type {self.name!r}: arguments= belongs to a chunked handler: add chunk=100"
+                )
+            return
+        if type(self.chunk) is not int or not 2 <= self.chunk <= LARGEST_CHUNK:
+            raise ConfigurationError(
+                f"job type {self.name!r}: chunk must be a whole number from 2 to {LARGEST_CHUNK:,}"
+            )
+        if not callable(self.arguments):
+            raise ConfigurationError(
+                f"job type {self.name!r}: a chunked handler gets a list of jobs, so say what the arguments of one job "
+                "are: arguments= takes a dataclass, a function with these parameters, or dict for whatever is given"
+            )
+        for is_chosen, option in (
+            (self.is_async, "async def"),
+            (self.is_atomic, "atomic=True"),
+            (self.executor not in (None, ExecutorKind.THREAD), f"executor={self.executor}"),
+            (self.heartbeat_timeout_seconds is not None, "heartbeat_timeout"),
+        ):
+            if is_chosen:
+                raise ConfigurationError(
+                    f"job type {self.name!r}: chunk= is for an ordinary function in a thread, which {option} rules out"
+                )
+        object.__setattr__(self, "executor", ExecutorKind.THREAD)
 
     @property
     def takes_context(self) -> bool:
@@ -135,6 +211,7 @@ class Registry:
 
         Raises:
             DuplicateJobType: its name or an alias is taken, by another or by itself.
+        ConfigurationError: its breaker contradicts that of another job type for the same resource.
         """
         names = (job_type.name, *job_type.aliases)
         for name in names:
@@ -145,8 +222,22 @@ class Registry:
                 )
         if len(set(names)) < len(names):
             raise DuplicateJobType(f"job type {job_type.name!r} at {job_type.place} repeats a name in its aliases")
+        self._check_resource(job_type)
         self._by_name.update(dict.fromkeys(names, job_type))
         return job_type
+
+    def _check_resource(self, job_type: JobType) -> None:
+        """Rules that differ for one resource cannot both hold: it has one breaker."""
+        rules = job_type.breaker
+        if rules is None or rules.resource is None:
+            return
+        for other in self._by_name.values():
+            theirs = other.breaker
+            if theirs is not None and theirs.resource == rules.resource and theirs != rules:
+                raise ConfigurationError(
+                    f"job types {other.name!r} and {job_type.name!r} give the resource {rules.resource!r} different "
+                    f"rules: {theirs} and {rules}. They share one breaker: declare it once and name it in both"
+                )
 
     def get(self, name: str) -> JobType:
         """The job type of this name or alias.
@@ -161,6 +252,10 @@ class Registry:
                 f"no job type is registered as {name!r}. {suggest(name, self._by_name)} "
                 "Job types are found in the module jobs.py of each installed app"
             ) from None
+
+    def find(self, name: str) -> JobType | None:
+        """The job type of this name or alias; None where this process knows none."""
+        return self._by_name.get(name)
 
     def forget(self, name: str) -> JobType | None:
         """Take a name or alias out again and return what it stood for; for tests that declare their own."""
@@ -185,6 +280,33 @@ registry = Registry()
 def discover() -> None:
     """Import the module ``jobs`` of every installed app, so that its job types are registered."""
     autodiscover_modules("jobs")
+
+
+def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryPolicy:
+    """How long one job waits: as was said when it was enqueued, else as its type says, else by ``Exponential()``.
+
+    Args:
+        job_type: None where this process does not know it.
+        headers: of the job, JSON as text; where the policy in it cannot be read, the reason of the failure says so.
+    """
+    policy = Exponential() if job_type is None else job_type.retry_policy
+    try:
+        return find_stored_policy(headers) or policy
+    except ConfigurationError as error:
+        return Substitute(policy, f"{error}; waits as by its job type")
+
+
+def _check_hook(name: str, option: str, hook: object) -> None:
+    if hook is None:
+        return
+    if not callable(hook) or _is_async(hook):
+        raise ConfigurationError(f"job type {name!r}: {option} must be an ordinary function, not {show_value(hook)}")
+    try:
+        inspect.signature(hook).bind(None)
+    except TypeError:
+        raise ConfigurationError(f"job type {name!r}: {option} must take one argument, a JobFailure") from None
+    except ValueError:
+        return  # written in C: it shows no signature
 
 
 def _is_async(handler: Callable[..., Any]) -> bool:

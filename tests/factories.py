@@ -8,6 +8,7 @@ from django.utils import timezone
 from factory.django import DjangoModelFactory
 
 from django_pgbroker import models
+from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.domain.states import JobState, Outcome
 
 
@@ -37,6 +38,20 @@ class JobTypeFactory(DjangoModelFactory):
     class Meta:
         model = models.JobType
         django_get_or_create = ("name",)
+
+
+class BreakerFactory(DjangoModelFactory):
+    """A closed breaker of a job type."""
+
+    class Meta:
+        model = models.Breaker
+
+    name = factory.Sequence(lambda number: f"type:tests.guarded_{number}")
+    failure_count = 5
+    failure_share = 0.5
+    window_seconds = 60.0
+    open_seconds = 60.0
+    probe_count = 1
 
 
 class WorkerFactory(DjangoModelFactory):
@@ -194,3 +209,112 @@ class ExecutionFactory(DjangoModelFactory):
             traceback="Traceback (most recent call last):\nValueError: no such order",
             fingerprint=42,
         )
+
+
+class ErrorGroupFactory(DjangoModelFactory):
+    """A kind of error, seen three times until a minute ago."""
+
+    fingerprint = factory.Sequence(lambda number: 5_000_000 + number)
+    error_class = "shop.payments.CardRefused"
+    message = "the bank refused card 7"
+    traceback = 'Traceback (most recent call last):\n  File "payments.py", line 7, in charge\nCardRefused: refused'
+    sampled_at = factory.SelfAttribute("last_seen_at")
+    first_seen_at = _ago(days=1)
+    last_seen_at = _ago(minutes=1)
+    last_job_id = 2_000_000
+    seen_count = 3
+    dead_count = 0
+
+    class Meta:
+        model = models.ErrorGroup
+
+
+class ErrorGroupMemberFactory(DjangoModelFactory):
+    """The share of one tenant, queue and job type."""
+
+    fingerprint = factory.Sequence(lambda number: 5_000_000 + number)
+    tenant = factory.SubFactory(TenantFactory)
+    queue = factory.SubFactory(QueueFactory)
+    job_type = factory.SubFactory(JobTypeFactory)
+    last_seen_at = _ago(minutes=1)
+    seen_count = 3
+
+    class Meta:
+        model = models.ErrorGroupMember
+
+
+class RunGroupFactory(DjangoModelFactory):
+    """A sealed group that is open; ``unsealed=True`` leaves it so."""
+
+    tenant = factory.SubFactory(TenantFactory)
+    name = factory.Sequence("nightly {}".format)
+    created_at = _ago(minutes=10)
+    sealed_at = _ago(minutes=9)
+
+    class Meta:
+        model = models.RunGroup
+
+    class Params:
+        unsealed = factory.Trait(sealed_at=None)
+
+
+class JobDependencyFactory(DjangoModelFactory):
+    """An edge from the job ``job_id`` to whatever is given."""
+
+    tenant = factory.SubFactory(TenantFactory)
+
+    class Meta:
+        model = models.JobDependency
+
+
+class JobNameFactory(DjangoModelFactory):
+    """What a job is called within its group, or, without one, its key."""
+
+    tenant = factory.SubFactory(TenantFactory)
+    name = factory.Sequence("step {}".format)
+
+    class Meta:
+        model = models.JobName
+
+
+class ScheduleFactory(DjangoModelFactory):
+    """A schedule that people have made: a receipt every day at seven in Berlin."""
+
+    tenant = factory.SubFactory(TenantFactory)
+    name = factory.Sequence("schedule {}".format)
+    definition = factory.LazyFunction(
+        lambda: read_schedule(
+            {"job": "shop.send_receipt", "arguments": {"order_id": 7}, "cron": "0 7 * * *", "tz": "Europe/Berlin"}
+        ).as_json()
+    )
+    counts_from = _ago(minutes=5)
+    next_run_at = _ago(hours=-3)
+    wake_at = factory.SelfAttribute("next_run_at")
+    created_by = "ada"
+
+    class Meta:
+        model = models.Schedule
+
+
+class ScheduleRunFactory(DjangoModelFactory):
+    """An occurrence whose job is known no more."""
+
+    schedule = factory.SubFactory(ScheduleFactory)
+    scheduled_for = _ago(hours=2)
+    created_at = _ago(hours=2)
+    job_id = 4_711
+
+    class Meta:
+        model = models.ScheduleRun
+
+
+class SignalFactory(DjangoModelFactory):
+    """A signal that was sent a minute ago."""
+
+    tenant = factory.SubFactory(TenantFactory)
+    name = factory.Sequence("signal {}".format)
+    sent_at = _ago(minutes=1)
+    sent_by = "ada"
+
+    class Meta:
+        model = models.Signal

@@ -26,17 +26,17 @@ FLOORS = {
     "runtime": 3,
     "operations": 4,
     "worker": 4,
-    "maintenance": 4,
-    "migrations": 5,
-    "jobs": 5,
-    "admin": 5,
-    "management": 5,
-    "middleware": 5,
-    "checks": 5,
-    "apps": 5,
-    "bench": 5,
+    "maintenance": 5,
+    "migrations": 6,
+    "jobs": 6,
+    "admin": 6,
+    "management": 6,
+    "middleware": 6,
+    "checks": 6,
+    "apps": 6,
+    "bench": 6,
 }
-EDGES = {part for part, floor in FLOORS.items() if floor == 5}
+EDGES = {part for part, floor in FLOORS.items() if floor == 6}
 
 #: Rules of domain may use these beyond the standard library.
 DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # the latter is standard from Python 3.14 on
@@ -54,6 +54,7 @@ LATE_IMPORTS = {
 #: Files that may be longer than 400 lines, with the reason.
 LONG_FILES = {
     "django_pgbroker/migrations/0001_initial.py": "the state of all models at once, written once and never edited",
+    "tests/cases/table.py": "one table, with a row for each public bug case",
 }
 
 
@@ -211,7 +212,9 @@ def test_only_the_gateway_opens_cursors_and_only_it_and_the_runtime_connect():
     assert not {name for name in callers - {f"{PACKAGE}.store.gateway"} if part_of(name) not in may}
 
 
-@pytest.mark.parametrize("name", [f"{PACKAGE}.worker.{each}" for each in ("pools.threads", "executor", "context")])
+@pytest.mark.parametrize(
+    "name", [f"{PACKAGE}.worker.{each}" for each in ("pools.threads", "handlers.executor", "handlers.context")]
+)
 def test_what_runs_handlers_knows_no_statement(name):
     assert not {each for each in own_imports_of(name) if part_of(each) == "store"}
 

@@ -1,5 +1,6 @@
 """What ``manage.py check`` says about the broker's settings, without connecting to anything."""
 
+from collections.abc import Iterator
 from typing import Any
 
 import pytest
@@ -7,7 +8,9 @@ from django.core.management import call_command
 from django.core.management.base import SystemCheckError
 from pytest_django.fixtures import Settings
 
+from django_pgbroker import every, job
 from django_pgbroker.checks import check_admin, check_settings
+from django_pgbroker.registry import registry
 from tests.migrations.conftest import SQLITE, as_alias
 
 
@@ -84,3 +87,52 @@ def test_screens_without_the_app_of_their_buttons_are_an_error(settings: Setting
     assert error.id == "django_pgbroker.E004"
     assert "INSTALLED_APPS" in str(error.hint)
     assert check_admin(None) == []
+
+
+HOURLY = {"job": "tests.checks.known", "cron": "0 * * * *", "tz": "UTC"}
+
+
+@pytest.fixture
+def known() -> Iterator[None]:
+    """A job type with a schedule of its own name."""
+    job("tests.checks.known", schedule=every(3600))(lambda text="": text)
+    yield
+    registry.forget("tests.checks.known")
+
+
+def test_schedules_that_can_be_made_pass(known: None, settings: Settings) -> None:
+    settings.PGBROKER = {"SCHEDULES": {"a": HOURLY, "b": {**HOURLY, "arguments": {"text": "x"}}}}
+
+    assert check_settings(None) == []
+
+
+def test_a_name_of_a_schedule_that_is_given_twice_is_an_error_that_names_both_places(
+    known: None, settings: Settings
+) -> None:
+    settings.PGBROKER = {"SCHEDULES": {"tests.checks.known": HOURLY}}
+
+    with pytest.raises(SystemCheckError, match=r"E005.*@job\('tests.checks.known'.*SCHEDULES"):
+        call_command("check")
+
+
+@pytest.mark.parametrize(
+    ("words", "told"),
+    [
+        ({"job": "tests.checks.unknown"}, "tests.checks.unknown"),
+        ({"arguments": {"colour": "red"}}, "colour"),
+        ({"queue": "elsewhere"}, "elsewhere"),
+        ({"job": None, "run_group": {"jobs": {"a": {"job": "tests.checks.unknown"}}}}, "tests.checks.unknown"),
+        ({"priority": "no level"}, "no level"),
+    ],
+)
+def test_a_schedule_whose_jobs_could_not_be_enqueued_is_a_warning_that_names_it(
+    words: dict[str, Any], told: str, known: None, settings: Settings
+) -> None:
+    """No error, for that would stop migrate."""
+    settings.PGBROKER = {"QUEUES": ["default"], "SCHEDULES": {"good": HOURLY, "odd": {**HOURLY, **words}}}
+
+    [concern] = check_settings(None)
+
+    assert concern.id == "django_pgbroker.W004"
+    assert "SCHEDULES']['odd']" in concern.msg
+    assert told in concern.msg

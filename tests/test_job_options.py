@@ -12,6 +12,7 @@ import pytest
 from django_pgbroker import (
     Cancel,
     ConfigurationError,
+    Discard,
     InvalidName,
     InvalidOption,
     JobContext,
@@ -59,9 +60,17 @@ def values(bounds: str) -> tuple[list[Any], list[Any]]:
 
 
 def declare(**options: Any) -> JobType:
-    declared = job("tests.options.declared", **options)(lambda: None)
+    if "chunk" in options:
+        options["arguments"] = dict
+    handler = (lambda jobs: None) if "chunk" in options else (lambda: None)
+    declared = job("tests.options.declared", **options)(handler)
     registry._by_name.pop("tests.options.declared")
     return declared
+
+
+_WITHOUT_DEFAULT = (
+    "statement_timeout", "lock_timeout", "heartbeat_timeout", "max_interruptions", "executor", "breaker",
+)  # fmt: skip
 
 
 def test_the_page_lists_the_options_of_a_job_type_in_their_order():
@@ -75,14 +84,20 @@ def test_the_page_lists_the_options_of_a_job_in_their_order_which_are_the_same_e
 def test_the_defaults_of_a_job_type_are_those_of_the_page():
     for name, (default, _) in table(DECLARED).items():
         in_code = inspect.signature(job).parameters[name].default
-        if name in ("statement_timeout", "lock_timeout", "heartbeat_timeout", "max_interruptions", "executor"):
-            assert (default, in_code) == ("none", None)
+        if default == "none":
+            assert in_code is None
+            assert not hasattr(Settings(), setting_for(name).lower())
         else:
             assert default == (f"`{setting_for(name)}`" if in_code is None else f"`{in_code!r}`")
 
 
 def setting_for(name: str) -> str:
-    return {"timeout": "DEFAULT_TIMEOUT_SECONDS"}.get(name, f"DEFAULT_{name.upper()}")
+    named = {
+        "timeout": "DEFAULT_TIMEOUT_SECONDS",
+        "max_snoozes": "MAX_SNOOZES",
+        "quarantine_after": "QUARANTINE_AFTER_DEATHS",
+    }
+    return named.get(name, f"DEFAULT_{name.upper()}")
 
 
 @pytest.mark.parametrize(
@@ -141,7 +156,7 @@ def test_the_page_lists_all_that_a_context_has():
     assert named == own
 
 
-@pytest.mark.parametrize("directive", [Retry, Snooze, Cancel])
+@pytest.mark.parametrize("directive", [Retry, Snooze, Cancel, Discard])
 def test_the_page_shows_how_a_directive_is_written(directive):
     bare = inspect.signature(directive).replace(return_annotation=inspect.Signature.empty)
     parameters = [each.replace(annotation=each.empty) for each in bare.parameters.values()]

@@ -2,8 +2,8 @@
 
 import pytest
 
-from django_pgbroker.domain.backoff import Constant, Exponential
 from django_pgbroker.domain.errors import ConfigurationError, DuplicateJobType, InvalidArguments, UnknownJobType
+from django_pgbroker.domain.failures.backoff import Constant, Exponential
 from django_pgbroker.registry import JobType, Registry
 
 

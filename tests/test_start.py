@@ -10,23 +10,24 @@ import pytest
 ROOT = Path(__file__).resolve().parents[1]
 
 
+WAYS = {
+    "wsgi": "from django.core.wsgi import get_wsgi_application; get_wsgi_application()",
+    "asgi": "from django.core.asgi import get_asgi_application; get_asgi_application()",
+    "manage.py": "from django.core.management import execute_from_command_line as run; run(['manage.py', 'check'])",
+}
+RIGHT = ("{}", None)
+UNKNOWN_KEY = ("{'LEASE_SECOND': 60}", "PGBROKER has no key 'LEASE_SECOND'. Did you mean 'LEASE_SECONDS'")
+UNKNOWN_ALIAS = ("{'DATABASE': 'job'}", "PGBROKER['DATABASE'] is 'job', which is no alias in DATABASES")
+
+
 @pytest.mark.parametrize(
-    "code",
+    ("code", "value", "message"),
     [
-        "from django.core.wsgi import get_wsgi_application; get_wsgi_application()",
-        "from django.core.asgi import get_asgi_application; get_asgi_application()",
-        "from django.core.management import execute_from_command_line as run; run(['manage.py', 'check'])",
+        *((code, *RIGHT) for code in WAYS.values()),
+        *((code, *UNKNOWN_KEY) for code in WAYS.values()),
+        (WAYS["manage.py"], *UNKNOWN_ALIAS),
     ],
-    ids=["wsgi", "asgi", "manage.py"],
-)
-@pytest.mark.parametrize(
-    ("value", "message"),
-    [
-        ("{}", None),
-        ("{'LEASE_SECOND': 60}", "PGBROKER has no key 'LEASE_SECOND'. Did you mean 'LEASE_SECONDS'"),
-        ("{'DATABASE': 'job'}", "PGBROKER['DATABASE'] is 'job', which is no alias in DATABASES"),
-    ],
-    ids=["right", "unknown key", "unknown alias"],
+    ids=[*(f"right-{way}" for way in WAYS), *(f"unknown key-{way}" for way in WAYS), "unknown alias-manage.py"],
 )
 def test_a_process_starts_with_right_settings_and_with_wrong_ones_stops_at_once_with_the_way_out(
     tmp_path: Path, code: str, value: str, message: str | None

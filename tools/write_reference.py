@@ -119,10 +119,10 @@ def write_statements() -> str:
         "# Statements",
         NOTICE,
         "All that the broker does to its tables, apart from the migrations, the building of partitions and the "
-        "reading of the admin: one file a statement in `django_pgbroker/store/sql/`, whole and ready to be pasted into "
-        "psql. The headers are held to the truth by tests: `tests/store/test_headers.py` (parameters, moves, tables, "
-        "indexes), and `tests/store/test_plans.py`, `tests/maintenance/test_plans.py` and `tests/plans/` (the index is "
-        "the one that is used).",
+        "reading of the admin: one file a statement in the folders `sql` of `django_pgbroker/store/`, whole and ready "
+        "to be pasted into psql. The headers are held to the truth by tests: `tests/store/test_headers.py` "
+        "(parameters, moves, tables, indexes), and `tests/store/test_plans.py`, `tests/maintenance/test_plans.py` and "
+        "`tests/plans/` (the index is the one that is used).",
         _table(
             ("statement", "purpose"),
             ((f"[`{each.name}`](#{each.name})", each.header["purpose"]) for each in known),
@@ -150,8 +150,8 @@ _FIELDS = ("params", "returns", "moves", "locks", "index")
 def _users(name: str) -> str:
     """The modules of the store that run a statement; ``tests/test_architecture.py`` sees that there is one."""
     quoted = re.compile(rf'"{name}"')
-    users = [path.name for path in sorted(STORE.glob("*.py")) if quoted.search(path.read_text(encoding="utf-8"))]
-    return ", ".join(f"`store/{user}`" for user in users)
+    users = [path for path in sorted(STORE.rglob("*.py")) if quoted.search(path.read_text(encoding="utf-8"))]
+    return ", ".join(f"`store/{user.relative_to(STORE).as_posix()}`" for user in users)
 
 
 def _moves() -> Iterator[tuple[str, str, str]]:

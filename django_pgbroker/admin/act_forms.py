@@ -1,16 +1,17 @@
 """What a confirmation page asks for: a reason, and the values that a verb needs. Named by the acts of the screens."""
 
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any
 
 from django import forms
 from django.utils import timezone
 
-from django_pgbroker.conf import LONGEST_AGEING_SECONDS
 from django_pgbroker.domain.options import LONGEST_TEXT
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY, LOWEST_PRIORITY
+from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
 from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.models import Queue
+from django_pgbroker.operations.failures.error_groups import LONGEST_NOTE
 
 #: A longer list of queues helps nobody.
 LONGEST_LIST = 1_000
@@ -22,6 +23,11 @@ class MomentField(forms.DateTimeField):
     def __init__(self, **options: Any) -> None:
         widget = forms.DateTimeInput(attrs={"type": "datetime-local"}, format="%Y-%m-%dT%H:%M")
         super().__init__(required=False, widget=widget, **options)
+
+    def to_python(self, value: Any) -> datetime | None:
+        """Aware, also where ``USE_TZ`` is off and Django leaves it naive."""
+        read = super().to_python(value)
+        return timezone.make_aware(read) if read is not None and timezone.is_naive(read) else read
 
     def get_bound_field(self, form: forms.BaseForm, field_name: str) -> forms.BoundField:
         """With the zone of this request in the help."""
@@ -65,7 +71,7 @@ def check_ahead(moment: datetime | None) -> datetime | None:
     Raises:
         ValidationError: it has passed.
     """
-    if moment is not None and moment <= timezone.now():
+    if moment is not None and moment <= datetime.now(UTC):
         raise forms.ValidationError("This time has passed.")
     return moment
 
@@ -154,6 +160,18 @@ class AgeingForm(ReasonForm):
     def fill(self, subject: Any) -> None:
         """Begin with what it is."""
         self.fields["ageing_seconds"].initial = subject.ageing_seconds
+
+
+class NoteForm(ReasonForm):
+    """What is known about an error."""
+
+    note = forms.CharField(
+        required=False, max_length=LONGEST_NOTE, widget=forms.Textarea(attrs={"rows": 6}), help_text="Empty: no note."
+    )
+
+    def fill(self, subject: Any) -> None:
+        """Begin with the note that is there."""
+        self.fields["note"].initial = subject.note
 
 
 class ResizeForm(ReasonForm):

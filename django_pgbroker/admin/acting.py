@@ -25,6 +25,7 @@ from django_pgbroker.admin.choice import (
 )
 from django_pgbroker.admin.confirmation import CONFIRMED, confirm_or_carry_out
 from django_pgbroker.admin.display import is_key
+from django_pgbroker.admin.filters import RunGroupFilter
 from django_pgbroker.admin.keyset import AFTER, BEFORE
 from django_pgbroker.admin.screen import ReadOnlyScreen
 from django_pgbroker.domain.errors import PgbrokerError
@@ -120,6 +121,8 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         known = {*self.filter_names(), "q", BEFORE, AFTER, ERROR_FLAG}
         if unknown := sorted(set(request.GET) - known):
             return f"This list has no filter {unknown[0][:40]!r}. Nothing was done: choose a filter beside the list."
+        if request.GET.get(RunGroupFilter.parameter_name):
+            return "All members of a run group are meant by the buttons on its own page. Nothing was done."
         if not self.is_filtered(request):
             return f"That would be all {self.opts.verbose_name_plural}. Nothing was done: choose a filter first."
         return ""

@@ -18,26 +18,31 @@ from django_pgbroker.admin.display import (
     badge,
     breakable,
     duration_between,
+    error_link,
     exact_moment,
     job_type,
     link,
     moment,
     pretty_json,
 )
-from django_pgbroker.admin.filters import FinishedStateFilter, JobTypeFilter, QueueFilter
+from django_pgbroker.admin.filters import FinishedStateFilter, JobTypeFilter, QueueFilter, RunGroupFilter
 from django_pgbroker.admin.job_sections import (
     describe_job,
     execution_sections,
     origin_facts,
     payload_sections,
+    retry_sections,
     shorten_error,
 )
 from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.progress import memory_sections, progress_section, read_archived
+from django_pgbroker.admin.schedules.occurrence_section import occurrence_sections
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
+from django_pgbroker.admin.workflows.dependency_sections import dependency_sections
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
-from django_pgbroker.models import ArchivedJob, Queue
+from django_pgbroker.models import ArchivedJob, Job, Queue
+from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.operations.audit_log import AuditQuery
 
 
@@ -49,15 +54,21 @@ class ArchivedJobScreen(ActingScreen):
 
     states = FINISHED_STATES
 
+    filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id"}
     list_display = ["number", "state_badge", job_type, "queue", "attempts", "finished", "ending"]
-    list_filter: ClassVar[tuple[type[SimpleListFilter], ...]] = (FinishedStateFilter, QueueFilter, JobTypeFilter)
+    list_filter: ClassVar[tuple[type[SimpleListFilter], ...]] = (
+        FinishedStateFilter,
+        RunGroupFilter,
+        QueueFilter,
+        JobTypeFilter,
+    )
     list_defer = ("arguments", "headers", "result", "error_message", "progress")
     note = "Jobs that have ended, the latest enqueued first."
     empty_note = "No job has finished yet."
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With names joined, and the start of the error for the list."""
-        rows = super().get_queryset(request).select_related("queue", "job_type", "tenant")
+        rows = with_titles(super().get_queryset(request).select_related("queue", "job_type", "tenant", "run_group"))
         with_start: Rows = rows.annotate(error_start=Left("error_message", 200))
         return with_start
 
@@ -74,8 +85,8 @@ class ArchivedJobScreen(ActingScreen):
         return {"queue": row.queue.name, "tenant": row.tenant.name}
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Dead letters have a partition of their own; the other states and the names have no index."""
-        return chosen == {"state": str(JobState.DEAD.value)}
+        """Dead letters have a partition of their own, and groups an index; the other states and the names have none."""
+        return chosen == {"state": str(JobState.DEAD.value)} or chosen.keys() == {"run_group"}
 
     @admin.display(description="job")
     def number(self, job: ArchivedJob) -> int:
@@ -107,11 +118,18 @@ class ArchivedJobScreen(ActingScreen):
         sections = [Section("Job", self._facts(obj))]
         if obj.error_class or obj.reason:
             facts = [("Error", breakable(obj.error_class or NOTHING)), ("Reason", obj.reason or NOTHING)]
+            if obj.culprit_id is not None:
+                facts.append(("Because of", link(self.admin_site, Job, obj.culprit_id, f"job {obj.culprit_id}")))
+            if obj.fingerprint is not None:
+                facts.append(("All of this error", error_link(self.admin_site, obj.fingerprint)))
             sections.append(Section("Why it ended", facts, text=obj.error_message))
+        sections += occurrence_sections(self.admin_site, obj, obj)
+        sections += dependency_sections(self.admin_site, request, obj)
         if obj.progress is not None:
             sections.append(progress_section(read_archived(obj.progress), None, obj.read_at))
         if obj.state == JobState.DEAD:
             sections += memory_sections(obj.pk)
+            sections += retry_sections(obj, obj)
         sections.append(Section("Times", _times(obj)))
         sections += execution_sections(self.admin_site, request, obj.pk)
         sections += audit_sections(self.admin_site, request, AuditQuery(job_id=obj.pk), obj.read_at)
@@ -128,7 +146,7 @@ class ArchivedJobScreen(ActingScreen):
             ("Attempts", self.attempts(job)),
             ("Worker deaths", job.deaths),
             ("Interruptions", job.interruptions),
-            *origin_facts(job, job),
+            *origin_facts(self.admin_site, job, job),
         ]
 
 

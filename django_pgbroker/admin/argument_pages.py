@@ -149,10 +149,10 @@ def _answer_about_one(  # noqa: PLR0917
     fields = list_fields(job_type, stored)
     title = f"{verb.label}: {screen.phrase_of(job)}"
     context: dict[str, Any] = {"submit": "Save" if verb is EDIT_JOB else verb.label, "back_url": screen.page_url(pk)}
-    mark = _mark(stored)
+    seen = mark_of(stored)
     if verb is EDIT_JOB:
-        context["hidden"] = [(STORED, mark)]
-    is_outdated = verb is EDIT_JOB and request.POST.get(STORED, mark) != mark
+        context["hidden"] = [(STORED, seen)]
+    is_outdated = verb is EDIT_JOB and request.POST.get(STORED, seen) != seen
     if is_outdated:
         words = "Somebody changed the arguments meanwhile. Nothing was saved: these are the new ones."
         screen.message_user(request, words, messages.ERROR)
@@ -192,7 +192,7 @@ def _reason(form: ArgumentsForm) -> str | None:
     return form.cleaned_data["reason"] or None
 
 
-def _mark(arguments: dict[str, Any]) -> str:
+def mark_of(arguments: dict[str, Any]) -> str:
     """Differs when the arguments do."""
     return hashlib.sha256(json.dumps(arguments, sort_keys=True).encode()).hexdigest()
 

@@ -19,6 +19,9 @@ _FOUND_ACTS = 1_000
 #: So many of the jobs of an entry are named on the list.
 _NAMED_JOBS = 3
 
+#: What an entry may be about, besides jobs and run groups. A name beside it says more than a number.
+_KINDS = ("queue", "error", "breaker", "job_type", "signal", "schedule", "worker")
+
 
 @admin.register(AuditEntry)
 class AuditEntryScreen(ReadOnlyScreen):
@@ -77,11 +80,12 @@ def describe_target(target: Any) -> str:
     """The target of an entry in words: ``job 7``, ``queue mail``, ``jobs 1, 2, 3 …``."""
     if not isinstance(target, dict):
         return NOTHING
-    if queue := target.get("queue"):
-        return f"queue {queue}"
-    if "worker" in target:
-        return f"worker {target.get('name') or target['worker']}"
+    for kind in _KINDS:
+        if kind in target:
+            return f"{kind.replace('_', ' ')} {target.get('name') or target[kind]}"
     jobs = target.get("jobs") or []
+    if not jobs and "run_group" in target:
+        return f"run group {target['name']}"
     if not jobs:
         return "what a filter found" if "filter" in target else NOTHING
     named = ", ".join(str(job) for job in jobs[:_NAMED_JOBS])

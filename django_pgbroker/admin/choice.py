@@ -70,6 +70,24 @@ def choose_jobs(jobs: Sequence[Any], gone: int, name: str, back_url: str, action
     )
 
 
+def choose_named(rows: Sequence[Any], gone: int, name: str, back_url: str, action: str) -> Choice:
+    """A selection of rows with names of their own; arguments as for ``choose_jobs``."""
+    named = [row.name for row in rows[:_NAMED_ROWS]]
+    if len(rows) > _NAMED_ROWS:
+        named.append(f"and {len(rows) - _NAMED_ROWS:,} more")
+    number = count_words(len(rows), name)
+    return Choice(
+        [row.pk for row in rows],
+        number,
+        back_url,
+        rows=named,
+        short=number,
+        remark=describe_gone(gone, name) if gone else "",
+        hidden=[("action", action), ("index", "0"), *(("_selected_action", str(row.pk)) for row in rows)],
+        is_many=True,
+    )
+
+
 def describe_gone(count: int, name: str) -> str:
     """What to say of selected rows that the list does not have."""
     return f"{count_words(count, name)} {'is' if count == 1 else 'are'} not on this list any more, and left alone."
@@ -90,6 +108,7 @@ def read_filter(states: frozenset[JobState], filters: dict[str, str]) -> JobFilt
         states=tuple(sorted(state.label for state in states)),
         queue=_find_name(Queue, filters.get("queue")),
         job_type=_find_name(JobType, filters.get("job_type")),
+        fingerprint=filters.get("fingerprint"),
     )
 
 
@@ -103,6 +122,7 @@ def describe_filter(chosen: JobFilter, matches: Matches, name: str) -> str:
     """
     where = f" in queue {chosen.queue}" if chosen.queue else ""
     what = f" of type {chosen.job_type}" if chosen.job_type else ""
+    why = f" of error {chosen.fingerprint}" if chosen.fingerprint else ""
     if matches.is_exact:
         number = count_words(matches.count, name)
     elif matches.count > MOST_AT_ONCE:
@@ -112,7 +132,7 @@ def describe_filter(chosen: JobFilter, matches: Matches, name: str) -> str:
     else:
         # the count ended at a bound of the rows it looks at
         number = f"at least {count_words(matches.count, name)}"
-    return f"{number}{what}{where}"
+    return f"{number}{what}{why}{where}"
 
 
 def remark_on_matches(matches: Matches, name: str) -> str:

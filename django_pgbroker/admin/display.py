@@ -1,8 +1,10 @@
 """How stored values look on a screen. Every stored value is escaped, and none ever becomes a link target."""
 
 import json
+import re
 from datetime import UTC, datetime
 from typing import Any
+from urllib.parse import urlencode
 
 from django.contrib.admin import AdminSite, display
 from django.db.models import Model
@@ -11,6 +13,8 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 
 from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.models import ErrorGroup
 
 #: What stands where there is no value.
 NOTHING = "\N{EN DASH}"
@@ -21,19 +25,20 @@ def is_key(text: str) -> bool:
     return text.isascii() and text.isdigit() and len(text) < 19
 
 
-def badge(label: str) -> SafeString:
+def badge(label: str, tone: str = "") -> SafeString:
     """A state, outcome or presence as a coloured word.
 
     Args:
         label: the ``label`` of one of the project's enums, which the stylesheet knows; never a stored text.
+        tone: the label whose colour it has, where that is another one.
     """
-    return format_html('<span class="pgb-badge pgb-{}">{}</span>', label.replace("_", "-"), label.replace("_", " "))
+    look = (tone or label).replace("_", "-")
+    return format_html('<span class="pgb-badge pgb-{}">{}</span>', look, label.replace("_", " "))
 
 
 def breakable(name: str) -> SafeString:
-    """A dotted name that breaks behind its dots where it does not fit, before it breaks inside a word."""
-    *heads, tail = name.split(".")
-    pieces = [f"{head}." for head in heads] + [tail]
+    """A name that breaks behind dots and underscores where it does not fit, before it breaks inside a word."""
+    pieces = re.split(r"(?<=[._])(?=[^._])", name)
     return format_html_join(SafeString("<wbr>"), "{}", ((piece,) for piece in pieces))
 
 
@@ -90,13 +95,20 @@ def list_link(site: AdminSite, model: type[Model], text: object, **filters: obje
     return _link(site, f"{model._meta.app_label}_{model._meta.model_name}_changelist", text, **filters)
 
 
+def error_link(site: AdminSite, fingerprint: int | None) -> SafeString | str:
+    """A link from a failure to the error that it belongs to."""
+    if fingerprint is None or fingerprint <= 0:
+        return NOTHING
+    return link(site, ErrorGroup, fingerprint, write_fingerprint(fingerprint))
+
+
 def _link(site: AdminSite, name: str, text: object, *args: object, **query: object) -> SafeString | str:
     try:
         url = reverse(f"admin:{name}", args=args, current_app=site.name)
     except NoReverseMatch:
         return str(text)
     if query:
-        url += "?" + "&".join(f"{key}={int(str(value))}" for key, value in query.items())
+        url += "?" + urlencode(query)
     return format_html('<a href="{}">{}</a>', url, text)
 
 

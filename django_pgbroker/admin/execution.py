@@ -13,6 +13,7 @@ from django_pgbroker.admin.display import (
     breakable,
     duration,
     duration_between,
+    error_link,
     exact_moment,
     is_key,
     job_type,
@@ -105,7 +106,7 @@ class ExecutionScreen(ReadOnlyScreen):
             facts = [
                 ("Error", breakable(obj.error_class or NOTHING)),
                 ("Reason", obj.reason or NOTHING),
-                ("Fingerprint", NOTHING if obj.fingerprint is None else obj.fingerprint),
+                ("All of this error", error_link(self.admin_site, obj.fingerprint)),
             ]
             sections.append(Section("Why it ended", facts, text=obj.error_message))
         if obj.traceback:

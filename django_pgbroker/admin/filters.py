@@ -4,13 +4,14 @@ from typing import Any
 
 from django.contrib.admin import ModelAdmin, SimpleListFilter
 from django.contrib.admin.options import IncorrectLookupParameters
-from django.db.models import Model, QuerySet
+from django.db.models import Model, Q, QuerySet
 from django.http import HttpRequest
 
 from django_pgbroker.admin.display import is_key
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, Outcome
 from django_pgbroker.domain.verbs import VERBS
-from django_pgbroker.models import AuditEntry, JobType, Queue
+from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
+from django_pgbroker.models.querysets import in_group
 
 #: A longer list of names helps nobody; ids beyond it still work in a link.
 _LONGEST_LIST = 300
@@ -19,7 +20,7 @@ _LONGEST_LIST = 300
 _LATEST_ACTS = 1_000
 
 
-class _IdFilter(SimpleListFilter):
+class IdFilter(SimpleListFilter):
     """Compares one small-integer or link column with the chosen number."""
 
     column: str
@@ -34,7 +35,7 @@ class _IdFilter(SimpleListFilter):
         return queryset.filter(**{self.column: int(chosen)})
 
 
-class LiveStateFilter(_IdFilter):
+class LiveStateFilter(IdFilter):
     """By the state of a live job."""
 
     title = parameter_name = column = "state"
@@ -44,7 +45,7 @@ class LiveStateFilter(_IdFilter):
         return [(str(state.value), state.label) for state in sorted(LIVE_STATES)]
 
 
-class FinishedStateFilter(_IdFilter):
+class FinishedStateFilter(IdFilter):
     """By the state that a job ended in."""
 
     title = parameter_name = column = "state"
@@ -54,7 +55,7 @@ class FinishedStateFilter(_IdFilter):
         return [(str(state.value), state.label) for state in sorted(FINISHED_STATES)]
 
 
-class OutcomeFilter(_IdFilter):
+class OutcomeFilter(IdFilter):
     """By the outcome of an execution."""
 
     title = parameter_name = column = "outcome"
@@ -65,7 +66,7 @@ class OutcomeFilter(_IdFilter):
         return [(str(outcome.value), outcome.label.replace("_", " ")) for outcome in recorded]
 
 
-class _NameFilter(_IdFilter):
+class NameFilter(IdFilter):
     """By a name that stands in a small table of its own."""
 
     names: type[Model]
@@ -76,7 +77,7 @@ class _NameFilter(_IdFilter):
         return [(str(pk), name) for pk, name in rows]
 
 
-class QueueFilter(_NameFilter):
+class QueueFilter(NameFilter):
     """By queue."""
 
     title = parameter_name = "queue"
@@ -84,13 +85,39 @@ class QueueFilter(_NameFilter):
     names = Queue
 
 
-class JobTypeFilter(_NameFilter):
+class JobTypeFilter(NameFilter):
     """By job type."""
 
     title = "job type"
     parameter_name = "job_type"
     column = "job_type_id"
     names = JobType
+
+
+class RunGroupFilter(IdFilter):
+    """By run group. Groups are many: none is offered, but pages of groups link to it, and it can be taken off."""
+
+    title = "run group"
+    parameter_name = "run_group"
+    column = "run_group_id"
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        """The members of the chosen group."""
+        chosen = self.value()
+        if chosen is None:
+            return queryset
+        if not is_key(chosen):
+            raise IncorrectLookupParameters(f"{chosen!r} is no {self.title}")
+        return in_group(queryset, int(chosen))
+
+    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        """The chosen one."""
+        chosen = request.GET.get(self.parameter_name, "")
+        if not is_key(chosen):
+            # an impossible one is refused by the query, and not passed over
+            return [(chosen, chosen)] if chosen else []
+        name = RunGroup.objects.filter(pk=int(chosen)).values_list("name", flat=True).first()
+        return [(chosen, name or f"#{chosen}")]
 
 
 class StoppedFilter(SimpleListFilter):
@@ -108,7 +135,24 @@ class StoppedFilter(SimpleListFilter):
         return queryset if self.value() is None else queryset.filter(stopped_at__isnull=self.value() != "1")
 
 
-class _WordFilter(SimpleListFilter):
+class SwitchFilter(SimpleListFilter):
+    """Those for which something holds, or those for which it does not."""
+
+    condition: Q
+    words: tuple[str, str]
+
+    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        """Two choices."""
+        return [("1", self.words[0]), ("0", self.words[1])]
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        """The rows of the chosen kind."""
+        if self.value() is None:
+            return queryset
+        return queryset.filter(self.condition if self.value() == "1" else ~self.condition)
+
+
+class WordFilter(SimpleListFilter):
     """Compares one column of text with the chosen word; any word works in a link."""
 
     column: str
@@ -123,7 +167,7 @@ class _WordFilter(SimpleListFilter):
         return queryset.filter(**{self.column: chosen})
 
 
-class ActFilter(_WordFilter):
+class ActFilter(WordFilter):
     """By verb."""
 
     title = "act"
@@ -134,7 +178,7 @@ class ActFilter(_WordFilter):
         return [(verb.name, verb.name) for verb in VERBS]
 
 
-class ActorFilter(_WordFilter):
+class ActorFilter(WordFilter):
     """By who did it."""
 
     title = "actor"
@@ -146,7 +190,7 @@ class ActorFilter(_WordFilter):
         return [(actor, actor) for actor in sorted(set(latest))]
 
 
-class SourceFilter(_WordFilter):
+class SourceFilter(WordFilter):
     """By where the wish came from."""
 
     title = "source"

@@ -1,7 +1,7 @@
 """The screen of live jobs."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import Any, ClassVar
 
 from django.contrib import admin
 from django.contrib.admin.utils import unquote
@@ -15,16 +15,29 @@ from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.argument_pages import with_argument_pages, with_enqueue
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, is_key, job_type, link, moment
-from django_pgbroker.admin.filters import JobTypeFilter, LiveStateFilter, QueueFilter
-from django_pgbroker.admin.job_sections import describe_job, execution_sections, origin_facts, payload_sections
+from django_pgbroker.admin.failures.job_type import describe_bars
+from django_pgbroker.admin.filters import JobTypeFilter, LiveStateFilter, QueueFilter, RunGroupFilter
+from django_pgbroker.admin.job_sections import (
+    describe_job,
+    execution_sections,
+    origin_facts,
+    payload_sections,
+    retry_sections,
+)
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.progress import memory_sections, progress_cell, progress_section
+from django_pgbroker.admin.schedules.occurrence_section import occurrence_sections
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
+from django_pgbroker.admin.workflows.dependency_sections import dependency_sections
 from django_pgbroker.domain.states import LIVE_STATES, JobState, ParkedReason
 from django_pgbroker.models import ArchivedJob, Job, JobProgress, Queue, Worker
+from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.operations.audit_log import AuditQuery
+
+#: Reasons of which a page tells more.
+_BARRED = (ParkedReason.QUARANTINE, ParkedReason.BREAKER)
 
 
 class JobChangeList(KeysetChangeList):
@@ -46,14 +59,16 @@ class JobScreen(ActingScreen):
 
     states = LIVE_STATES
 
+    filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id"}
     list_display = ("number", "state_badge", job_type, "queue", "attempts", "due", "progress_bar", "worker_link")
-    list_filter = (LiveStateFilter, QueueFilter, JobTypeFilter)
+    list_filter = (LiveStateFilter, RunGroupFilter, QueueFilter, JobTypeFilter)
     note = "Jobs that wait or run, the latest first. Finished ones are in the archive."
     empty_note = "No job waits or runs."
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With names, worker and progress joined."""
-        return super().get_queryset(request).select_related("queue", "job_type", "tenant", "worker", "progress")
+        joined = ("queue", "job_type", "tenant", "worker", "progress", "run_group")
+        return with_titles(super().get_queryset(request).select_related(*joined))
 
     def phrase_of(self, row: Any) -> str:
         """With its job type and queue."""
@@ -68,8 +83,8 @@ class JobScreen(ActingScreen):
         return {"queue": row.queue.name, "tenant": row.tenant.name}
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Every state has a partial index, and those of the waiting states lead with the queue."""
-        return "state" in chosen and set(chosen) <= {"state", "queue"}
+        """Every state has a partial index, and those of the waiting states lead with the queue; groups have one."""
+        return chosen.keys() == {"run_group"} or ("state" in chosen and set(chosen) <= {"state", "queue"})
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         """Without a column that would be empty."""
@@ -135,9 +150,12 @@ class JobScreen(ActingScreen):
             sections.append(progress_section(progress.told, progress.updated_at, obj.read_at))
         if obj.is_tracked:
             sections += memory_sections(obj.pk)
+        sections += occurrence_sections(self.admin_site, obj, payload)
+        sections += dependency_sections(self.admin_site, request, obj)
         sections.append(Section("Times", _times(obj)))
         if obj.lease_token is not None:
             sections.append(Section("Lease", self._lease(obj)))
+        sections += retry_sections(obj, payload)
         sections += execution_sections(self.admin_site, request, obj.pk)
         sections += audit_sections(self.admin_site, request, AuditQuery(job_id=obj.pk), obj.read_at)
         return sections + (payload_sections(payload) if payload else [])
@@ -152,17 +170,19 @@ class JobScreen(ActingScreen):
             ("Worker deaths", job.deaths),
             ("Interruptions", job.interruptions),
             ("Time-out", f"{job.timeout_seconds} s" if job.timeout_seconds else NOTHING),
-            *origin_facts(job, payload),
+            *origin_facts(self.admin_site, job, payload),
         ]
         if job.parked_reason is not None:
             facts.insert(1, ("Parked for", _parked_words(job.parked_reason)))
+        if job.parked_reason in _BARRED:
+            facts.insert(2, ("Waits for", describe_bars(self.admin_site, job)))
         if job.cancel_requested_at is not None:
             facts[1:1] = [
                 ("Cancel requested", exact_moment(job.cancel_requested_at, job.read_at)),
                 ("Cancel requested by", f"{job.cancel_requested_by}: {job.cancel_reason or 'no reason given'}"),
             ]
         if job.unmet:
-            facts.insert(1, ("Waits for", f"{job.unmet} unfinished dependencies"))
+            facts.insert(1, ("Waits for", "1 dependency" if job.unmet == 1 else f"{job.unmet:,} dependencies"))
         return facts
 
     def _lease(self, job: Any) -> list[tuple[str, Any]]:

@@ -8,8 +8,9 @@ from django.http import HttpRequest
 from django_pgbroker.admin.display import NOTHING, badge, duration, duration_between, link, moment, pretty_json
 from django_pgbroker.admin.section import Section, Table
 from django_pgbroker.domain.states import Outcome
-from django_pgbroker.models import Execution, Worker
+from django_pgbroker.models import Execution, RunGroup, Worker
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.failures.retry_outlook import foresee_retries
 
 #: Executions listed on a job's page; the list of executions, searched by the job, has all.
 SHOWN_EXECUTIONS = 50
@@ -20,10 +21,11 @@ def describe_job(job: Any) -> str:
     return f"job {job.pk} ({job.job_type.name}, queue {job.queue.name})"
 
 
-def origin_facts(job: Any, carrier: Any) -> list[tuple[str, Any]]:
-    """Who asked for the job, in which trace.
+def origin_facts(site: AdminSite, job: Any, carrier: Any) -> list[tuple[str, Any]]:
+    """Who asked for the job, in which trace, in which run group.
 
     Args:
+        site: for the link.
         job: a live or archived job.
         carrier: the row with its correlation id and creator: its payload, or the archived job itself; may be ``None``.
     """
@@ -31,8 +33,15 @@ def origin_facts(job: Any, carrier: Any) -> list[tuple[str, Any]]:
         ("Tenant", job.tenant.name),
         ("Created by", getattr(carrier, "created_by", None) or NOTHING),
         ("Correlation id", getattr(carrier, "correlation_id", None) or NOTHING),
-        ("Run group", job.run_group_id or NOTHING),
+        ("Run group", _link_group(site, job)),
+        *((title, text) for title, text in (("Name in its group", job.title), ("Key", job.key)) if text),
     ]
+
+
+def _link_group(site: AdminSite, job: Any) -> Any:
+    if job.run_group_id is None:
+        return NOTHING
+    return link(site, RunGroup, job.run_group_id, job.run_group.name if job.run_group else f"#{job.run_group_id}")
 
 
 def payload_sections(carrier: Any) -> list[Section]:
@@ -41,6 +50,17 @@ def payload_sections(carrier: Any) -> list[Section]:
     if carrier.headers:
         sections.append(Section("Headers", text=pretty_json(carrier.headers)))
     return sections
+
+
+def retry_sections(job: Any, carrier: Any) -> list[Section]:
+    """How the job waits when it fails, where that is known."""
+    outlook = foresee_retries(job, carrier)
+    if outlook is None:
+        return []
+    facts = [("Policy", outlook.policy)]
+    if outlook.waits:
+        facts.append(("Next waits", outlook.next_waits))
+    return [Section("Retry", facts=facts)]
 
 
 def execution_sections(site: AdminSite, request: HttpRequest, job_id: int) -> list[Section]:

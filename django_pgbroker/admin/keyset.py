@@ -25,6 +25,10 @@ class KeysetScreen(Protocol):
 
     key: Sequence[str]
     list_defer: Sequence[str]
+    filter_order: Mapping[str, str]
+
+    def serves_search(self, term: str) -> bool:
+        """Whether this search needs no window."""
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
         """Whether these filters need no window."""
@@ -45,6 +49,7 @@ class KeysetChangeList(ChangeList):
 
     newer_query: str | None = None
     older_query: str | None = None
+    order: Sequence[str] = ()
     newest_query: str | None = None
     is_windowed = False
     window_rows = WINDOW_ROWS
@@ -71,8 +76,11 @@ class KeysetChangeList(ChangeList):
         return cast("KeysetScreen", self.model_admin)
 
     def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
-        """The key and nothing else: another order would have to sort the table."""
-        return [f"-{name}" for name in self.screen.key]
+        """That of an index and nothing else: another order would have to sort the table."""
+        leading = [column for name, column in self.screen.filter_order.items() if request.GET.get(name)]
+        # what the index that serves a filter has before the key is the same in all rows
+        self.order = [*leading, *self.screen.key]
+        return [f"-{name}" for name in self.order]
 
     def get_ordering_field_columns(self) -> dict[int, Literal["asc", "desc"]]:
         """No column is drawn as sortable."""
@@ -107,7 +115,7 @@ class KeysetChangeList(ChangeList):
         reached = self._beyond(after, "gt")
         window = self._find_window(reached, "gt")
         within = Q() if window.edge is None else Q(**{f"{self._lead}__lte": window.edge})
-        rows = list(self.queryset.filter(reached, within).order_by(*self.screen.key)[: self.list_per_page + 1])
+        rows = list(self.queryset.filter(reached, within).order_by(*self.order)[: self.list_per_page + 1])
         shown = rows[: self.list_per_page][::-1]
         if len(rows) > len(shown):
             self._link_newer(self._key_of(shown[0]))
@@ -120,7 +128,10 @@ class KeysetChangeList(ChangeList):
         """Bound what a filter without an index may read, from the position on."""
         specs = [spec for spec in self.filter_specs if isinstance(spec, SimpleListFilter)]
         chosen = {str(spec.parameter_name): value for spec in specs if (value := spec.value()) is not None}
-        self.is_windowed = bool(chosen) and not self.query and not self.screen.index_serves(chosen)
+        if self.query:
+            self.is_windowed = not self.screen.serves_search(self.query)
+        else:
+            self.is_windowed = bool(chosen) and not self.screen.index_serves(chosen)
         if not self.is_windowed:
             return Window(None, goes_on=False)
         order, outermost = ("-", Min(self._lead)) if direction == "lt" else ("", Max(self._lead))
@@ -128,7 +139,8 @@ class KeysetChangeList(ChangeList):
         looked_at = everything.filter(reached).values(self._lead)[: self.window_rows]
         edge = looked_at.aggregate(edge=outermost)["edge"]
         behind = Q(**{f"{self._lead}__{direction}": edge})
-        return Window(edge, goes_on=edge is not None and everything.filter(behind).values(self._lead)[:1].exists())
+        # in order, and so by the index: exists() would drop the order and go through the table
+        return Window(edge, goes_on=edge is not None and bool(everything.filter(behind).values(self._lead)[:1]))
 
     @property
     def _lead(self) -> str:

@@ -24,7 +24,7 @@ _SHOWN_CHARACTERS = 120
 
 def progress_cell(told: Progress) -> SafeString:
     """One job's progress in a list: a bar with its percentage, or what is done, and the stage."""
-    amount = _write_amount(told.done) if told.percent is None else _draw_bar(told.percent)
+    amount = _write_amount(told.done) if told.percent is None else draw_bar(told.percent)
     stage = told.stage or ""
     return format_html('{} <span class="pgb-quiet" title="{}">{}</span>', amount, stage, _shorten(stage, 40))
 
@@ -43,7 +43,7 @@ def progress_section(told: Progress, updated_at: datetime | None, read_at: datet
         ("Stage", told.stage or NOTHING),
     ]
     if told.percent is not None:
-        facts.insert(0, ("Progress", _draw_bar(told.percent)))
+        facts.insert(0, ("Progress", draw_bar(told.percent)))
     if updated_at is not None:
         facts.append(("Told", exact_moment(updated_at, read_at)))
     return Section("Progress", facts)
@@ -79,10 +79,16 @@ def memory_sections(job_id: int) -> list[Section]:
     return sections
 
 
-def _draw_bar(percent: float) -> SafeString:
-    """Rounded down: only what is done is at 100."""
+def draw_bar(percent: float, tone: str = "") -> SafeString:
+    """Rounded down: only what is done is at 100.
+
+    Args:
+        percent: 0 to 100.
+        tone: ``completed`` or ``failed``, for its colour.
+    """
     return format_html(
-        '<span class="pgb-progress"><progress max="100" value="{}" aria-hidden="true"></progress> {} %</span>',
+        '<span class="pgb-progress {}"><progress max="100" value="{}" aria-hidden="true"></progress> {} %</span>',
+        f"pgb-bar-{tone}" if tone else "",
         f"{percent:.1f}",
         int(percent),
     )

@@ -3,7 +3,7 @@
 from typing import Any
 
 from django.contrib import admin
-from django.db.models import F, QuerySet
+from django.db.models import Exists, F, OuterRef, QuerySet
 from django.http import HttpRequest
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
@@ -12,14 +12,16 @@ from django_pgbroker.admin import queue_acts
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, list_link, moment
+from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, link, list_link, moment
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.offers import offers
+from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
 from django_pgbroker.domain.durations import describe_age
+from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.states import LIVE_STATES, JobState
 from django_pgbroker.domain.verbs import PURGE_QUEUE
-from django_pgbroker.models import Job, Queue
+from django_pgbroker.models import Breaker, Job, Queue
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.overview import STALE_AFTER_SECONDS, describe_count
 
@@ -76,10 +78,16 @@ class QueueScreen(ActingScreen):
         """Its name."""
         return f"Queue {obj.name}"
 
+    def get_queryset(self, request: HttpRequest) -> Rows:
+        """Each with whether a breaker holds it back."""
+        tripped = Breaker.objects.filter(queue_id=OuterRef("pk"), state__gt=0)
+        rows: Rows = super().get_queryset(request).annotate(is_held=Exists(tripped))
+        return rows
+
     @admin.display(description="status")
-    def status(self, queue: Queue) -> SafeString:
+    def status(self, queue: Any) -> SafeString:
         """Whether claims take from it."""
-        return badge("paused" if queue.is_paused else "active")
+        return badge("paused" if queue.is_paused else "held_by_breaker" if queue.is_held else "active")
 
     @admin.display(description="oldest wait")
     def oldest_wait(self, queue: Any) -> str:
@@ -145,6 +153,9 @@ class QueueScreen(ActingScreen):
             ("Ageing", f"one priority step per {obj.ageing_seconds} s of waiting"),
             ("Created", exact_moment(obj.created_at, obj.read_at)),
         ]
+        if breaker := Breaker.objects.filter(queue_id=obj.pk).first():
+            state = BreakerState(breaker.state).label
+            status.insert(1, ("Breaker", link(self.admin_site, Breaker, breaker.pk, f"{breaker.name}: {state}")))
         sections = [Section("Queue", status)]
         if obj.is_paused:
             paused = [

@@ -1,4 +1,8 @@
-"""What all screens share: read-only, search by id, paging by key, a detail page made of sections."""
+"""What all screens share: read-only, search by id, paging by key, a detail page made of sections.
+
+A list that links to tables which may be long reads them apart, by ``prefetch_related``: where the statistics were taken
+while a table was empty, a join goes through all of it for each row of the page.
+"""
 
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any, ClassVar, override
@@ -9,7 +13,7 @@ from django.db.models import Model, QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.utils.text import capfirst
 
-from django_pgbroker.admin.display import is_key
+from django_pgbroker.admin.display import NOTHING, is_key
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.section import Section
 from django_pgbroker.models.clock import Clock
@@ -29,6 +33,8 @@ class ReadOnlyScreen(_ModelAdmin):
     key: Sequence[str] = ("id",)
     #: The column that the search box compares with a number; empty: no search box.
     search_column = "id"
+    #: Filter to the column that the index serving it has before the key.
+    filter_order: ClassVar[Mapping[str, str]] = {}
     #: Columns that the list does not read.
     list_defer: Sequence[str] = ()
     #: One sentence above the list, and the one in place of an empty list.
@@ -37,6 +43,7 @@ class ReadOnlyScreen(_ModelAdmin):
 
     actions = None
     sortable_by = ()
+    empty_value_display = NOTHING
     list_per_page = 100
     show_full_result_count = False
     show_facets = ShowFacets.NEVER
@@ -47,6 +54,10 @@ class ReadOnlyScreen(_ModelAdmin):
 
     class Media:
         css = {"all": ("django_pgbroker/admin.css",)}
+
+    def serves_search(self, term: str) -> bool:
+        """Whether an index finds what the search box was given; else a page looks at a bounded number of rows."""
+        return True
 
     def has_add_permission(self, request: HttpRequest, obj: Model | None = None) -> bool:
         """Nobody adds rows by hand: that is what ``enqueue`` is for."""

@@ -4,6 +4,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from django.utils.safestring import SafeString
+
 
 @dataclass(frozen=True)
 class Table:
@@ -15,10 +17,15 @@ class Table:
 
 @dataclass(frozen=True)
 class Section:
-    """One titled part of a detail page: facts side by side, a block of text that scrolls, a table, a remark."""
+    """One titled part of a detail page: facts side by side, a text that scrolls, a table, a drawing, a remark."""
 
     title: str
     facts: Sequence[tuple[str, Any]] = ()
     text: str | None = None
     table: Table | None = None
+    drawing: SafeString | None = None
     remark: str = ""
+    #: Whether the text is somebody's words, whose lines are broken, and no output, whose lines are kept.
+    is_prose: bool = False
+    #: The colour of what is to be noticed: ``amber`` or ``red``.
+    tone: str = ""

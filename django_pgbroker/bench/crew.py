@@ -94,7 +94,12 @@ def start_crew(gateway: Gateway, assignment: Assignment, processes: int = 1) -> 
 
 
 def wait_until_completed(
-    gateway: Gateway, jobs: int, members: list[Member], tell: Callable[[int], None] = lambda _: None
+    gateway: Gateway,
+    jobs: int,
+    members: list[Member],
+    tell: Callable[[int], None] = lambda _: None,
+    *,
+    failures: int = 0,
 ) -> None:
     """Return when so many jobs are completed.
 
@@ -103,12 +108,13 @@ def wait_until_completed(
         jobs: how many.
         members: who works.
         tell: given the number of completed jobs every five seconds.
+        failures: how many executions are meant to fail before.
 
     Raises:
-        BenchError: a worker process ended, a job failed, or nothing was completed for a minute.
+        BenchError: a worker process ended, another execution failed, or nothing was completed for a minute.
     """
     done, moved_at, told_at = 0, time.monotonic(), time.monotonic()
-    while (now_done := count_completed(gateway)) < jobs:
+    while (now_done := count_completed(gateway, failures)) < jobs:
         now = time.monotonic()
         if now_done > done:
             done, moved_at = now_done, now
@@ -122,14 +128,14 @@ def wait_until_completed(
         time.sleep(0.05)
 
 
-def count_completed(gateway: Gateway) -> int:
+def count_completed(gateway: Gateway, failures: int = 0) -> int:
     """How many jobs are completed, by the counters: they are few, and written with each acknowledge.
 
     Raises:
-        BenchError: there are executions that ended in another way.
+        BenchError: more than ``failures`` executions ended in another way.
     """
     [(completed, others)] = gateway.connection.execute(_COUNTS, {"completed": int(Outcome.COMPLETED)}).fetchall()
-    if others:
+    if others > failures:
         raise BenchError(f"{others} executions failed or were lost; the figures would be worth nothing")
     return int(completed)
 

@@ -1,14 +1,15 @@
 """How fast one worker process empties a queue, beside a floor without a broker's work in it."""
 
+import math
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 
 from django_pgbroker.bench.crew import start_crew, wait_until_completed
 from django_pgbroker.bench.floor import drain_by_statements, run_in_plain_threads, seconds_of_drain
-from django_pgbroker.bench.handlers import make_atomic_handler, make_orm_handler, make_rows
+from django_pgbroker.bench.handlers import FAILS_EVERY, LAST_FAILURE, make_atomic_handler, make_orm_handler, make_rows
 from django_pgbroker.bench.process_figures import resident_mb
 from django_pgbroker.bench.report import Report, conditions, middle, rounded
-from django_pgbroker.bench.scratch import QUEUE, scratch_database, seed
+from django_pgbroker.bench.scratch import QUEUE, hold_back, scratch_database, seed
 from django_pgbroker.bench.worker_process import Assignment
 from django_pgbroker.operations.queues import pause_queue, resume_queue
 from django_pgbroker.runtime.announcer import announce
@@ -17,7 +18,7 @@ from django_pgbroker.store.gateway import Gateway
 _ACTOR = "pgbroker_bench"
 
 #: Handlers whose floor is the same worker with a handler that does nothing in a thread.
-_BESIDE_THREADS = ("async", "process", "middleware")
+_BESIDE_THREADS = ("async", "process", "middleware", "failing", "tripped")
 
 #: What the measured jobs can do, and where.
 HANDLERS = ("noop", "orm", "atomic", *_BESIDE_THREADS)
@@ -58,7 +59,8 @@ def measure_drain(
     For ``noop`` the floor claims and acknowledges 200 jobs at a time over one connection, with the same history kept
     and nothing in between: no threads, no handlers, no leases to renew. Both pay for the same rows. For ``orm`` and
     ``atomic`` it is the handler in a pool of as many threads, without any queue, for ``atomic`` in a transaction. For
-    ``async``, ``process`` and ``middleware`` it is the same worker with the same jobs in its threads.
+    ``async``, ``process``, ``middleware``, ``failing`` (one job in ten fails once) and ``tripped`` (as many jobs of
+    another type wait behind an open breaker) it is the same worker with the same jobs in its threads, and nothing else.
 
     Args:
         alias: its server is used, in a database of its own.
@@ -126,6 +128,8 @@ def drain_by_crew(
     """
     pause_queue(QUEUE, actor=_ACTOR, using=assignment.alias)
     seed(gateway, jobs, tell)
+    if assignment.handler == "tripped":
+        hold_back(gateway)
     with start_crew(gateway, assignment, processes) as members:
         process_ids = [member.process_id for member in members]
         memory_before = _memory(process_ids)
@@ -137,7 +141,8 @@ def drain_by_crew(
             memory = _memory(process_ids).get("rss_mb")
             tell(f"{done:,} of {jobs:,} jobs" + ("" if memory is None else f", {memory:,.1f} MB"))
 
-        wait_until_completed(gateway, jobs, members, tell_progress)
+        failures = math.ceil(min(jobs, LAST_FAILURE) / FAILS_EVERY) if assignment.handler == "failing" else 0
+        wait_until_completed(gateway, jobs, members, tell_progress, failures=failures)
         wal = (_wal_position(gateway) - wal_before) / jobs
         memory = _memory(process_ids)
     before = {"rss_before_mb": memory_before["rss_mb"]} if memory_before else {}

@@ -4,6 +4,7 @@ import random
 import time
 from collections.abc import Callable
 from functools import cache
+from itertools import count
 from multiprocessing.connection import Connection
 from typing import Any
 
@@ -17,6 +18,10 @@ ARGUMENTS = {"recipient": "somebody@example.org", "note": "x" * 100}
 
 ROWS = 1_000
 
+#: Of the jobs of the failing handler, one in so many.
+FAILS_EVERY = 10
+LAST_FAILURE = 20_000
+
 _ROW_TABLE = "pgbroker_bench_row"
 
 type Handler = Callable[[str, str], None]
@@ -28,6 +33,18 @@ def do_nothing(recipient: str, note: str) -> None:
 
 async def do_nothing_on_the_loop(recipient: str, note: str) -> None:
     """The same as a coroutine."""
+
+
+def make_failing_handler() -> Handler:
+    """A handler of which one call in ten fails, until so many jobs have been begun; the retries come after them."""
+    number = count()
+
+    def fail_now_and_then(recipient: str, note: str) -> None:
+        call = next(number)
+        if call % FAILS_EVERY == 0 and call < LAST_FAILURE:
+            raise ValueError("one job in ten fails")
+
+    return fail_now_and_then
 
 
 def make_orm_handler(alias: str) -> Handler:

@@ -24,6 +24,7 @@ from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
 QUEUE = "bench"
 SMALL_QUEUE = "bench_small"
 JOB_TYPE = "pgbroker_bench.job"
+HELD_TYPE = "pgbroker_bench.held"
 
 #: Jobs of one insert: a statement of a second, between two lines of progress.
 CHUNK = 100_000
@@ -44,10 +45,35 @@ select id, (select id from pgbroker.tenant where name = 'default'), %(queue_id)s
 from given
 """
 
+#: An open breaker, jobs that it has set aside, and some that have come since.
+_HOLD = """
+with held as (
+    insert into pgbroker.breaker (
+        name, job_type_ids, failure_count, failure_share, window_seconds, open_seconds, probe_count, state
+    )
+    select concat('type:', name), array[id], 5, 0.5, 60, 60, 1, 1
+    from pgbroker.job_type
+    where name = %(held_type)s
+    on conflict (name) do update set state = 1
+    returning job_type_ids[1] as type_id
+)
+insert into pgbroker.job (
+    tenant_id, queue_id, job_type_id, created_at, available_at, claim_order, state, parked_reason, parked_on
+)
+select tenant_id, queue_id, held.type_id, created_at, available_at, claim_order,
+    case when number <= 500 then 0 else 4 end, case when number > 500 then 6 end,
+    case when number > 500 then -held.type_id end
+from (select *, row_number() over (order by id) as number from pgbroker.job) as job
+cross join held
+"""
+
 _EMPTY = (
     "truncate pgbroker.job, pgbroker.job_payload, pgbroker.archived_job, pgbroker.execution, pgbroker.stat_minute",
     "vacuum (analyze) pgbroker.job, pgbroker.job_payload",
 )
+
+#: Those of the project, which migrate brings in: nothing of theirs may be due here.
+_FORGET_SCHEDULES = "truncate pgbroker.schedule, pgbroker.schedule_run restart identity"
 
 _MAY_CHECKPOINT = "select pg_has_role('pg_checkpoint', 'member')"
 
@@ -84,6 +110,7 @@ def scratch_database(alias: str) -> Iterator[Gateway]:
         declare_names(alias, [QUEUE, SMALL_QUEUE])
         gateway = open_bench_gateway(alias)
         try:
+            gateway.connection.execute(_FORGET_SCHEDULES, prepare=False)
             yield gateway
         finally:
             gateway.connection.close()
@@ -149,6 +176,13 @@ def add_jobs(gateway: Gateway, jobs: int, queue: str = QUEUE, tell: Callable[[st
         gateway.connection.execute(_SEED, {**params, "jobs": min(CHUNK, jobs - done)}, prepare=False)
         if done and done % 1_000_000 == 0:
             tell(f"seeded {done:,} of {jobs:,} jobs")
+
+
+def hold_back(gateway: Gateway) -> None:
+    """Beside the jobs that are there, as many of another type, which an open breaker holds back."""
+    named = "insert into pgbroker.job_type (name) values (%s) on conflict do nothing"
+    gateway.connection.execute(named, [HELD_TYPE], prepare=False)
+    gateway.connection.execute(_HOLD, {"held_type": HELD_TYPE}, prepare=False)
 
 
 def seed(gateway: Gateway, jobs: int, tell: Callable[[str], None] = lambda _: None) -> None:

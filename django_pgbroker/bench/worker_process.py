@@ -11,8 +11,15 @@ from typing import Any
 import django
 from django.db import connections
 
-from django_pgbroker.bench.handlers import do_nothing, do_nothing_on_the_loop, make_clock_handler, make_orm_handler
-from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, settings_for_bench
+from django_pgbroker.bench.handlers import (
+    do_nothing,
+    do_nothing_on_the_loop,
+    make_clock_handler,
+    make_failing_handler,
+    make_orm_handler,
+)
+from django_pgbroker.bench.scratch import HELD_TYPE, JOB_TYPE, QUEUE, settings_for_bench
+from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.maintenance.duties import DUTIES
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.registry import JobType, registry
@@ -112,14 +119,20 @@ def _register(assignment: Assignment, pipe: connection.Connection) -> None:
         import_module(PROCESS_JOB)
         return
     handler = _make_handler(assignment, pipe)
+    if assignment.handler == "tripped":
+        registry.register(JobType(name=HELD_TYPE, handler=do_nothing, queue=QUEUE))
     is_atomic = assignment.handler == "atomic"
-    registry.register(JobType(name=JOB_TYPE, handler=handler, queue=QUEUE, is_atomic=is_atomic))
+    registry.register(
+        JobType(name=JOB_TYPE, handler=handler, queue=QUEUE, is_atomic=is_atomic, retry_policy=Constant(0))
+    )
 
 
 def _make_handler(assignment: Assignment, pipe: connection.Connection) -> Callable[..., Any]:
     match assignment.handler:
         case "clock":
             return make_clock_handler(pipe)
+        case "failing":
+            return make_failing_handler()
         case "orm" | "atomic":
             return make_orm_handler(assignment.alias)
         case "async":

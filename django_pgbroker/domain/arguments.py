@@ -50,6 +50,10 @@ class HandlerSignature:
         return [parameter.name for parameter in self.parameters]
 
 
+#: Of what takes whatever is given by name.
+ANY_ARGUMENTS = HandlerSignature(parameters=(), positional=(), is_open=True, takes_context=False)
+
+
 def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
     """The handler's signature, with its annotations evaluated where that is possible.
 

@@ -99,10 +99,35 @@ class InvalidOption(PgbrokerError):
     code = "invalid_option"
 
 
+class InvalidSchedule(PgbrokerError):
+    """A schedule cannot be: an expression that is no cron, a time zone that does not exist, an end before its start.
+
+    Args:
+        field: what is at fault: ``minute``, ``day of month``, ``zone``, ``end`` …
+        reason: what is wrong and what to write instead.
+    """
+
+    code = "invalid_schedule"
+
+    def __init__(self, field: str, reason: str) -> None:
+        super().__init__(field, reason)
+        self.field = field
+        self.reason = reason
+
+    def __str__(self) -> str:
+        return f"{self.field}: {self.reason}"
+
+
 class JobNotFound(PgbrokerError):
     """There is no such job: it was never committed, or its history has been pruned."""
 
     code = "job_not_found"
+
+
+class ErrorGroupNotFound(PgbrokerError):
+    """There is no such group of errors: none with this fingerprint was seen, or it is forgotten."""
+
+    code = "error_group_not_found"
 
 
 class JobFinished(PgbrokerError):
@@ -129,6 +154,12 @@ class WorkerNotFound(PgbrokerError):
     code = "worker_not_found"
 
 
+class UnknownBreaker(PgbrokerError):
+    """There is no circuit breaker of this name; the message names similar ones."""
+
+    code = "unknown_breaker"
+
+
 class QueueNotServed(InvalidOption):
     """The worker does not serve this queue; the message names those that it does."""
 
@@ -142,9 +173,15 @@ class JobNotFinished(PgbrokerError):
 
 
 class ResultNotStored(PgbrokerError):
-    """The job completed, but its job type keeps no result."""
+    """The job completed, but its result was not kept, or is no longer in the history."""
 
     code = "result_not_stored"
+
+
+class TooManyResults(PgbrokerError):
+    """More parents completed than a handler can be given the results of."""
+
+    code = "too_many_results"
 
 
 class JobFailed(PgbrokerError):
@@ -169,3 +206,69 @@ class JobFailed(PgbrokerError):
     def __str__(self) -> str:
         cause = ": ".join(part for part in (self.error_class, self.message) if part)
         return f"job {self.job_id} is {self.state}" + (f" ({cause})" if cause else "")
+
+
+class DependencyRefused(PgbrokerError):
+    """A job cannot be tied to others as asked: the root of the errors below. Nothing has been stored."""
+
+    code = "dependency_refused"
+
+
+class MissingDependency(DependencyRefused):
+    """What a job is to wait for does not exist: never committed, misspelt, or its history is pruned."""
+
+    code = "missing_dependency"
+
+
+class AmbiguousDependency(DependencyRefused):
+    """A plain name means several things; the message lists them all as references to choose from."""
+
+    code = "ambiguous_dependency"
+
+
+class ForeignDependency(DependencyRefused):
+    """A job is to wait for, or be a member of, what belongs to another tenant or another database."""
+
+    code = "foreign_dependency"
+
+
+class SelfDependency(DependencyRefused):
+    """A member is to wait for its own run group, or for one that this group is a part of."""
+
+    code = "self_dependency"
+
+
+class CyclicDependency(DependencyRefused):
+    """A job is to wait for something that waits for the job's own run group already."""
+
+    code = "cyclic_dependency"
+
+
+class NameTaken(DependencyRefused):
+    """A name of a run group, a name within one, or a key is given to another already; names are given once."""
+
+    code = "name_taken"
+
+
+class GroupSealed(DependencyRefused):
+    """A sealed run group takes no more members."""
+
+    code = "group_sealed"
+
+
+class GroupNotFound(DependencyRefused):
+    """There is no such run group."""
+
+    code = "group_not_found"
+
+
+class ScheduleNotFound(PgbrokerError):
+    """There is no such schedule."""
+
+    code = "schedule_not_found"
+
+
+class ScheduleExists(PgbrokerError):
+    """The tenant has a schedule of this name already."""
+
+    code = "schedule_exists"

@@ -6,6 +6,7 @@ from datetime import datetime
 from typing import Any, Self
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
 from django_pgbroker.domain.options import read_text, read_time
 from django_pgbroker.domain.states import JobState
@@ -23,6 +24,7 @@ class JobFilter:
         tried: True for those that have had an attempt, False for those that have not.
         error_class: name of the exception's class, with its module or without.
         error: a text that the error's message contains, in whatever case; up to 200 characters.
+        fingerprint: of the error that the job died of, 16 hexadecimal digits or the number; finds dead letters only.
         created_after, created_before: bounds on when the job was enqueued; aware.
         finished_after, finished_before: bounds on when it ended; aware, for finished jobs only.
     """
@@ -34,6 +36,7 @@ class JobFilter:
     tried: bool | None = None
     error_class: str | None = None
     error: str | None = None
+    fingerprint: str | int | None = None
     created_after: datetime | None = None
     created_before: datetime | None = None
     finished_after: datetime | None = None
@@ -43,7 +46,8 @@ class JobFilter:
         """Check all values.
 
         Raises:
-            InvalidOption: a state that does not exist, a naive time, a text that cannot be shown, no possible job.
+            InvalidOption: a state that does not exist, a naive time, a text that cannot be shown, no possible job, a
+                fingerprint that is none or is asked for of other jobs than dead letters.
             InvalidName: a name that no queue, job type or tenant can have.
         """
         object.__setattr__(self, "states", tuple(self.states))
@@ -59,6 +63,8 @@ class JobFilter:
             raise InvalidOption(f"tried must be True, False or None, not {show_value(self.tried)}")
         for name in ("error_class", "error"):
             read_text(name, getattr(self, name))
+        if self.fingerprint is not None:
+            self._check_fingerprint(self.fingerprint)
         for name in _TIMES:
             if getattr(self, name) is not None:
                 read_time(name, getattr(self, name))
@@ -66,6 +72,11 @@ class JobFilter:
             after, before = getattr(self, begin), getattr(self, end)
             if after is not None and before is not None and after >= before:
                 raise InvalidOption(f"{begin} must be earlier than {end}: no job could match")
+
+    def _check_fingerprint(self, fingerprint: str | int) -> None:
+        object.__setattr__(self, "fingerprint", write_fingerprint(read_fingerprint(fingerprint)))
+        if self.chosen_states - {JobState.DEAD}:
+            raise InvalidOption("fingerprint finds dead letters only: leave states out, or say states=('dead',)")
 
     @property
     def chosen_states(self) -> frozenset[JobState]:
@@ -79,7 +90,7 @@ class JobFilter:
     @property
     def is_about_the_end(self) -> bool:
         """Whether it asks for what only finished jobs have."""
-        return any((self.error_class, self.error, self.finished_after, self.finished_before))
+        return any((self.error_class, self.error, self.fingerprint, self.finished_after, self.finished_before))
 
     def as_json(self) -> dict[str, Any]:
         """What is given, as strict JSON; ``from_json`` reads it."""

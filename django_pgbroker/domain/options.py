@@ -6,6 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
+from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.names import suggest
 
 type Duration = timedelta | float
@@ -24,10 +25,12 @@ _OTHER_WORDS = {
     "countdown": "delay",
     "database": "using",
     "db": "using",
+    "dependencies": "depends_on",
     "eta": "run_at",
     "max_retries": "max_attempts",
     "priority_level": "priority",
     "queue_name": "queue",
+    "run_group": "group",
     "tenant_id": "tenant",
     "time_limit": "timeout",
 }
@@ -46,9 +49,15 @@ class JobOptions:
         timeout: the longest *attempt*, a timedelta or a number, in whole seconds.
         deadline: the latest *finish*, as a span from now or an aware time.
         max_attempts: 1 to 1,000.
+        retry: how long it waits after a failed attempt: a policy that can be kept with the job, no function.
         tenant: whose job it is.
         correlation_id: up to 200 characters that follow the job through logs and history.
         created_by: who asked for it, up to 200 characters.
+        depends_on: what must be completed before it may run: handles, ids of jobs, names, references, or a
+            ``Dependency`` around one of them; one or a list.
+        group: the run group that it is a member of.
+        name: its name within that group, given once, up to 200 characters.
+        key: its name within the tenant, given once, up to 200 characters.
     """
 
     queue: str | None = None
@@ -59,9 +68,14 @@ class JobOptions:
     timeout: Duration | None = None
     deadline: Moment | None = None
     max_attempts: int | None = None
+    retry: RetryPolicy | None = None
     tenant: str | None = None
     correlation_id: str | None = None
     created_by: str | None = None
+    depends_on: Any = None
+    group: Any = None
+    name: str | None = None
+    key: str | None = None
 
     def __post_init__(self) -> None:
         if self.delay is not None and self.run_at is not None:
@@ -200,6 +214,18 @@ def read_text(name: str, value: Any) -> str | None:
     return str.__str__(value)
 
 
+def read_required_text(name: str, value: Any) -> str:
+    """A short text of printable characters.
+
+    Raises:
+        InvalidOption: as ``read_text``, and for ``None``.
+    """
+    text = read_text(name, value)
+    if text is None:
+        raise InvalidOption(f"{name} must be 1 to {LONGEST_TEXT} printable characters, not None")
+    return text
+
+
 def _check_after(name: str, limit: Any, begin: Any) -> None:
     # a span and a time can only be compared by the database's clock; such a job simply expires
     if limit is None or begin is None or isinstance(limit, datetime) is not isinstance(begin, datetime):
@@ -212,3 +238,12 @@ def _check_after(name: str, limit: Any, begin: Any) -> None:
         is_late = read_duration(name, limit) <= read_duration("delay", begin)
     if is_late:
         raise InvalidOption(f"{name} ({limit!r}) is not after the earliest start ({begin!r}): the job could never run")
+
+
+def read_number(meant: int | str) -> int | None:
+    """The id that a number, or a text such as ``7`` or ``#7``, stands for; ``None`` where nothing can have it."""
+    if isinstance(meant, int):
+        return meant if 0 < meant <= LARGEST_ID else None
+    text = meant.removeprefix("#").lstrip("0")
+    is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= LARGEST_ID
+    return int(text) if is_number else None

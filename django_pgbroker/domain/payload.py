@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
 from enum import Enum
 from json.encoder import encode_basestring
+from typing import Any
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
 
@@ -37,6 +38,10 @@ _HINTS = {
     "timedelta": "a timedelta would lose its type; send value.total_seconds()",
     "UUID": "a UUID would lose its type; send str(value) and read it with UUID(...)",
 }
+
+
+class JsonList(list[Any]):
+    """A list that has more to it and arrives as a plain one; any other subclass of list is refused."""
 
 
 def encode_arguments(arguments: Mapping[str, object], limit: int = DEFAULT_LIMIT_BYTES) -> str:
@@ -149,13 +154,13 @@ def _encode(value: object, path: str, ancestors: tuple[int, ...]) -> Iterator[st
     kind = type(value)
     if encode := _SCALARS.get(kind):
         yield encode(value, path)
-    elif kind is list or kind is dict:
+    elif kind is list or kind is dict or isinstance(value, JsonList):
         if id(value) in ancestors:
             raise InvalidPayload(path, "the value contains itself; send a tree")
         if len(ancestors) >= DEEPEST_LEVEL:
             raise InvalidPayload(path, f"nested deeper than {DEEPEST_LEVEL} levels; flatten it")
         inside = (*ancestors, id(value))
-        yield from _encode_list(value, path, inside) if kind is list else _encode_dict(value, path, inside)  # type: ignore[arg-type]
+        yield from _encode_dict(value, path, inside) if kind is dict else _encode_list(value, path, inside)  # type: ignore[arg-type]
     elif isinstance(value, str) and not isinstance(value, Enum):
         yield _encode_text(str.__str__(value), path)
     else:
@@ -237,7 +242,10 @@ def _explain(value: object) -> str:
 
 
 def _show(key: object) -> str:
-    return ascii(key)[:80]
+    try:
+        return ascii(key)[:80]
+    except ValueError:  # a number of more digits than Python writes
+        return f"a {type(key).__name__}"
 
 
 _SCALARS: dict[type, Callable[..., str]] = {

@@ -22,6 +22,9 @@ class ClaimedJob(NamedTuple):
     priority: int
     timeout_seconds: int | None
     interruptions: int
+    snoozes: int
+    deaths: int
+    run_group_id: int | None
     claim_order: float
     deadline_at: float | None
     has_begun: bool
@@ -34,11 +37,11 @@ class ClaimedJob(NamedTuple):
 
 
 class ErrorRecord(NamedTuple):
-    """What is kept of an exception; every text can be stored by PostgreSQL."""
+    """What is kept of an exception, or of a failure without one; every text can be stored by PostgreSQL."""
 
     error_class: str
     message: str
-    traceback: str
+    traceback: str | None
     fingerprint: int
 
 
@@ -87,6 +90,8 @@ class LapsedJob(NamedTuple):
     worker_id: int | None
     queue: str
     job_type: str
+    deaths: int = 0
+    headers: str | None = None
 
 
 class OverdueJob(NamedTuple):
@@ -100,6 +105,7 @@ class OverdueJob(NamedTuple):
     queue: str
     job_type: str
     seconds_over: float
+    headers: str | None = None
 
 
 class ReclaimedJob(NamedTuple):
@@ -111,23 +117,41 @@ class ReclaimedJob(NamedTuple):
     job_type: str
     attempt: int
     next_state: JobState
+    had_begun: bool = True
 
 
 class Promotion(NamedTuple):
     """How many scheduled jobs became pending, the seconds until the next one is due (None: none waits), and how far.
 
-    ``promoted_to`` is the latest time of those that moved, in epoch seconds; None when none did.
+    ``promoted_to`` is the latest time of those that moved, in epoch seconds; None when none did. ``put_off`` counts due
+    retries that the budget left scheduled.
     """
 
     moved: int
     next_due_seconds: float | None
     promoted_to: float | None = None
+    put_off: int = 0
+
+
+class Gates(NamedTuple):
+    """What the database keeps from running, or from being told, at this moment.
+
+    ``barred_types`` are ids of job types in quarantine or behind a tripped breaker, ``barred_queues`` ids of queues
+    behind one, ``probes`` ids of the jobs that may run all the same; ``quarantined`` and ``muted`` are fingerprints.
+    """
+
+    barred_types: frozenset[int] = frozenset()
+    barred_queues: frozenset[int] = frozenset()
+    probes: frozenset[int] = frozenset()
+    quarantined: frozenset[int] = frozenset()
+    muted: frozenset[int] = frozenset()
 
 
 class Orders(NamedTuple):
     """What operators ask of a worker, brought back by its heartbeat, and the database's time in epoch seconds.
 
-    ``concurrency`` is how many handlers are to run at once (None: as at its start), ``paused_queues`` are to be left.
+    ``concurrency`` is how many handlers are to run at once (None: as at its start), ``paused_queues`` are to be left,
+    ``gates`` what is barred.
     """
 
     drain: bool
@@ -135,3 +159,4 @@ class Orders(NamedTuple):
     epoch_seconds: float
     concurrency: int | None = None
     paused_queues: frozenset[str] = frozenset()
+    gates: Gates = Gates()

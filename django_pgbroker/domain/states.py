@@ -52,7 +52,11 @@ class Outcome(IntEnum):
 
 
 class ParkedReason(IntEnum):
-    """What a parked job waits for. ``job.parked_on`` names it: a key, or the negated job type for UNKNOWN_TYPE."""
+    """What a parked job waits for. ``job.parked_on`` names it.
+
+    A key for limits and sequences, which is positive; else the negated id of the job type, or, for an error that is
+    quarantined or a job that killed its workers, the negated fingerprint.
+    """
 
     LIMIT = 1
     RATE = 2
@@ -74,6 +78,7 @@ FINISHED_STATES = frozenset(state for state in JobState if state.is_finished)
 UNCOUNTED_OUTCOMES = frozenset({Outcome.RELEASED, Outcome.SNOOZED, Outcome.INTERRUPTED})
 
 _ENDS_UNRUN = frozenset({JobState.CANCELLED, JobState.EXPIRED})
+_RETURNS = frozenset({JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED})
 
 #: Every legal move. A state that is not a key here is final.
 TRANSITIONS: dict[JobState, frozenset[JobState]] = {
@@ -82,12 +87,20 @@ TRANSITIONS: dict[JobState, frozenset[JobState]] = {
     JobState.BLOCKED: frozenset({JobState.PENDING, JobState.SCHEDULED}) | _ENDS_UNRUN,
     JobState.PARKED: frozenset({JobState.PENDING}) | _ENDS_UNRUN,
     JobState.RUNNING: frozenset(
-        {JobState.PENDING, JobState.SCHEDULED, JobState.COMPLETED, JobState.CANCELLED, JobState.DEAD}
+        {
+            JobState.PENDING,
+            JobState.SCHEDULED,
+            JobState.PARKED,
+            JobState.COMPLETED,
+            JobState.CANCELLED,
+            JobState.DEAD,
+        }
     ),
-    # by an operator alone: a redrive keeps the identity of the job, a discard ends its stay among the dead letters
-    JobState.DEAD: frozenset({JobState.PENDING, JobState.CANCELLED}),
-    JobState.CANCELLED: frozenset({JobState.PENDING}),
-    JobState.EXPIRED: frozenset({JobState.PENDING}),
+    # a redrive keeps the identity of the job, and revives what was cancelled because of it; a discard ends its stay
+    # among the dead letters
+    JobState.DEAD: frozenset({JobState.CANCELLED}) | _RETURNS,
+    JobState.CANCELLED: _RETURNS,
+    JobState.EXPIRED: _RETURNS,
 }
 
 

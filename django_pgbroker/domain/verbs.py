@@ -23,7 +23,7 @@ class Verb:
         done: what a message says after it: "3 jobs *cancelled*".
         permission: codename of the Django permission of this app that allows it.
         role: the least role that has it by default (requirements B, section 24).
-        states: from which states a job can be taken by it; empty for verbs of queues and workers.
+        states: from which states a job can be taken by it; empty for verbs that change no jobs.
         by_filter: from which of them a filter can take jobs; by default from all, empty for a verb on one job.
         needs_reason: whether the admin asks for a reason.
     """
@@ -39,7 +39,7 @@ class Verb:
 
     @property
     def subject(self) -> str:
-        """What it acts on: ``job``, ``queue``, ``worker`` or ``schedule``."""
+        """What it acts on, as the part of its name before the dot: ``job``, ``queue``, ``run_group``, …"""
         return self.name.partition(".")[0]
 
     @property
@@ -83,7 +83,16 @@ SET_JOB_PRIORITY = Verb(
     "job.set_priority", "Change priority", "given another priority", "set_job_priority", Role.OPERATOR, _WAITING
 )
 MOVE_JOB = Verb("job.move", "Move to a queue", "moved", "move_job", Role.OPERATOR, _WAITING)
-RELEASE_JOB = Verb("job.release", "Release", "released", "release_job", Role.OPERATOR, frozenset({JobState.PARKED}))
+#: A blocked job stops waiting for what it depends on; that is decided job by job.
+RELEASE_JOB = Verb(
+    "job.release",
+    "Release",
+    "released",
+    "release_job",
+    Role.OPERATOR,
+    frozenset({JobState.PARKED, JobState.BLOCKED}),
+    by_filter=frozenset({JobState.PARKED}),
+)
 EDIT_JOB = Verb(
     "job.edit", "Edit arguments", "edited", "edit_job", Role.ADMIN, _WAITING | {JobState.DEAD}, by_filter=_NONE
 )
@@ -111,11 +120,57 @@ RESUME_ON_WORKER = Verb(
     "worker.resume_queue", "Resume a queue here", "asked to take the queue up", "pause_queue_on_worker", Role.OPERATOR
 )
 
+QUARANTINE_TYPE = Verb(
+    "job_type.quarantine", "Quarantine", "quarantined", "quarantine_job_type", Role.OPERATOR, needs_reason=True
+)
+RELEASE_TYPE = Verb("job_type.release", "Release", "released", "quarantine_job_type", Role.OPERATOR)
+
+OPEN_BREAKER = Verb("breaker.open", "Open", "opened", "trip_breaker", Role.OPERATOR, needs_reason=True)
+CLOSE_BREAKER = Verb("breaker.close", "Close", "closed", "trip_breaker", Role.OPERATOR)
+
+MUTE_ERROR = Verb("error.mute", "Mute", "muted", "mute_error", Role.OPERATOR, needs_reason=True)
+UNMUTE_ERROR = Verb("error.unmute", "Unmute", "unmuted", "mute_error", Role.OPERATOR)
+NOTE_ERROR = Verb("error.note", "Note", "noted", "note_error", Role.OPERATOR)
+QUARANTINE_ERROR = Verb(
+    "error.quarantine", "Quarantine", "quarantined", "quarantine_error", Role.OPERATOR, needs_reason=True
+)
+RELEASE_ERROR = Verb("error.release", "Release", "released", "quarantine_error", Role.OPERATOR)
+
+CANCEL_GROUP = Verb(
+    "run_group.cancel",
+    "Cancel",
+    "cancelled",
+    "cancel_run_group",
+    Role.OPERATOR,
+    _WAITING | {JobState.RUNNING},
+    by_filter=_NONE,
+    needs_reason=True,
+)
+REDRIVE_GROUP = Verb(
+    "run_group.redrive", "Redrive", "redriven", "redrive_run_group", Role.ADMIN, _FAILED, by_filter=_NONE
+)
+SEAL_GROUP = Verb("run_group.seal", "Seal", "sealed", "seal_run_group", Role.OPERATOR)
+
+SEND_SIGNAL = Verb("signal.send", "Send", "sent", "send_signal", Role.OPERATOR)
+
+CREATE_SCHEDULE = Verb("schedule.create", "Create", "created", "edit_schedule", Role.ADMIN)
+EDIT_SCHEDULE = Verb("schedule.edit", "Edit", "edited", "edit_schedule", Role.ADMIN)
+ENABLE_SCHEDULE = Verb("schedule.enable", "Enable", "enabled", "toggle_schedule", Role.OPERATOR)
+DISABLE_SCHEDULE = Verb("schedule.disable", "Disable", "disabled", "toggle_schedule", Role.OPERATOR, needs_reason=True)
+RUN_SCHEDULE = Verb("schedule.run_now", "Run now", "run", "run_schedule_now", Role.OPERATOR)
+BACKFILL_SCHEDULE = Verb("schedule.backfill", "Backfill", "backfilled", "backfill_schedule", Role.ADMIN)
+DELETE_SCHEDULE = Verb("schedule.delete", "Delete", "deleted", "edit_schedule", Role.ADMIN, needs_reason=True)
+#: By ``pgbroker_schedules sync`` and after migrate: the audit's name for what code declares.
+SYNC_SCHEDULE = Verb("schedule.sync", "Sync", "synced", "edit_schedule", Role.ADMIN)
+
 #: In the order in which screens offer them.
 VERBS = (
     CANCEL_JOB, RUN_JOB_NOW, RETRY_JOB, POSTPONE_JOB, SET_JOB_PRIORITY, MOVE_JOB, RELEASE_JOB, EDIT_JOB, CLONE_JOB,
     ENQUEUE_JOB, REDRIVE_JOB, DISCARD_JOB, PAUSE_QUEUE, RESUME_QUEUE, SET_QUEUE, PURGE_QUEUE, DRAIN_WORKER, STOP_WORKER,
-    RESIZE_WORKER, PAUSE_ON_WORKER, RESUME_ON_WORKER,
+    RESIZE_WORKER, PAUSE_ON_WORKER, RESUME_ON_WORKER, QUARANTINE_TYPE, RELEASE_TYPE, OPEN_BREAKER, CLOSE_BREAKER,
+    MUTE_ERROR, UNMUTE_ERROR, NOTE_ERROR, QUARANTINE_ERROR, RELEASE_ERROR, CANCEL_GROUP, REDRIVE_GROUP, SEAL_GROUP,
+    SEND_SIGNAL, CREATE_SCHEDULE, EDIT_SCHEDULE, ENABLE_SCHEDULE, DISABLE_SCHEDULE, RUN_SCHEDULE, BACKFILL_SCHEDULE,
+    DELETE_SCHEDULE, SYNC_SCHEDULE,
 )  # fmt: skip
 
 

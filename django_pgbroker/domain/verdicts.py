@@ -2,13 +2,18 @@
 
 import math
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from datetime import timedelta
-from traceback import format_exception
 
-from django_pgbroker.domain.backoff import RetryPolicy
+from django_pgbroker.domain.directives import Cancel, Directive, Discard, Retry, Snooze
 from django_pgbroker.domain.errors import PgbrokerError
-from django_pgbroker.domain.fingerprint import fingerprint_error
+from django_pgbroker.domain.failures.backoff import RetryPolicy
+from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry
+from django_pgbroker.domain.failures.error_classes import name_class
+from django_pgbroker.domain.failures.fingerprint import fingerprint_absence, fingerprint_error
+from django_pgbroker.domain.failures.retry_after import lengthen_to_request
+from django_pgbroker.domain.failures.retry_by_error import wait_after
+from django_pgbroker.domain.failures.tracebacks import format_traceback
 from django_pgbroker.domain.payload import encode_result, sanitise_text
 from django_pgbroker.domain.records import ClaimedJob, ErrorRecord, LapsedJob, OverdueJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
@@ -18,68 +23,16 @@ MESSAGE_LIMIT = 2_000
 TRACEBACK_LIMIT = 20_000
 REASON_LIMIT = 500
 
+#: In place of a traceback that cannot be written.
+_NO_TRACEBACK = "<the traceback of this error raised"
+
 #: The reason of a loss that cost no attempt: the job only waited in the worker that died.
 LOST_WAITING = "worker lost before the job began"
 
-
-class Directive(Exception):
-    """Base of what a handler raises to decide the fate of its own job."""
-
-
-def _is_wait(value: object, least_seconds: float) -> bool:
-    if isinstance(value, timedelta):
-        value = value.total_seconds()
-    return isinstance(value, int | float) and not isinstance(value, bool) and value >= least_seconds
-
-
-class Retry(Directive):
-    """Count this attempt as failed and try again after a delay of the handler's choice.
-
-    Args:
-        after_seconds: how long to wait, 0 or more; None leaves it to the retry policy of the job type.
-        reason: kept in the history.
-
-    Raises:
-        ValueError: ``after_seconds`` is no number of seconds; raised in the handler, it is an ordinary failure.
-    """
-
-    def __init__(self, after_seconds: float | None = None, reason: str = "") -> None:
-        super().__init__(reason)
-        if after_seconds is not None and not _is_wait(after_seconds, 0):
-            raise ValueError(f"Retry(after_seconds={after_seconds!r}): give a number of seconds, 0 or more, or None")
-        self.after_seconds = after_seconds
-        self.reason = reason
-
-
-class Snooze(Directive):
-    """Put the job off without counting an attempt.
-
-    Args:
-        seconds: how long to wait, at least a second: nothing counts how often a job snoozes.
-        reason: kept in the history.
-
-    Raises:
-        ValueError: ``seconds`` is no such number; raised in the handler, it is an ordinary failure.
-    """
-
-    def __init__(self, seconds: float, reason: str = "") -> None:
-        super().__init__(reason)
-        if not _is_wait(seconds, 1):
-            raise ValueError(f"Snooze({seconds!r}): give a number of seconds, 1 or more, or a timedelta")
-        self.seconds = seconds
-        self.reason = reason
-
-
-class Cancel(Directive):
-    """End the job as cancelled: it is neither done nor worth another attempt.
-
-    Args:
-        reason: kept in the history.
-    """
-
-    def __init__(self, reason: str = "") -> None:
-        super().__init__(reason)
-        self.reason = reason
+#: Classes of failures that left no exception: of a job whose worker, or child process, died under it, and of one that
+#: did not end in time.
+WORKER_LOST = "django_pgbroker.WorkerLost"
+TIMED_OUT = "django_pgbroker.TimedOut"
 
 
 def judge_result(claim: ClaimedJob, value: object, run_microseconds: int, limit: int) -> Verdict:
@@ -110,6 +63,9 @@ def judge_error(
     run_microseconds: int,
     retry_policy: RetryPolicy,
     choose: Callable[[], float] = random.random,
+    *,
+    rules: Sequence[ErrorRules] = (),
+    most_snoozes: int | None = None,
 ) -> Verdict:
     """The verdict of a handler that raised.
 
@@ -117,22 +73,52 @@ def judge_error(
         claim: the job that ran.
         error: what it raised; a Directive is obeyed, everything else is a failure.
         run_microseconds: how long it ran.
-        retry_policy: the delays of this job type.
+        retry_policy: the delays of this job.
         choose: draws the jitter, between 0 and 1.
+        rules: which errors are retried, the stronger place first.
+        most_snoozes: how often the job may be put off; once more, and it is a dead letter.
     """
     base = Verdict(claim.id, claim.lease_token, Outcome.FAILED, JobState.DEAD, run_microseconds=run_microseconds)
     reason = _reason_of(error) if isinstance(error, Directive) else ""
     match error:
         case Snooze():
-            return _wait(base._replace(outcome=Outcome.SNOOZED, reason=reason or None), _as_seconds(error.seconds))
+            snoozed = base._replace(outcome=Outcome.SNOOZED, reason=reason or None)
+            return _snooze(snoozed, claim.snoozes + 1, _as_seconds(error.seconds), most_snoozes)
         case Cancel():
             return base._replace(outcome=Outcome.CANCELLED, next_state=JobState.CANCELLED, reason=reason or None)
     failed = base._replace(error=record_error(error))
+    if isinstance(error, Discard):
+        return failed._replace(reason=reason or "discarded by its handler")
+    if not isinstance(error, Directive) and (refusal := explain_no_retry(error, rules)):
+        return failed._replace(reason=sanitise_text(refusal, REASON_LIMIT))
     if claim.attempt >= claim.max_attempts:
         return failed._replace(reason=reason or "attempts spent")
-    wish = error.after_seconds if isinstance(error, Retry) else None
-    seconds = retry_policy.delay_seconds(claim.attempt, choose) if wish is None else wish
-    return _wait(failed._replace(reason=reason or None), _as_seconds(seconds))
+    if isinstance(error, Retry) and error.after is not None:
+        return _wait(failed._replace(reason=reason or None), _as_seconds(error.after))
+    wait = wait_after(retry_policy, claim.attempt, choose, _meant_error(error))
+    seconds = lengthen_to_request(wait.seconds, error, choose)
+    return _wait(failed._replace(reason=_join_reasons(reason, wait.fault)), seconds)
+
+
+def _snooze(verdict: Verdict, times: int, seconds: float, most: int | None) -> Verdict:
+    if most is None or times <= most:
+        return _wait(verdict, seconds)
+    return verdict._replace(reason=_join_reasons(f"snoozed {times:,} times, {most:,} allowed", verdict.reason))
+
+
+def _meant_error(error: BaseException) -> BaseException:
+    """What a policy is asked about: a Retry that was raised from an error stands for it."""
+    return error.__cause__ if isinstance(error, Retry) and error.__cause__ is not None else error
+
+
+def _wait_by_policy(verdict: Verdict, attempt: int, policy: RetryPolicy, choose: Callable[[], float]) -> Verdict:
+    wait = wait_after(policy, attempt, choose)
+    return _wait(verdict._replace(reason=_join_reasons(verdict.reason, wait.fault)), wait.seconds)
+
+
+def _join_reasons(*reasons: str | None) -> str | None:
+    joined = "; ".join(reason for reason in reasons if reason)
+    return sanitise_text(joined, REASON_LIMIT) if joined else None
 
 
 def judge_stop(
@@ -141,6 +127,7 @@ def judge_stop(
     run_microseconds: int,
     retry_policy: RetryPolicy,
     *,
+    job_type: str = "",
     error: BaseException | None = None,
     most_interruptions: int | None = None,
     choose: Callable[[], float] = random.random,
@@ -152,6 +139,7 @@ def judge_stop(
         stop: why it had to end; a lost lease makes an interruption, which the fence refuses.
         run_microseconds: how long it ran.
         retry_policy: the delays of this job type, for a time-out.
+        job_type: its name, for a time-out without an error.
         error: what it raised, if that is worth keeping.
         most_interruptions: as for ``interrupt``.
         choose: draws the jitter, between 0 and 1.
@@ -165,35 +153,44 @@ def judge_stop(
     )  # fmt: skip
     if stop.kind is StopKind.CANCELLED:
         return base
-    timed_out = base._replace(outcome=Outcome.TIMED_OUT)
+    timed_out = base._replace(
+        outcome=Outcome.TIMED_OUT, error=record or record_absence(TIMED_OUT, job_type, stop.reason)
+    )
     if claim.attempt >= claim.max_attempts:
         return timed_out._replace(next_state=JobState.DEAD)
-    return _wait(timed_out, _as_seconds(retry_policy.delay_seconds(claim.attempt, choose)))
+    return _wait_by_policy(timed_out, claim.attempt, retry_policy, choose)
 
 
-def judge_loss(job: LapsedJob, delay_seconds: float) -> Verdict:
+def judge_loss(job: LapsedJob, delay_seconds: float, quarantine_after: int | None = None) -> Verdict:
     """The verdict of a claim whose lease lapsed: its worker died or stalled.
 
     An attempt is spent if the job had begun. If it still waited in its worker it is pending again, and from now on it
     is only claimed into a free slot, so that a job that kills its worker cannot hide among those that wait.
+
+    Args:
+        job: that was lost.
+        delay_seconds: until its next attempt.
+        quarantine_after: so many deaths have it wait in quarantine instead; ``None`` never.
     """
     lost = Verdict(job.id, job.lease_token, Outcome.LOST, JobState.PENDING, reason="worker lost")
     if not job.has_begun:
         return lost._replace(reason=LOST_WAITING)
+    lost = lost._replace(error=record_absence(WORKER_LOST, job.job_type, "worker lost"))
     if job.attempt >= job.max_attempts:
         return lost._replace(next_state=JobState.DEAD)
-    return _wait(lost, delay_seconds)
+    return _quarantine(lost, job.deaths + 1, quarantine_after) or _wait(lost, delay_seconds)
 
 
 def judge_overdue(job: OverdueJob, retry_policy: RetryPolicy, choose: Callable[[], float] = random.random) -> Verdict:
     """The verdict of a running job whose worker keeps its lease and does not stop it."""
+    reason = "its time-out had long passed, and its worker did not stop it"
     timed_out = Verdict(
         job.id, job.lease_token, Outcome.TIMED_OUT, JobState.DEAD,
-        reason="its time-out had long passed, and its worker did not stop it",
+        error=record_absence(TIMED_OUT, job.job_type, reason), reason=reason,
     )  # fmt: skip
     if job.attempt >= job.max_attempts:
         return timed_out
-    return _wait(timed_out, _as_seconds(retry_policy.delay_seconds(job.attempt, choose)))
+    return _wait_by_policy(timed_out, job.attempt, retry_policy, choose)
 
 
 def judge_child_death(
@@ -202,6 +199,9 @@ def judge_child_death(
     run_microseconds: int,
     retry_policy: RetryPolicy,
     choose: Callable[[], float] = random.random,
+    *,
+    job_type: str = "",
+    quarantine_after: int | None = None,
 ) -> Verdict:
     """The verdict of a job whose child process died under it: the attempt is spent, as with a worker that dies.
 
@@ -211,14 +211,19 @@ def judge_child_death(
         run_microseconds: how long it ran.
         retry_policy: the delays of this job type.
         choose: draws the jitter, between 0 and 1.
+        job_type: its name.
+        quarantine_after: as for ``judge_loss``.
     """
+    reason = sanitise_text(f"its child process ended {cause}", REASON_LIMIT)
     lost = Verdict(
         claim.id, claim.lease_token, Outcome.LOST, JobState.DEAD, 0.0, run_microseconds,
-        reason=sanitise_text(f"its child process ended {cause}", REASON_LIMIT),
+        error=record_absence(WORKER_LOST, job_type, reason), reason=reason,
     )  # fmt: skip
     if claim.attempt >= claim.max_attempts:
         return lost
-    return _wait(lost, _as_seconds(retry_policy.delay_seconds(claim.attempt, choose)))
+    if parked := _quarantine(lost, claim.deaths + 1, quarantine_after):
+        return parked
+    return _wait_by_policy(lost, claim.attempt, retry_policy, choose)
 
 
 def release(claim: ClaimedJob) -> Verdict:
@@ -244,11 +249,31 @@ def interrupt(claim: ClaimedJob, reason: str, most: int | None = None) -> Verdic
 def record_error(error: BaseException) -> ErrorRecord:
     """What is kept of an exception, whatever its text, class or traceback does."""
     return ErrorRecord(
-        error_class=sanitise_text(f"{type(error).__module__}.{type(error).__qualname__}", 200),
+        error_class=sanitise_text(name_class(type(error)), 200),
         message=sanitise_text(_text_of(error), MESSAGE_LIMIT),
         traceback=sanitise_text(_traceback_of(error), TRACEBACK_LIMIT),
         fingerprint=fingerprint_error(error),
     )
+
+
+def record_absence(error_class: str, job_type: str, message: str) -> ErrorRecord:
+    """What is kept of a failure that left no exception: it is grouped by its class and the job type.
+
+    Args:
+        error_class: ``WORKER_LOST`` or ``TIMED_OUT``.
+        job_type: name of the type.
+        message: what is known.
+    """
+    text = sanitise_text(message, MESSAGE_LIMIT)
+    return ErrorRecord(error_class, text, None, fingerprint_absence(error_class, job_type))
+
+
+def _quarantine(lost: Verdict, deaths: int, most: int | None) -> Verdict | None:
+    """Where a job has killed so many workers, the verdict that has it wait until somebody has looked."""
+    if most is None or deaths < most:
+        return None
+    reason = sanitise_text(f"{lost.reason}; quarantined after {deaths} deaths", REASON_LIMIT)
+    return lost._replace(next_state=JobState.PARKED, reason=reason)
 
 
 def _wait(verdict: Verdict, seconds: float) -> Verdict:
@@ -285,6 +310,11 @@ def _text_of(error: object) -> str:
 
 def _traceback_of(error: BaseException) -> str:
     try:
-        return "".join(format_exception(error))
+        return format_traceback(error)
     except BaseException as raised:
-        return f"<the traceback of this error raised {type(raised).__name__}>"
+        return f"{_NO_TRACEBACK} {type(raised).__name__}>"
+
+
+def is_readable(record: ErrorRecord | None) -> bool:
+    """Whether an error could be written with its traceback, so that others can try as well."""
+    return record is not None and record.traceback is not None and not record.traceback.startswith(_NO_TRACEBACK)

@@ -1,7 +1,13 @@
 """All duties, one a line. Workers run every one of them; dedicated processes run their share."""
 
+from django_pgbroker.maintenance.blocked_sweeper import BlockedSweeper
+from django_pgbroker.maintenance.deferred import DeferredResolver
 from django_pgbroker.maintenance.duty import Duty
+from django_pgbroker.maintenance.error_groups import ErrorGrouper, ErrorPruner
 from django_pgbroker.maintenance.expirer import Expirer
+from django_pgbroker.maintenance.gatekeeper import Gatekeeper
+from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.maintenance.group_sealer import GroupSealer
 from django_pgbroker.maintenance.overdue import Overdue
 from django_pgbroker.maintenance.partitioner import Partitioner
 from django_pgbroker.maintenance.presence import Presence
@@ -10,16 +16,29 @@ from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.maintenance.resumer import Resumer
 from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.sampler import Sampler
+from django_pgbroker.maintenance.scheduler import Scheduler
+from django_pgbroker.maintenance.settler import Settler
+from django_pgbroker.maintenance.signals import SignalSweeper
 from django_pgbroker.maintenance.stat_pruner import StatPruner
 from django_pgbroker.maintenance.unknown_types import UnknownTypes
+from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
 
 #: What ``pgbroker_scheduler`` runs: everything that makes jobs due.
-SCHEDULER_DUTIES: tuple[type[Duty], ...] = (Promoter, Resumer)
+SCHEDULER_DUTIES: tuple[type[Duty], ...] = (
+    Scheduler,
+    Promoter,
+    Resumer,
+    GroupFolder,
+    Settler,
+    DeferredResolver,
+    SignalSweeper,
+)
 
 #: What ``pgbroker_reaper`` runs: everything that recovers, ends, measures and tidies.
 REAPER_DUTIES: tuple[type[Duty], ...] = (
     Reclaimer,
     Expirer,
+    Gatekeeper,
     Overdue,
     Partitioner,
     Presence,
@@ -27,6 +46,11 @@ REAPER_DUTIES: tuple[type[Duty], ...] = (
     Sampler,
     StatPruner,
     UnknownTypes,
+    ErrorGrouper,
+    ErrorPruner,
+    BlockedSweeper,
+    WorkflowPruner,
+    GroupSealer,
 )
 
 #: What a worker runs unless it is started with ``--no-maintenance``.

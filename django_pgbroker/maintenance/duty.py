@@ -15,12 +15,14 @@ class Swept:
         moved: how many rows.
         has_more: the batch came back full, so another tick at once may find more.
         woken_queues: names of queues with new pending jobs.
+        has_gate_news: whether other job types, queues or jobs are barred than before.
         reports: called once the tick is committed, in order; what was rolled back is never told.
     """
 
     moved: int
     has_more: bool = False
     woken_queues: frozenset[str] = frozenset()
+    has_gate_news: bool = False
     reports: tuple[Callable[[], None], ...] = ()
 
 

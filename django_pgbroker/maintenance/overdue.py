@@ -4,8 +4,9 @@ from functools import partial
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.records import OverdueJob
+from django_pgbroker.domain.records import OverdueJob, Verdict
 from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.taken_back import TakenBack, report_taken_back
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.overdue import find_overdue_jobs, take_back_overdue_jobs
 
@@ -34,8 +35,9 @@ class Overdue(Duty):
         if self._takes_back:
             taken = take_back_overdue_jobs(gateway, overdue)
             told = [job for job in overdue if job.id in taken]
-            reports = tuple(_report(job, "its worker did not stop it; taken back") for job in told)
-            return Swept(len(taken), has_more=len(taken) >= batch, reports=reports)
+            reports = [_report(job, "its worker did not stop it; taken back") for job in told]
+            ends = [end for job in told for end in report_taken_back(_as_taken_back(job, taken[job.id]))]
+            return Swept(len(taken), has_more=len(taken) >= batch, reports=(*reports, *ends))
         fresh = [job for job in overdue if job.lease_token not in self._told]
         self._told = {job.lease_token for job in overdue}
         return Swept(0, reports=tuple(_report(job, "its worker does not stop it") for job in fresh))
@@ -51,4 +53,18 @@ def _report(job: OverdueJob, message: str) -> partial[None]:
         queue=job.queue,
         worker=job.worker_id,
         attempt=job.attempt,
+    )
+
+
+def _as_taken_back(job: OverdueJob, verdict: Verdict) -> TakenBack:
+    return TakenBack(
+        job.id,
+        job.job_type,
+        job.queue,
+        job.attempt,
+        job.worker_id,
+        verdict.outcome,
+        verdict.next_state,
+        verdict.reason or "",
+        verdict.delay_seconds,
     )

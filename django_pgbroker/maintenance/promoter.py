@@ -7,7 +7,10 @@ from django_pgbroker.store.promote import promote_jobs
 
 
 class Promoter(Duty):
-    """Scheduled to pending. Workers promote in their own queues too; both may, at once."""
+    """Scheduled to pending. Workers promote in their own queues too; both may, at once.
+
+    Retries that would stand beside fresh jobs are left to the workers, who know how many they claim.
+    """
 
     name = "promoter"
     interval_seconds = 15
@@ -19,9 +22,9 @@ class Promoter(Duty):
         if not queues:
             return Swept(0)
         share = max(batch // len(queues), 1)
-        moved = {queue.name: promote_jobs(gateway, queue.id, share).moved for queue in queues}
+        done = {queue.name: promote_jobs(gateway, queue.id, share, retry_share=0.0) for queue in queues}
         return Swept(
-            sum(moved.values()),
-            has_more=any(count >= share for count in moved.values()),
-            woken_queues=frozenset(name for name, count in moved.items() if count),
+            sum(promotion.moved for promotion in done.values()),
+            has_more=any(promotion.moved >= share for promotion in done.values()),
+            woken_queues=frozenset(name for name, promotion in done.items() if promotion.moved),
         )

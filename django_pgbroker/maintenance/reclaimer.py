@@ -1,5 +1,6 @@
 """Give the jobs of dead and stalled workers back to the queue."""
 
+from collections.abc import Callable
 from functools import partial
 
 from django_pgbroker import telemetry
@@ -7,9 +8,9 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.records import ReclaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.duty import Duty, Swept
-from django_pgbroker.registry import registry
-from django_pgbroker.runtime.signal_sender import Sending, send_later
-from django_pgbroker.signals import job_dead, job_lost
+from django_pgbroker.maintenance.taken_back import TakenBack, report_taken_back
+from django_pgbroker.runtime.quarantine_rule import deaths_before_quarantine
+from django_pgbroker.store.failures.quarantine import DeadlyType, count_deaths
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.reclaim import reclaim_jobs
 
@@ -23,18 +24,35 @@ class Reclaimer(Duty):
         self.interval_seconds = get_settings().reclaim_interval_seconds
 
     def tick(self, gateway: Gateway, batch: int) -> Swept:
-        """Take up to ``batch`` jobs back."""
-        reclaimed = reclaim_jobs(gateway, batch)
+        """Take up to ``batch`` jobs back; what kills its workers again and again is set aside."""
+        reclaimed = reclaim_jobs(gateway, batch, deaths_before_quarantine)
+        deadly = self._count_deaths(gateway, reclaimed)
         return Swept(
             len(reclaimed),
             has_more=len(reclaimed) >= batch,
             woken_queues=frozenset(job.queue for job in reclaimed if job.next_state is JobState.PENDING),
-            reports=(*(_report(job) for job in reclaimed), partial(_send_signals, reclaimed)),
+            has_gate_news=bool(deadly),
+            reports=(
+                *(report for job in reclaimed for report in _report(job)),
+                *(_report_type(each) for each in deadly),
+            ),
         )
 
+    def _count_deaths(self, gateway: Gateway, reclaimed: list[ReclaimedJob]) -> tuple[DeadlyType, ...]:
+        """Each job type once a tick: a host that dies with fifty jobs of a type says as much about it as with one.
 
-def _report(job: ReclaimedJob) -> partial[None]:
-    return partial(
+        A type that somebody holds just now is not counted: jobs come back whatever operators have open.
+        """
+        settings = get_settings()
+        died = {job.job_type for job in reclaimed if job.had_begun}
+        if not died or settings.quarantine_type_after_deaths is None:
+            return ()
+        most, window = settings.quarantine_type_after_deaths, settings.quarantine_window_seconds
+        return count_deaths(gateway, died, most, window).deadly
+
+
+def _report(job: ReclaimedJob) -> list[Callable[[], None]]:
+    lapsed = partial(
         telemetry.warning,
         "lease.lapsed",
         "the worker of a job went silent; the job was taken back",
@@ -44,22 +62,19 @@ def _report(job: ReclaimedJob) -> partial[None]:
         attempt=job.attempt,
         next_state=job.next_state.label,
     )
+    return [lapsed, *report_taken_back(_as_taken_back(job))]
 
 
-def _send_signals(reclaimed: list[ReclaimedJob]) -> None:
-    """Tell the receivers of ``job_lost`` and, where it was the last attempt, of ``job_dead``."""
-    if not (job_lost.receivers or job_dead.receivers):
-        return
-    for job in reclaimed:
-        sender = registry.get(job.job_type) if registry.knows(job.job_type) else None
-        told = {
-            "job_id": job.id,
-            "job_type": job.job_type,
-            "queue": job.queue,
-            "tenant": None,
-            "attempt": job.attempt,
-        }
-        send_later([Sending(job_lost, sender, {**told, "next_state": job.next_state, "worker_id": job.worker_id})])
-        if job.next_state is JobState.DEAD:
-            ended = {"outcome": Outcome.LOST, "reason": "worker lost", "error": None, "run_seconds": None}
-            send_later([Sending(job_dead, sender, told | ended)])
+def _as_taken_back(job: ReclaimedJob) -> TakenBack:
+    return TakenBack(
+        job.id, job.job_type, job.queue, job.attempt, job.worker_id, Outcome.LOST, job.next_state, "worker lost"
+    )
+
+
+def _report_type(deadly: DeadlyType) -> partial[None]:
+    return partial(
+        telemetry.error,
+        "job_type.quarantined",
+        f"its handlers died with their process {deadly.deaths} times: quarantined until somebody releases it",
+        job_type=deadly.name,
+    )

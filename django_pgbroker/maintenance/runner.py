@@ -15,6 +15,7 @@ from django_pgbroker.maintenance.pace import Pace
 from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.gates_news import announce_gates
 from django_pgbroker.store.duty_lock import try_duty_lock
 from django_pgbroker.store.gateway import Gateway
 
@@ -167,6 +168,8 @@ class MaintenanceRunner:
             telemetry.info("maintenance.recovered", "a duty works again", duty=duty.name)
         for queue in sorted(swept.woken_queues):
             announce(self._alias, queue)
+        if swept.has_gate_news:
+            announce_gates(self._alias)
         for report in swept.reports:
             report()
         if swept.moved:

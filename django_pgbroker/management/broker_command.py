@@ -2,7 +2,7 @@
 
 import os
 import sys
-from argparse import Namespace, RawDescriptionHelpFormatter
+from argparse import SUPPRESS, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Callable
 from typing import Any
 
@@ -10,9 +10,18 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from django.db import Error, connections
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import JobFinished, JobNotFound, NotPermitted, PgbrokerError, VerbRefused
+from django_pgbroker.domain.errors import (
+    ErrorGroupNotFound,
+    GroupNotFound,
+    JobFinished,
+    JobNotFound,
+    NotPermitted,
+    PgbrokerError,
+    ScheduleNotFound,
+    VerbRefused,
+)
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.management.columns import make_printable
+from django_pgbroker.management.database_words import tell_refusal, write_lines
 from django_pgbroker.management.exit_codes import BROKEN_PIPE, EXIT_CODES_HELP, INTERRUPTED, ExitCode
 
 type Run = Callable[[Namespace], None]
@@ -61,6 +70,7 @@ class BrokerCommand(BaseCommand):
             formatter_class=RawDescriptionHelpFormatter,
         )
         own.set_defaults(run=run)
+        _add_common_options(own)
         return own
 
     def add_read_options(self, parser: CommandParser) -> None:
@@ -83,17 +93,13 @@ class BrokerCommand(BaseCommand):
             options["database"] = _read_alias(options.get("database"))
             run(Namespace(**options))
         except NotPermitted as error:
-            raise CommandError(_write_lines(error), returncode=ExitCode.NOT_PERMITTED) from error
-        except (JobNotFound, JobFinished, VerbRefused) as error:
-            raise CommandError(_write_lines(error), returncode=ExitCode.NOTHING) from error
+            raise CommandError(write_lines(error), returncode=ExitCode.NOT_PERMITTED) from error
+        except (ErrorGroupNotFound, JobNotFound, JobFinished, GroupNotFound, ScheduleNotFound, VerbRefused) as error:
+            raise CommandError(write_lines(error), returncode=ExitCode.NOTHING) from error
         except PgbrokerError as error:
-            raise CommandError(_write_lines(error)) from error
+            raise CommandError(write_lines(error)) from error
         except Error as error:
-            alias = options["database"]
-            raise CommandError(
-                f"the database {alias!r} did not answer ({_write_lines(error)}). Is it up, and has "
-                f"`manage.py migrate --database {alias}` been run?"
-            ) from error
+            raise CommandError(tell_refusal(options["database"], error)) from error
 
     def run_from_argv(self, argv: list[str]) -> None:
         """Run as a process; a reader that has seen enough, such as ``head``, ends it quietly."""
@@ -119,9 +125,12 @@ def _read_alias(given: str | None) -> str:
     return alias
 
 
-def _write_lines(error: Exception) -> str:
-    """The message with its own lines, and nothing else that a terminal would obey."""
-    return "\n".join(make_printable(line) for line in str(error).strip().split("\n"))
+def _add_common_options(parser: CommandParser) -> None:
+    """Those of every command, behind a subcommand too; what stands before it stays unless it is given again."""
+    for option in ("--settings", "--pythonpath"):
+        parser.add_argument(option, default=SUPPRESS, help=SUPPRESS)
+    for option in ("--traceback", "--no-color", "--force-color", "--skip-checks"):
+        parser.add_argument(option, action="store_true", default=SUPPRESS, help=SUPPRESS)
 
 
 def _write_epilog(examples: str) -> str:

@@ -26,7 +26,13 @@ class BulkVerbCommand(VerbCommand):
         Raises:
             CommandError: as ``carry_out`` and ``read_selection``.
         """
-        chosen, asking = read_selection(options), self.read_asking(options)
+        self.change_chosen(options, read_selection(options), verb, act)
+
+    def change_chosen(
+        self, options: Namespace, chosen: list[int] | JobFilter, verb: Verb, act: Callable[..., VerbReport]
+    ) -> None:
+        """Carry out a verb on these jobs; otherwise as ``change_selected``."""
+        asking = self.read_asking(options)
         once = partial(act, chosen, **asking)
         if not isinstance(chosen, JobFilter):
             self.carry_out(options, once, is_many=len(chosen) > 1)

@@ -8,10 +8,13 @@ from django.core.management.base import OutputWrapper
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.management.audit_rows import AUDIT_HEAD, audit_row, encode_entry
+from django_pgbroker.management.dependency_rows import describe_waiting, encode_dependencies, write_dependencies
 from django_pgbroker.management.job_rows import describe_error, describe_state, encode_job
 from django_pgbroker.management.listing import write_facts, write_moment, write_rows
 from django_pgbroker.models import Execution, Job
+from django_pgbroker.operations.failures.retry_outlook import foresee_retries
 from django_pgbroker.operations.job_detail import JobDetail
+from django_pgbroker.operations.workflows.dependency_overview import JobDependencies
 
 _EXECUTION_HEAD = ("attempt", "outcome", "started", "ended", "ran for", "worker", "error")
 
@@ -40,8 +43,10 @@ def encode_detail(detail: JobDetail) -> dict[str, Any]:
         "cancel_reason": job.cancel_reason if is_live else None,
         "result": None if is_live else job.result,
         "progress": detail.progress,
+        "retry": _encode_retry(detail),
         "steps": [{"name": step.name, "finished_at": step.finished_at, "result": step.result} for step in detail.steps],
         "executions": [_encode_execution(execution) for execution in detail.executions],
+        **encode_dependencies(detail.dependencies),
         "audit": [encode_entry(entry) for entry in detail.acts],
     }
 
@@ -55,6 +60,7 @@ def write_detail(out: OutputWrapper, detail: JobDetail) -> None:
             _write_json(out, name, value)
     for step in detail.steps:
         _write_json(out, f"step {step.name}" if step.name else "cursor", step.result)
+    write_dependencies(out, detail.dependencies)
     if detail.executions:
         out.write("\nexecutions, newest first")
         write_rows(out, _EXECUTION_HEAD, [_execution_row(execution) for execution in detail.executions])
@@ -80,7 +86,8 @@ def _list_facts(detail: JobDetail) -> list[tuple[str, str]]:
         ("worker deaths", str(job.deaths)),
         ("created", write_moment(job.created_at)),
         ("due", write_moment(job.available_at)),
-        *(_live_facts(job) if isinstance(job, Job) else _finished_facts(job)),
+        *_retry_facts(detail),
+        *(_live_facts(job, detail.dependencies) if isinstance(job, Job) else _finished_facts(job)),
         ("time-out", f"{job.timeout_seconds} s" if job.timeout_seconds else ""),
         ("created by", getattr(carrier, "created_by", None) or ""),
         ("correlation id", getattr(carrier, "correlation_id", None) or ""),
@@ -89,7 +96,19 @@ def _list_facts(detail: JobDetail) -> list[tuple[str, str]]:
     return [(name, text) for name, text in facts if text]
 
 
-def _live_facts(job: Any) -> list[tuple[str, str]]:
+def _retry_facts(detail: JobDetail) -> list[tuple[str, str]]:
+    outlook = foresee_retries(detail.job, detail.carrier)
+    return [] if outlook is None else [("retry", outlook.policy), ("next waits", outlook.next_waits)]
+
+
+def _encode_retry(detail: JobDetail) -> dict[str, Any] | None:
+    outlook = foresee_retries(detail.job, detail.carrier)
+    if outlook is None:
+        return None
+    return {"policy": outlook.policy, "waits": [bounds._asdict() for bounds in outlook.waits]}
+
+
+def _live_facts(job: Any, found: JobDependencies) -> list[tuple[str, str]]:
     asked = f"by {job.cancel_requested_by}: {job.cancel_reason or 'no reason given'}"
     return [
         ("latest start", write_moment(job.expires_at)),
@@ -97,7 +116,7 @@ def _live_facts(job: Any) -> list[tuple[str, str]]:
         ("worker", job.worker.name if job.worker else ""),
         ("claimed", write_moment(job.leased_at)),
         ("lease ends", write_moment(job.lease_expires_at)),
-        ("waits for", f"{job.unmet} unfinished dependencies" if job.unmet else ""),
+        ("waits for", describe_waiting(job.unmet, found) if job.unmet else ""),
         ("cancel requested", f"{write_moment(job.cancel_requested_at)} {asked}" if job.cancel_requested_at else ""),
     ]
 

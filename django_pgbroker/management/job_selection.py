@@ -8,9 +8,9 @@ from django.core.management.base import CommandError, CommandParser
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.management.moments import place_in_past, read_moment
-from django_pgbroker.management.paging import read_id
+from django_pgbroker.management.paging import read_fingerprint_word, read_id
 
-_TEXTS = ("queue", "type", "tenant", "error_class", "error")
+_TEXTS = ("queue", "type", "tenant", "error_class", "error", "fingerprint")
 _TIMES = ("created_after", "created_before", "finished_after", "finished_before")
 
 #: A trial counts up to here what a job of the broker would do.
@@ -37,6 +37,8 @@ def add_filter_options(parser: CommandParser) -> None:
     group.add_argument("--tenant", metavar="NAME", help="of this tenant")
     group.add_argument("--error-class", metavar="CLASS", help="whose last error is of this class, with its module")
     group.add_argument("--error", metavar="TEXT", help="whose last error contains this text, in whatever case")
+    text = "that died of this error, as pgbroker_errors shows it; finds dead letters only"
+    group.add_argument("--fingerprint", type=read_fingerprint_word, metavar="FINGERPRINT", help=text)
     for name in _TIMES:
         event, _, side = name.partition("_")
         words = f"{'enqueued' if event == 'created' else 'ended'} {'then or later' if side == 'after' else 'earlier'}"
@@ -74,6 +76,7 @@ def read_filter(options: Namespace) -> JobFilter:
         tenant=options.tenant,
         error_class=options.error_class,
         error=options.error,
+        fingerprint=options.fingerprint,
         **times,
     )
 

@@ -4,6 +4,8 @@ from argparse import ArgumentTypeError
 
 from django.core.management.base import CommandParser, OutputWrapper
 
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.options import LARGEST_ID
 from django_pgbroker.operations.pages import MOST_ROWS, Page
 
@@ -11,6 +13,11 @@ from django_pgbroker.operations.pages import MOST_ROWS, Page
 def add_paging_options(parser: CommandParser) -> None:
     """Declare ``--after`` and ``--limit``."""
     parser.add_argument("--after", type=read_id, metavar="ID", help="go on after this one, the last of the page before")
+    add_limit_option(parser)
+
+
+def add_limit_option(parser: CommandParser) -> None:
+    """Declare ``--limit`` alone, for a list whose positions are no ids."""
     parser.add_argument("--limit", type=_read_limit, default=100, metavar="N", help="rows at most (default: 100)")
 
 
@@ -29,6 +36,18 @@ def read_id(text: str) -> int:
     if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= LARGEST_ID:
         return int(text)
     raise ArgumentTypeError(f"{text!r} is no id: a whole number from 1 on")
+
+
+def read_fingerprint_word(text: str) -> str:
+    """A fingerprint, for ``type=`` of an option.
+
+    Raises:
+        ArgumentTypeError: nothing can have it.
+    """
+    try:
+        return write_fingerprint(read_fingerprint(text))
+    except InvalidOption as error:
+        raise ArgumentTypeError(str(error)) from None
 
 
 def _read_limit(text: str) -> int:

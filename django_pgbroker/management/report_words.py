@@ -1,5 +1,6 @@
 """What came of a verb, as a sentence, as lines for programs, and as an exit code. Used by ``verb_command``."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -118,8 +119,11 @@ class Telling:
         return f"{number:,} {each}{'' if number == 1 else 's'}"
 
     def _name_some(self) -> str:
-        ids = self.report.ids or self._created
-        some = ", ".join(map(str, ids[:_IDS_IN_WORDS])) + (", …" if len(ids) > _IDS_IN_WORDS else "")
-        some = some or make_printable(self.target or "")
-        as_new = f", as {', '.join(map(str, self._created))}" if self.report.ids and self._created else ""
-        return f": {some}{as_new}" if some else ""
+        old = _name_ids(self.report.ids) or make_printable(self.target or "")
+        new = _name_ids(self._created)
+        some = f"{old}, as {new}" if old and new else old or new
+        return f": {some}" if some else ""
+
+
+def _name_ids(ids: Sequence[int]) -> str:
+    return ", ".join(map(str, ids[:_IDS_IN_WORDS])) + (", …" if len(ids) > _IDS_IN_WORDS else "")

@@ -20,6 +20,7 @@ from django_pgbroker.management.listing import write_json, write_rows
 from django_pgbroker.management.report_words import Telling
 from django_pgbroker.operations.actors import Person
 from django_pgbroker.operations.job_changes import Asking, Matches
+from django_pgbroker.runtime.new_names import undoing_new_names
 
 
 class VerbCommand(BrokerCommand):
@@ -81,7 +82,7 @@ class VerbCommand(BrokerCommand):
                 returncode=ExitCode.NOT_PERMITTED,
             )
         if asks or options.dry_run:
-            with transaction.atomic(using=options.database):
+            with undoing_new_names(options.database), transaction.atomic(using=options.database):
                 report = (trial or act)()
                 # its announcements are undone too
                 transaction.set_rollback(True, using=options.database)

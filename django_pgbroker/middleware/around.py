@@ -7,7 +7,7 @@ from typing import Any
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction
 
-from django_pgbroker.worker.context import JobContext
+from django_pgbroker.worker.handlers.context import JobContext
 
 #: What ``around`` returns where there is nothing to do for this job.
 NOTHING: AbstractContextManager[None] = nullcontext()

@@ -11,7 +11,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 
-from django_pgbroker.worker.context import JobContext
+from django_pgbroker.worker.handlers.context import JobContext
 
 
 class ConnectionHygieneMiddleware:

@@ -10,7 +10,7 @@ from django.conf import settings
 from django.utils import timezone, translation
 
 from django_pgbroker.middleware.around import NOTHING, AroundMiddleware
-from django_pgbroker.worker.context import JobContext
+from django_pgbroker.worker.handlers.context import JobContext
 
 _LANGUAGE, _TIME_ZONE = "language", "time_zone"
 

@@ -2,7 +2,7 @@
 
 import logging
 
-from django_pgbroker.worker.context import current_job
+from django_pgbroker.worker.handlers.context import current_job
 
 _NAMES = {
     "job": "job_id",

@@ -5,6 +5,7 @@ from django.db import models
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
 from django_pgbroker.models.querysets import ArchivedJobQuerySet
 
 
@@ -20,9 +21,9 @@ class ArchivedJob(models.Model):
     queue = link_to("Queue")
     job_type = link_to("JobType", verbose_name="job type")
     run_group = link_to("RunGroup", null=True, blank=True)
-    created_at = models.DateTimeField()
-    available_at = models.DateTimeField()
-    finished_at = models.DateTimeField()
+    created_at = Moment()
+    available_at = Moment()
+    finished_at = Moment()
     fingerprint = models.BigIntegerField(null=True, blank=True)
     state = models.SmallIntegerField(choices=[(state.value, state.label) for state in sorted(FINISHED_STATES)])
     priority = models.SmallIntegerField()
@@ -41,6 +42,7 @@ class ArchivedJob(models.Model):
     error_message = models.TextField(null=True, blank=True)
     progress = models.JSONField(null=True, blank=True)
     timeout_seconds = models.IntegerField(null=True, blank=True)
+    culprit_id = models.BigIntegerField(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(ArchivedJobQuerySet)()
 

@@ -5,13 +5,14 @@ from django.db import models
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
 
 
 class AuditEntry(models.Model):
     """One act of an operator; written in the transaction of the act."""
 
     id = models.BigAutoField(primary_key=True)
-    occurred_at = models.DateTimeField(db_default=Clock())
+    occurred_at = Moment(db_default=Clock())
     tenant = link_to("Tenant", null=True, blank=True)
     actor = models.TextField()
     source = models.TextField()

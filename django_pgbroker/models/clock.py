@@ -1,6 +1,8 @@
 """The time of the broker as an expression, for the column defaults of the models."""
 
-from django.db.models import DateTimeField, Func
+from django.db.models import Func
+
+from django_pgbroker.models.moment import Moment
 
 
 class Clock(Func):
@@ -8,4 +10,4 @@ class Clock(Func):
 
     function = "pgbroker.clock"
     arity = 0
-    output_field = DateTimeField()
+    output_field = Moment()

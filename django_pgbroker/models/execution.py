@@ -5,6 +5,7 @@ from django.db import models
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
 from django_pgbroker.models.querysets import ExecutionQuerySet
 
 
@@ -21,8 +22,8 @@ class Execution(models.Model):
     queue = link_to("Queue")
     job_type = link_to("JobType", verbose_name="job type")
     worker = link_to("Worker", null=True, blank=True)
-    leased_at = models.DateTimeField()
-    finished_at = models.DateTimeField()
+    leased_at = Moment()
+    finished_at = Moment()
     run_microseconds = models.BigIntegerField(null=True, blank=True)
     fingerprint = models.BigIntegerField(null=True, blank=True)
     attempt = models.SmallIntegerField()

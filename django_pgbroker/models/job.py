@@ -7,6 +7,7 @@ from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.identifiers import IdentifierList
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
 from django_pgbroker.models.never import TimestampOrNever
 from django_pgbroker.models.querysets import JobQuerySet
 
@@ -18,15 +19,15 @@ class Job(models.Model):
     tenant = link_to("Tenant")
     queue = link_to("Queue")
     job_type = link_to("JobType", verbose_name="job type")
-    created_at = models.DateTimeField()
-    available_at = models.DateTimeField()
-    claim_order = models.DateTimeField()
+    created_at = Moment()
+    available_at = Moment()
+    claim_order = Moment()
     expires_at = TimestampOrNever(default=None, blank=True)
-    deadline_at = models.DateTimeField(null=True, blank=True)
+    deadline_at = Moment(null=True, blank=True)
     lease_token = models.BigIntegerField(null=True, blank=True)
-    leased_at = models.DateTimeField(null=True, blank=True)
-    lease_expires_at = models.DateTimeField(null=True, blank=True)
-    started_at = models.DateTimeField(null=True, blank=True)
+    leased_at = Moment(null=True, blank=True)
+    lease_expires_at = Moment(null=True, blank=True)
+    started_at = Moment(null=True, blank=True)
     worker = link_to("Worker", null=True, blank=True)
     run_group = link_to("RunGroup", null=True, blank=True)
     sequence_id = models.BigIntegerField(null=True, blank=True)
@@ -43,10 +44,11 @@ class Job(models.Model):
     interruptions = models.SmallIntegerField(default=0)
     parked_reason = models.SmallIntegerField(null=True, blank=True)
     limit_ids = IdentifierList(null=True, blank=True)
-    cancel_requested_at = models.DateTimeField(null=True, blank=True)
+    cancel_requested_at = Moment(null=True, blank=True)
     cancel_requested_by = models.TextField(null=True, blank=True)
     cancel_reason = models.TextField(null=True, blank=True)
     is_tracked = models.BooleanField(default=False)
+    snoozes = models.SmallIntegerField(default=0)
 
     objects = BrokerManager.from_queryset(JobQuerySet)()
 

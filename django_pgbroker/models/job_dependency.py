@@ -1,10 +1,12 @@
-"""An edge: a job that waits for another job or for a group."""
+"""An edge: a job that waits for another job, for a group, for a signal, or for what will be enqueued later."""
 
 from django.db import models
 
+from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
 
 
 class JobDependency(models.Model):
@@ -15,7 +17,18 @@ class JobDependency(models.Model):
     depends_on_job_id = models.BigIntegerField(null=True, blank=True)
     depends_on_group = link_to("RunGroup", null=True, blank=True)
     satisfied = models.BooleanField(default=False)
-    created_at = models.DateTimeField(db_default=Clock())
+    created_at = Moment(db_default=Clock())
+    tenant = link_to("Tenant", null=True, blank=True)
+    signal = models.TextField(null=True, blank=True)
+    wanted = models.JSONField(null=True, blank=True)
+    is_deferred = models.BooleanField(default=False)
+    callback = models.SmallIntegerField(
+        null=True, blank=True, choices=[(each.value, each.name.lower()) for each in Callback]
+    )
+    deadline_at = Moment(null=True, blank=True)
+    on_failure = models.SmallIntegerField(default=0, choices=[(each.value, each.label) for each in OnFailure])
+    failed_at = Moment(null=True, blank=True)
+    reason = models.TextField(null=True, blank=True)
 
     objects = BrokerManager()
 
@@ -27,5 +40,8 @@ class JobDependency(models.Model):
         verbose_name_plural = "dependencies"
 
     def __str__(self) -> str:
-        parent = f"group {self.depends_on_group_id}" if self.depends_on_group_id else f"job {self.depends_on_job_id}"
-        return f"job {self.job_id} waits for {parent}"
+        if self.depends_on_group_id:
+            return f"job {self.job_id} waits for group {self.depends_on_group_id}"
+        if self.depends_on_job_id:
+            return f"job {self.job_id} waits for job {self.depends_on_job_id}"
+        return f"job {self.job_id} waits for {self.signal or self.wanted}"

@@ -4,6 +4,7 @@ from django.db import models
 
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.models.broker_manager import BrokerManager
+from django_pgbroker.models.moment import Moment
 
 
 class JobProgress(models.Model):
@@ -20,7 +21,7 @@ class JobProgress(models.Model):
     done = models.FloatField()
     total = models.FloatField(null=True, blank=True)
     stage = models.TextField(null=True, blank=True)
-    updated_at = models.DateTimeField()
+    updated_at = Moment()
 
     objects = BrokerManager()
 

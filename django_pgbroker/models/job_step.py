@@ -3,6 +3,7 @@
 from django.db import models
 
 from django_pgbroker.models.broker_manager import BrokerManager
+from django_pgbroker.models.moment import Moment
 
 
 class JobStep(models.Model):
@@ -13,7 +14,7 @@ class JobStep(models.Model):
     name = models.TextField(blank=True)
     lease_token = models.BigIntegerField()
     result = models.JSONField()
-    finished_at = models.DateTimeField()
+    finished_at = Moment()
 
     objects = BrokerManager()
 

@@ -2,8 +2,10 @@
 
 from django.db import models
 
+from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.moment import Moment
 
 
 class JobType(models.Model):
@@ -11,7 +13,12 @@ class JobType(models.Model):
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(unique=True)
-    created_at = models.DateTimeField(db_default=Clock())
+    created_at = Moment(db_default=Clock())
+    quarantined_at = Moment(null=True, blank=True)
+    quarantined_by = models.TextField(null=True, blank=True)
+    quarantine_reason = models.TextField(null=True, blank=True)
+    death_count = models.IntegerField(default=0)
+    deaths_since = Moment(null=True, blank=True)
 
     objects = BrokerManager()
 
@@ -20,8 +27,14 @@ class JobType(models.Model):
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."job_type"'
         ordering = ("name",)
+        permissions = permissions_of("job_type")
         verbose_name = "job type"
         verbose_name_plural = "job types"
 
     def __str__(self) -> str:
         return self.name
+
+    @property
+    def is_quarantined(self) -> bool:
+        """Whether claims pass its jobs by."""
+        return self.quarantined_at is not None

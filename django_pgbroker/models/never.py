@@ -3,10 +3,11 @@
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.models import DateTimeField
+
+from django_pgbroker.models.moment import Moment
 
 
-class TimestampOrNever(DateTimeField):  # type: ignore[type-arg]
+class TimestampOrNever(Moment):
     """A ``timestamptz not null`` whose ``infinity`` reads as ``None`` and whose ``None`` is stored as ``infinity``."""
 
     def select_format(self, compiler: Any, sql: str, params: Any) -> tuple[str, Any]:

@@ -5,6 +5,7 @@ from django.db import models
 from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.moment import Moment
 
 
 class Queue(models.Model):
@@ -13,18 +14,18 @@ class Queue(models.Model):
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(unique=True)
     ageing_seconds = models.IntegerField(default=60)
-    paused_at = models.DateTimeField(null=True, blank=True)
+    paused_at = Moment(null=True, blank=True)
     paused_by = models.TextField(null=True, blank=True)
     pause_reason = models.TextField(null=True, blank=True)
-    resume_at = models.DateTimeField(null=True, blank=True)
-    sampled_at = models.DateTimeField(null=True, blank=True)
+    resume_at = Moment(null=True, blank=True)
+    sampled_at = Moment(null=True, blank=True)
     pending_count = models.BigIntegerField(null=True, blank=True)
     scheduled_count = models.BigIntegerField(null=True, blank=True)
     blocked_count = models.BigIntegerField(null=True, blank=True)
     parked_count = models.BigIntegerField(null=True, blank=True)
     running_count = models.BigIntegerField(null=True, blank=True)
-    oldest_pending_at = models.DateTimeField(null=True, blank=True)
-    created_at = models.DateTimeField(db_default=Clock())
+    oldest_pending_at = Moment(null=True, blank=True)
+    created_at = Moment(db_default=Clock())
 
     objects = BrokerManager()
 

@@ -2,27 +2,42 @@
 
 from django.db import models
 
+from django_pgbroker.domain.verbs import permissions_of
+from django_pgbroker.domain.workflows.dependency_states import AtDeadline, CompletionPolicy, GroupState
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
 
 
 class RunGroup(models.Model):
-    """One group of jobs and its counters."""
+    """One group of jobs and its counters; what is not folded into them yet stands in ``RunGroupDelta``."""
 
     id = models.BigAutoField(primary_key=True)
     tenant = link_to("Tenant")
     name = models.TextField()
-    state = models.SmallIntegerField(default=0)
-    completion_policy = models.SmallIntegerField(default=0)
-    created_at = models.DateTimeField(db_default=Clock())
+    state = models.SmallIntegerField(default=0, choices=[(each.value, each.label) for each in GroupState])
+    completion_policy = models.SmallIntegerField(
+        default=0, choices=[(each.value, each.label) for each in CompletionPolicy]
+    )
+    created_at = Moment(db_default=Clock())
     created_by = models.TextField(null=True, blank=True)
-    sealed_at = models.DateTimeField(null=True, blank=True)
-    seal_by = models.DateTimeField(null=True, blank=True)
-    finished_at = models.DateTimeField(null=True, blank=True)
+    sealed_at = Moment(null=True, blank=True)
+    seal_by = Moment(null=True, blank=True)
+    finished_at = Moment(null=True, blank=True)
     member_count = models.BigIntegerField(default=0)
     completed_count = models.BigIntegerField(default=0)
     failed_count = models.BigIntegerField(default=0)
+    parent = link_to("self", null=True, blank=True)
+    is_chain = models.BooleanField(default=False)
+    threshold = models.FloatField(null=True, blank=True)
+    fails_when_empty = models.BooleanField(default=False)
+    at_deadline = models.SmallIntegerField(default=0, choices=[(each.value, each.label) for each in AtDeadline])
+    cancelled_count = models.BigIntegerField(default=0)
+    expired_count = models.BigIntegerField(default=0)
+    ended_at = Moment(null=True, blank=True)
+    culprit_id = models.BigIntegerField(null=True, blank=True)
+    reason = models.TextField(null=True, blank=True)
 
     objects = BrokerManager()
 
@@ -30,6 +45,7 @@ class RunGroup(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."run_group"'
+        permissions = permissions_of("run_group")
         verbose_name = "run group"
         verbose_name_plural = "run groups"
 

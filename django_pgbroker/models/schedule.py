@@ -1,41 +1,71 @@
-"""The definition of recurring work."""
+"""The definition of recurring work, and how it stands."""
 
+from typing import Any
+
+from django.core.checks import CheckMessage
 from django.db import models
+from django.db.models.fields.json import KeyTextTransform
 
+from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
+from django_pgbroker.models.querysets import ScheduleQuerySet
+
+
+class _GeneratedField(models.GeneratedField):
+    """Django asks the servers of all aliases whether they have such columns; ``manage.py check`` needs none."""
+
+    def check(self, **kwargs: Any) -> list[CheckMessage]:
+        """Everything but the servers."""
+        return super().check(**{**kwargs, "databases": []})
+
+
+def _word(word: str) -> models.GeneratedField:
+    """One word of the definition, which the table repeats in a column."""
+    return _GeneratedField(
+        expression=KeyTextTransform(word, "definition"),
+        output_field=models.TextField(null=True),
+        db_persist=True,
+        null=True,
+    )
 
 
 class Schedule(models.Model):
-    """One recurring definition: a cron expression, an interval or one instant, in a time zone."""
+    """One recurring definition: what runs, when, and by which policies; ``domain.schedule_spec`` reads it."""
 
     id = models.BigAutoField(primary_key=True)
     tenant = link_to("Tenant")
-    queue = link_to("Queue")
-    job_type = link_to("JobType", verbose_name="job type")
     name = models.TextField()
-    cron_expression = models.TextField(null=True, blank=True)
-    interval_seconds = models.BigIntegerField(null=True, blank=True)
-    once_at = models.DateTimeField(null=True, blank=True)
-    time_zone = models.TextField()
+    definition = models.JSONField()
+    job_type = _word("job")
+    cron_expression = _word("cron")
+    time_zone = _word("tz")
     is_enabled = models.BooleanField(default=True)
-    is_declared = models.BooleanField(default=False)
-    priority = models.SmallIntegerField(default=0)
-    arguments = models.JSONField(default=dict)
-    template = models.JSONField(null=True, blank=True)
-    misfire_policy = models.SmallIntegerField(default=0)
-    gap_policy = models.SmallIntegerField(default=0)
-    fold_policy = models.SmallIntegerField(default=0)
-    catch_up_limit = models.IntegerField(null=True, blank=True)
-    catch_up_seconds = models.BigIntegerField(null=True, blank=True)
-    next_run_at = models.DateTimeField(null=True, blank=True)
-    last_run_at = models.DateTimeField(null=True, blank=True)
+    disabled_at = Moment(null=True, blank=True)
+    disabled_by = models.TextField(null=True, blank=True)
     disabled_reason = models.TextField(null=True, blank=True)
-    created_at = models.DateTimeField(db_default=Clock())
-    updated_at = models.DateTimeField(db_default=Clock())
+    owner = models.TextField(null=True, blank=True)
+    removed_at = Moment(null=True, blank=True)
+    counts_from = Moment()
+    next_run_at = Moment(null=True, blank=True)
+    wake_at = Moment(null=True, blank=True)
+    last_run_at = Moment(null=True, blank=True)
+    last_lateness = models.DurationField(null=True, blank=True)
+    failures = models.IntegerField(default=0)
+    failed_at = Moment(null=True, blank=True)
+    failure = models.TextField(null=True, blank=True)
+    made_count = models.BigIntegerField(default=0)
+    missed_count = models.BigIntegerField(default=0)
+    skipped_count = models.BigIntegerField(default=0)
+    conflict_count = models.BigIntegerField(default=0)
+    failed_count = models.BigIntegerField(default=0)
+    created_by = models.TextField(null=True, blank=True)
+    created_at = Moment(db_default=Clock())
+    updated_at = Moment(db_default=Clock())
 
-    objects = BrokerManager()
+    objects = BrokerManager.from_queryset(ScheduleQuerySet)()
 
     class Meta:
         managed = False
@@ -43,6 +73,7 @@ class Schedule(models.Model):
         db_table = '"pgbroker"."schedule"'
         verbose_name = "schedule"
         verbose_name_plural = "schedules"
+        permissions = permissions_of("schedule")
 
     def __str__(self) -> str:
         return self.name

@@ -2,9 +2,11 @@
 
 from django.db import models
 
+from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
 
 
 class ScheduleRun(models.Model):
@@ -12,12 +14,16 @@ class ScheduleRun(models.Model):
 
     id = models.BigAutoField(primary_key=True)
     schedule = link_to("Schedule")
-    scheduled_for = models.DateTimeField()
-    state = models.SmallIntegerField(default=0)
+    scheduled_for = Moment()
+    state = models.SmallIntegerField(
+        default=OccurrenceState.MADE, choices=[(int(each), each.label) for each in OccurrenceState]
+    )
+    cause = models.SmallIntegerField(default=Cause.DUE, choices=[(int(each), each.label) for each in Cause])
     job_id = models.BigIntegerField(null=True, blank=True)
     run_group = link_to("RunGroup", null=True, blank=True)
-    created_at = models.DateTimeField(db_default=Clock())
+    created_at = Moment(db_default=Clock())
     details = models.JSONField(null=True, blank=True)
+    is_live = models.BooleanField(default=False)
 
     objects = BrokerManager()
 

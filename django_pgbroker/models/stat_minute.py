@@ -5,6 +5,7 @@ from django.db import models
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
 
 
 class StatMinute(models.Model):
@@ -16,7 +17,7 @@ class StatMinute(models.Model):
     pk = models.CompositePrimaryKey(
         "minute", "worker_id", "queue_id", "job_type_id", "outcome", "wait_bucket", "run_bucket"
     )
-    minute = models.DateTimeField()
+    minute = Moment()
     worker = link_to("Worker")
     queue = link_to("Queue")
     job_type = link_to("JobType", verbose_name="job type")

@@ -4,6 +4,7 @@ from django.db import models
 
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.moment import Moment
 
 
 class Tenant(models.Model):
@@ -11,7 +12,7 @@ class Tenant(models.Model):
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(unique=True)
-    created_at = models.DateTimeField(db_default=Clock())
+    created_at = Moment(db_default=Clock())
 
     objects = BrokerManager()
 

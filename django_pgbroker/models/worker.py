@@ -6,6 +6,7 @@ from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.identifiers import IdentifierList
+from django_pgbroker.models.moment import Moment
 from django_pgbroker.models.querysets import WorkerQuerySet
 
 
@@ -21,16 +22,16 @@ class Worker(models.Model):
     job_type_ids = IdentifierList(default=list)
     concurrency = models.IntegerField()
     running_count = models.IntegerField(default=0)
-    started_at = models.DateTimeField(db_default=Clock())
-    heartbeat_at = models.DateTimeField(db_default=Clock())
+    started_at = Moment(db_default=Clock())
+    heartbeat_at = Moment(db_default=Clock())
     heartbeat_seconds = models.FloatField()
     clock_skew_seconds = models.FloatField(null=True, blank=True)
     ordered_concurrency = models.IntegerField(null=True, blank=True)
     paused_queues = models.JSONField(default=list)
-    drain_requested_at = models.DateTimeField(null=True, blank=True)
-    stop_requested_at = models.DateTimeField(null=True, blank=True)
-    draining_at = models.DateTimeField(null=True, blank=True)
-    stopped_at = models.DateTimeField(null=True, blank=True)
+    drain_requested_at = Moment(null=True, blank=True)
+    stop_requested_at = Moment(null=True, blank=True)
+    draining_at = Moment(null=True, blank=True)
+    stopped_at = Moment(null=True, blank=True)
     stop_reason = models.TextField(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()

@@ -7,6 +7,7 @@ from typing import Any
 from django.db.models import F, Q, QuerySet
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.options import read_text
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.pages import Page, read_page
@@ -21,6 +22,12 @@ class AuditQuery:
         since, until: bounds on when it was done; aware, the first is included and the second is not.
         job_id, worker_id: what it was done to.
         queue: that it was done to, or to jobs in it.
+        error: fingerprint of the group of errors that it was done to, or to whose dead letters.
+        job_type, breaker: that it was done to.
+        signal: name of the signal that was sent.
+        schedule: id of the schedule that it was done to.
+        run_group: id of the group that it was done to, or to whose members as a whole.
+        schedule: id of the schedule that it was done to.
     """
 
     actor: str | None = None
@@ -31,6 +38,12 @@ class AuditQuery:
     job_id: int | None = None
     queue: str | None = None
     worker_id: int | None = None
+    error: str | int | None = None
+    job_type: str | None = None
+    breaker: str | None = None
+    run_group: int | None = None
+    signal: str | None = None
+    schedule: int | None = None
 
     def __post_init__(self) -> None:
         """Check the words.
@@ -40,6 +53,8 @@ class AuditQuery:
         """
         for name in ("actor", "action", "source", "queue"):
             read_text(name, getattr(self, name))
+        if self.error is not None:
+            object.__setattr__(self, "error", write_fingerprint(read_fingerprint(self.error)))
 
     @property
     def targets(self) -> list[Q]:
@@ -51,6 +66,19 @@ class AuditQuery:
             found.append(Q(target__contains={"queue": self.queue}) | Q(target__contains={"queues": [self.queue]}))
         if self.worker_id is not None:
             found.append(Q(target__contains={"worker": self.worker_id}))
+        if self.error is not None:
+            chosen = {"filter": {"fingerprint": self.error}}
+            found.append(Q(target__contains={"error": self.error}) | Q(target__contains=chosen))
+        if self.job_type is not None:
+            found.append(Q(target__contains={"job_type": self.job_type}))
+        if self.breaker is not None:
+            found.append(Q(target__contains={"breaker": self.breaker}))
+        if self.run_group is not None:
+            found.append(Q(target__contains={"run_group": self.run_group}))
+        if self.signal is not None:
+            found.append(Q(target__contains={"signal": self.signal}))
+        if self.schedule is not None:
+            found.append(Q(target__contains={"schedule": self.schedule}))
         return found
 
     @property

@@ -64,7 +64,7 @@ class BulkChange:
         report = VerbReport(self.change.verb.name)
         chosen, until = self._bound()
         while (
-            edge := find_window(self.change.gateway, self._states, after=after, until=until, rows=_WINDOW)
+            edge := find_window(self.change.gateway, chosen, self._states, after=after, until=until, rows=_WINDOW)
         ) is not None:
             while after < edge:
                 self.on_step(report)

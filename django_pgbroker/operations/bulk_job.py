@@ -9,6 +9,7 @@ from typing import Any
 from django.contrib.auth import get_user_model
 
 from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.domain.directives import Cancel
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import BULK_JOB_TYPE
@@ -16,7 +17,6 @@ from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb, find_verb
-from django_pgbroker.domain.verdicts import Cancel
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -41,6 +41,8 @@ _GLANCE_SECONDS = 0.2
     executor=ExecutorKind.THREAD.value,
     timeout=LONGEST_TIMEOUT_SECONDS,
     max_attempts=20,
+    # a deploy that goes wrong may kill its workers often, and it goes on where it was
+    quarantine_after=20,
 )
 def change_jobs_in_background(
     *,
@@ -57,7 +59,7 @@ def change_jobs_in_background(
         find_verb(verb),
         JobFilter.from_json(chosen),
         options,
-        actor=_read_actor(actor),
+        actor=read_stored_actor(actor),
         gateway=open_caller_gateway(using),
         ctx=ctx,
     )
@@ -83,12 +85,7 @@ def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> int:
         "verb": change.verb.name,
         "chosen": {**chosen.as_json(), "states": sorted(state.label for state in change.origins)},
         "options": dict(change.options),
-        "actor": {
-            "name": actor.name,
-            "source": actor.source,
-            "reason": actor.reason,
-            "user": None if actor.user is None else str(actor.user.pk),
-        },
+        "actor": write_actor(actor),
         "cutoff": {"job_id": cutoff.job_id, "at": cutoff.at.isoformat()},
         "using": change.gateway.alias,
     }
@@ -167,7 +164,22 @@ class _Request:
             time.sleep(min(left, _GLANCE_SECONDS))
 
 
-def _read_actor(stored: Mapping[str, Any]) -> Actor:
+def write_actor(actor: Actor) -> dict[str, Any]:
+    """An actor as such a job carries it; ``read_stored_actor`` reads it."""
+    return {
+        "name": actor.name,
+        "source": actor.source,
+        "reason": actor.reason,
+        "user": None if actor.user is None else str(actor.user.pk),
+    }
+
+
+def read_stored_actor(stored: Mapping[str, Any]) -> Actor:
+    """The actor of such a job; a user as he is now.
+
+    Raises:
+        Cancel: the user is gone.
+    """
     user = None
     if stored["user"] is not None:
         user = get_user_model()._default_manager.filter(pk=stored["user"]).first()

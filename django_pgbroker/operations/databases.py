@@ -22,3 +22,15 @@ def open_caller_gateway(alias: str) -> CallerGateway:
     if connection.vendor != "postgresql":
         raise ConfigurationError(f"the database {alias!r} is {connection.vendor}; jobs are stored in PostgreSQL only")
     return CallerGateway(alias, connection)
+
+
+def is_same_database(alias: str, other: str) -> bool:
+    """Whether two aliases lead to one database, as their settings say; an unknown alias leads nowhere."""
+    if alias == other:
+        return True
+    return {alias, other} <= set(connections.settings) and _place_of(alias) == _place_of(other)
+
+
+def _place_of(alias: str) -> tuple[str, ...]:
+    given = connections[alias].settings_dict
+    return tuple(str(given.get(name) or "") for name in ("NAME", "HOST", "PORT"))

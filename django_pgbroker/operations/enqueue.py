@@ -1,12 +1,12 @@
 """Put one job into a queue, in the caller's transaction. The verb behind ``enqueue()`` and ``JobType.enqueue()``."""
 
 from collections.abc import Mapping
-from dataclasses import fields
+from dataclasses import fields, replace
 from datetime import datetime
 from fnmatch import fnmatchcase
 from functools import lru_cache
 from types import MappingProxyType
-from typing import Never
+from typing import Any, Never
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
@@ -15,6 +15,8 @@ from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import LONGEST_ATOMIC_SECONDS, LONGEST_TIMEOUT_SECONDS, MOST_ATTEMPTS, Settings, get_settings
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue, show_value
+from django_pgbroker.domain.failures.backoff import RetryPolicy
+from django_pgbroker.domain.failures.stored_policy import write_retry
 from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.names import DEFAULT_TENANT, check_queue_name, check_tenant_name, suggest
 from django_pgbroker.domain.options import (
@@ -33,17 +35,21 @@ from django_pgbroker.domain.options import (
     read_time,
     read_whole,
 )
+from django_pgbroker.domain.own_headers import OWN_HEADERS, RETRY_HEADER
 from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.priorities import resolve_priority
+from django_pgbroker.domain.workflows.dependencies import Links, read_links
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.workflows.linked_jobs import describe_new_names, store_linked_job
 from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.new_names import create_missing_names
 from django_pgbroker.signals import job_enqueued
 from django_pgbroker.store.enqueue import enqueue_job
-from django_pgbroker.store.errors import EnqueueConflict, wrap_database_error
+from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, wrap_database_error
+from django_pgbroker.store.gateway import CallerGateway
 
 NO_ARGUMENTS: Mapping[str, object] = MappingProxyType({})
 
@@ -62,9 +68,14 @@ def enqueue(
     timeout: Duration | None = None,
     deadline: Moment | None = None,
     max_attempts: int | None = None,
+    retry: RetryPolicy | None = None,
     tenant: str | None = None,
     correlation_id: str | None = None,
     created_by: str | None = None,
+    depends_on: Any = None,
+    group: Any = None,
+    name: str | None = None,
+    key: str | None = None,
     using: str | None = None,
     **unknown: Never,
 ) -> JobHandle:
@@ -73,8 +84,9 @@ def enqueue(
     Args:
         job_type: a registered name or alias, or the decorated function.
         arguments: the handler's arguments by name; strict JSON (docs/reference/payload.md).
-        queue, priority, delay, run_at, expires, timeout, deadline, max_attempts, tenant, correlation_id, created_by:
-            as in ``JobOptions``; ``None`` leaves it to the job type and the settings.
+        queue, priority, delay, run_at, expires, timeout, deadline, max_attempts, retry, tenant, correlation_id,
+            created_by, depends_on, group, name, key: as in ``JobOptions``; ``None`` leaves it to the job type and the
+            settings.
         using: alias of the database; by default ``PGBROKER["DATABASE"]``.
 
     Returns:
@@ -83,15 +95,18 @@ def enqueue(
     Raises:
         UnknownJobType, UnknownQueue, InvalidName, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption:
             before any SQL.
+        DependencyRefused: what it is to wait for or be a member of is missing, sealed, another tenant's, waits for it
+            already, or its name is taken; nothing is stored, and the caller's transaction goes on.
         EnqueueConflict: a concurrent transaction is in the way; run the caller's transaction again.
         BrokerDatabaseError: the database refused; a ``django.db.DatabaseError``, and the caller's writes are untouched.
     """
-    for name in unknown:
+    for word in unknown:
         raise InvalidOption(
-            f"{describe_unknown(name, OPTION_NAMES)} The handler's arguments go into the dict before it"
+            f"{describe_unknown(word, OPTION_NAMES)} The handler's arguments go into the dict before it"
         )
     given = (
-        queue, priority, delay, run_at, expires, timeout, deadline, max_attempts, tenant, correlation_id, created_by,
+        queue, priority, delay, run_at, expires, timeout, deadline, max_attempts, retry, tenant, correlation_id,
+        created_by, depends_on, group, name, key,
     )  # fmt: skip
     options = NO_OPTIONS if given == _NONE_GIVEN else JobOptions(*given)
     known = job_type if isinstance(job_type, JobType) else registry.get(job_type)
@@ -114,41 +129,65 @@ async def aenqueue(
     timeout: Duration | None = None,
     deadline: Moment | None = None,
     max_attempts: int | None = None,
+    retry: RetryPolicy | None = None,
     tenant: str | None = None,
     correlation_id: str | None = None,
     created_by: str | None = None,
+    depends_on: Any = None,
+    group: Any = None,
+    name: str | None = None,
+    key: str | None = None,
     using: str | None = None,
     **unknown: Never,
 ) -> JobHandle:
     """``enqueue`` for async code: runs in the thread of Django's synchronous connection, as the async ORM does."""
     return await sync_to_async(enqueue, thread_sensitive=True)(
         job_type, arguments, queue=queue, priority=priority, delay=delay, run_at=run_at, expires=expires,
-        timeout=timeout, deadline=deadline, max_attempts=max_attempts, tenant=tenant, correlation_id=correlation_id,
-        created_by=created_by, using=using, **unknown,
+        timeout=timeout, deadline=deadline, max_attempts=max_attempts, retry=retry, tenant=tenant,
+        correlation_id=correlation_id, created_by=created_by, depends_on=depends_on, group=group, name=name, key=key,
+        using=using, **unknown,
     )  # fmt: skip
 
 
-def store_job(job_type: JobType, arguments: Mapping[str, object], options: JobOptions, using: str | None) -> JobHandle:
-    """Store a job whose arguments are bound already. Raises as ``enqueue`` does."""
+def store_job(
+    job_type: JobType,
+    arguments: Mapping[str, object],
+    options: JobOptions,
+    using: str | None,
+    links: Links | None = None,
+    *,
+    own_headers: Mapping[str, Any] = NO_ARGUMENTS,
+) -> JobHandle:
+    """Store a job whose arguments are bound already. Raises as ``enqueue`` does.
+
+    Args:
+        job_type, arguments, options, using: as for ``enqueue``.
+        links: what ties it to others; by default what the options say.
+        own_headers: headers of the broker itself.
+    """
     settings = get_settings()
+    if links is None and options is not NO_OPTIONS:
+        links = read_links(options)
+    if links is not None:
+        using = using or links.using
+        options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
     spec = _decide_by_defaults(job_type) if options is NO_OPTIONS else decide(job_type, options, settings)
     text = encode_arguments(arguments, settings.payload_limit_bytes)
-    headers = _capture_headers(settings) if settings.middleware else None
+    headers = None
+    if settings.middleware or options.retry is not None or own_headers:
+        headers = collect_headers(settings, options.retry, own_headers)
     gateway = open_caller_gateway(using or settings.database)
     try:
-        job_id = enqueue_job(gateway, spec, text, headers)
-        if job_id is None:
-            create_missing_names(gateway, spec)
-            job_id = enqueue_job(gateway, spec, text, headers)
+        if links is None:
+            job_id = _store_plain_job(gateway, spec, text, headers)
+        else:
+            job_id = store_linked_job(gateway, spec, text, headers, links)
     except SynchronousOnlyOperation as error:
         raise SynchronousOnlyOperation(f"{error} In async code write: await aenqueue(...)") from error
+    except BrokerDatabaseError:
+        raise
     except (DatabaseError, InterfaceError) as error:
         raise wrap_database_error(error, f"enqueue a job of type {spec.job_type!r}") from error
-    if job_id is None:
-        raise EnqueueConflict(
-            f"the queue {spec.queue!r}, the job type {spec.job_type!r} or the tenant {spec.tenant!r} has just been "
-            "created, after the snapshot of this transaction. Roll back and run the transaction again"
-        )
     if settings.listen:
         announce_on_commit(gateway.alias, spec.queue, gateway.connection)
     if job_enqueued.receivers:
@@ -159,13 +198,34 @@ def store_job(job_type: JobType, arguments: Mapping[str, object], options: JobOp
     return JobHandle(job_id, gateway.alias)
 
 
-def _capture_headers(settings: Settings) -> str | None:
-    headers = capture_headers(settings.middleware)
+def _store_plain_job(gateway: CallerGateway, spec: JobSpec, arguments: str, headers: str | None) -> int:
+    job_id = enqueue_job(gateway, spec, arguments, headers)
+    if job_id is None:
+        create_missing_names(gateway, spec)
+        job_id = enqueue_job(gateway, spec, arguments, headers)
+    if job_id is None:
+        raise EnqueueConflict(describe_new_names(spec))
+    return job_id
+
+
+def collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping[str, Any]) -> str | None:
+    """What travels beside the arguments, as JSON text: of the middleware, and of the broker itself.
+
+    Raises:
+        InvalidPayload: the middleware gives what is no strict JSON, or takes a name of the broker's.
+    """
+    headers = capture_headers(settings.middleware) or {}
+    place = "headers of PGBROKER['MIDDLEWARE']"
+    for name in OWN_HEADERS:
+        if name in headers:
+            raise InvalidPayload(f"{place}[{name!r}]", "is the broker's own; give it another name")
+    if retry is not None:
+        headers[RETRY_HEADER] = write_retry(retry)
+    headers |= own
     try:
-        return None if headers is None else encode_arguments(headers, settings.payload_limit_bytes)
+        return encode_arguments(headers, settings.payload_limit_bytes) if headers else None
     except InvalidPayload as error:
-        path = error.path.replace("arguments", "headers of PGBROKER['MIDDLEWARE']", 1)
-        raise InvalidPayload(path, error.hint) from None
+        raise InvalidPayload(error.path.replace("arguments", place, 1), error.hint) from None
 
 
 @lru_cache(maxsize=1024)

@@ -2,7 +2,7 @@
 
 import json
 from dataclasses import dataclass, field
-from typing import Any
+from typing import Any, ClassVar
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
@@ -11,6 +11,7 @@ from django.db import DatabaseError, InterfaceError
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import JobFailed, JobNotFinished, JobNotFound, ResultNotStored
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependencies import TargetKind
 from django_pgbroker.operations.cancel import CancelResult, cancel_job
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.registry import registry
@@ -26,6 +27,9 @@ class JobHandle:
         id: of the job.
         using: alias of its database; by default ``PGBROKER["DATABASE"]``.
     """
+
+    #: What it stands for in ``depends_on``.
+    dependency_kind: ClassVar[TargetKind] = TargetKind.JOB
 
     id: int
     using: str = field(default_factory=lambda: get_settings().database)

@@ -1,12 +1,13 @@
 """Make a migrated database ready for work: partitions, the default tenant, and the names that the code declares."""
 
-from django.db import connections
+from django.db import DatabaseError, connections
 from psycopg.errors import LockNotAvailable
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.schedules.schedule_sync import sync_schedules
 from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.partitions import ensure_partitions
@@ -41,6 +42,16 @@ def prepare_database(alias: str) -> None:
     """
     declare_names(alias)
     _prepare_partitions(alias)
+    if alias == get_settings().database:
+        _sync_schedules(alias)
+
+
+def _sync_schedules(alias: str) -> None:
+    """A schedule that cannot be is no reason to stop a release; who waits for its jobs reads of it in the log."""
+    try:
+        sync_schedules(using=alias)
+    except (PgbrokerError, DatabaseError) as error:
+        telemetry.warning("schedule.not_synced", f"the schedules of the code were not synced: {error}", database=alias)
 
 
 def _prepare_partitions(alias: str) -> None:

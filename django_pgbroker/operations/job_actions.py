@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
@@ -16,6 +16,13 @@ from django_pgbroker.registry import registry
 from django_pgbroker.store import job_changes as store
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob
+from django_pgbroker.store.workflows.revive import find_hopeless, hold_open_parents, note_endings_again, recount_unmet
+from django_pgbroker.store.workflows.settle import settle_through
+
+#: Of what was cancelled because of a job, so much comes back with it at once: so many edges, and a chain so deep. The
+#: rest comes back by a duty.
+_SETTLED_AT_ONCE = 500
+_ROUNDS_AT_ONCE = 20
 
 
 @dataclass(frozen=True)
@@ -30,6 +37,7 @@ class Outcome:
         requested: ids of running jobs that are asked to end, by this action or before.
         created: ids of new jobs.
         unchanged: why a held job that is not in ``changed`` was left as it is.
+        reasons: the same for single jobs, by their ids.
     """
 
     changed: Sequence[int]
@@ -39,6 +47,7 @@ class Outcome:
     requested: Sequence[int] = ()
     created: Sequence[int] = ()
     unchanged: str = "it has changed meanwhile"
+    reasons: Mapping[int, str] = field(default_factory=dict)
 
 
 type Options = Mapping[str, Any]
@@ -73,22 +82,44 @@ def _run_now(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options,
 def _retry(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
     scheduled = [job for job in held if not job.state.is_finished]
     finished = [job for job in held if job.state.is_finished]
-    changed = list(_run_now(gateway, scheduled, {}, actor).changed) if scheduled else []
-    if finished:
-        changed += _redrive(gateway, finished, {"keep_attempts": False}, actor).changed
-    return Outcome(sorted(changed), {"state": JobState.PENDING.label}, woken=_queues_of(held))
+    due = list(_run_now(gateway, scheduled, {}, actor).changed) if scheduled else []
+    after: dict[str, Any] = {"state": JobState.PENDING.label}
+    if not finished:
+        return Outcome(sorted(due), after, woken=_queues_of(held))
+    redriven = _redrive(gateway, finished, {"keep_attempts": False}, actor)
+    if blocked := redriven.after.get("blocked"):
+        after["blocked"] = blocked
+    return Outcome(
+        sorted([*due, *redriven.changed]),
+        after,
+        woken=_queues_of(scheduled) | redriven.woken,
+        reasons=redriven.reasons,
+    )
 
 
 def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
+    """As the same jobs. One that would wait in vain stays; what was cancelled because of them comes back."""
     keep_attempts = bool(options.get("keep_attempts"))
-    changed = store.redrive_jobs(
+    ids = [job.id for job in held]
+    hopeless = find_hopeless(ids, hold_open_parents(gateway, ids))
+    redriven = store.redrive_jobs(
         gateway,
-        [job.id for job in held],
+        [job_id for job_id in ids if job_id not in hopeless],
         keep_attempts=keep_attempts,
         timeout_seconds=get_settings().default_timeout_seconds,
     )
-    after = {"state": JobState.PENDING.label, "attempts": "kept" if keep_attempts else "reset"}
-    return Outcome(changed, after, woken=_queues_of(held))
+    changed = sorted(job.id for job in redriven)
+    blocked = [job.id for job in redriven if job.state is JobState.BLOCKED]
+    if blocked:
+        recount_unmet(gateway, blocked)
+        note_endings_again(gateway, blocked)
+    settled = settle_through(gateway, _SETTLED_AT_ONCE, _ROUNDS_AT_ONCE, changed)
+    after: dict[str, Any] = {"state": JobState.PENDING.label, "attempts": "kept" if keep_attempts else "reset"}
+    if blocked:
+        after["blocked"] = len(blocked)
+    return Outcome(
+        changed, after, woken=frozenset(job.queue for job in redriven) | settled.woken_queues, reasons=hopeless
+    )
 
 
 def _discard(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
@@ -118,8 +149,12 @@ def _move(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _ac
     )
 
 
-def _release(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, _actor: Actor) -> Outcome:
-    changed = store.release_jobs(gateway, [job.id for job in held])
+def _release(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
+    parked = [job.id for job in held if job.state is JobState.PARKED]
+    blocked = [job.id for job in held if job.state is JobState.BLOCKED]
+    changed = store.release_jobs(gateway, parked) if parked else []
+    if blocked:
+        changed = sorted([*changed, *store.release_blocked_jobs(gateway, blocked, actor.name, actor.reason)])
     return Outcome(changed, {"state": JobState.PENDING.label}, woken=_queues_of(held))
 
 
@@ -176,4 +211,6 @@ _ACTIONS: dict[Verb, Action] = {
     verbs.REDRIVE_JOB: _redrive,
     verbs.DISCARD_JOB: _discard,
     verbs.PURGE_QUEUE: _cancel,
+    verbs.CANCEL_GROUP: _cancel,
+    verbs.REDRIVE_GROUP: _redrive,
 }

@@ -52,6 +52,7 @@ class JobChange:
         gateway: the caller's.
         states: from which it takes jobs; by default all that the verb applies to.
         origin: what the audit's target says beside the jobs: the filter, the broker's own job.
+        noted_as: the verb that the audit has for a batch, where the whole has an entry of its own.
     """
 
     verb: Verb
@@ -60,6 +61,7 @@ class JobChange:
     gateway: CallerGateway
     states: frozenset[JobState] = frozenset()
     origin: Mapping[str, Any] = field(default_factory=dict)
+    noted_as: Verb | None = None
     _permitted: dict[tuple[str, str], bool] = field(default_factory=dict)
 
     def change_by_id(self, ids: Sequence[int]) -> VerbReport:
@@ -103,7 +105,11 @@ class JobChange:
                 if attempt >= _MOST_ATTEMPTS or not is_passing(error) or self.gateway.is_in_transaction:
                     raise
         settled = {*outcome.changed, *outcome.requested}
-        refusals += [Refusal(job.id, RefusalKind.UNCHANGED, outcome.unchanged) for job in fit if job.id not in settled]
+        refusals += [
+            Refusal(job.id, RefusalKind.UNCHANGED, outcome.reasons.get(job.id, outcome.unchanged))
+            for job in fit
+            if job.id not in settled
+        ]
         self._announce(outcome)
         return VerbReport(
             self.verb.name,
@@ -188,7 +194,7 @@ class JobChange:
             self.gateway,
             actor=self.actor.name,
             source=self.actor.source,
-            action=self.verb.name,
+            action=(self.noted_as or self.verb).name,
             target={
                 "jobs": [job.id for job in changed],
                 "queues": sorted({job.queue for job in changed}),

@@ -83,7 +83,7 @@ def change_jobs(
     gateway = open_caller_gateway(using or get_settings().database)
     chosen = selection if isinstance(selection, JobFilter) else read_ids(selection)
     with wrapping_errors(verb):
-        _check_names(gateway, chosen, options.get("queue"))
+        check_names(gateway, chosen, options.get("queue"))
         if options.get("queue"):
             require(asked, verb, queue=options["queue"])
         change = JobChange(verb, _settle_times(gateway, options), asked, gateway)
@@ -138,7 +138,9 @@ def read_states(verb: Verb, chosen: JobFilter) -> frozenset[JobState]:
     if states & LIVE_STATES and states & FINISHED_STATES:
         raise InvalidOption("one filter is for jobs that wait or run, or for finished ones: name states of one kind")
     if states <= LIVE_STATES and chosen.is_about_the_end:
-        raise InvalidOption("error, error_class and finished_… are for finished jobs, and these states are not")
+        raise InvalidOption(
+            "error, error_class, fingerprint and finished_… are for finished jobs, and these states are not"
+        )
     return states
 
 
@@ -170,8 +172,13 @@ def _count(gateway: CallerGateway, chosen: JobFilter, states: frozenset[JobState
     return Matches(found, is_complete and found <= most)
 
 
-def _check_names(gateway: CallerGateway, chosen: JobFilter | list[int], target: str | None) -> None:
-    """A name without a row is a typing error: no job can match it, or move there."""
+def check_names(gateway: CallerGateway, chosen: JobFilter | list[int], target: str | None = None) -> None:
+    """A name without a row is a typing error: no job can match it, or move there.
+
+    Raises:
+        UnknownQueue, UnknownJobType, InvalidOption: a name that has none.
+        django.db.DatabaseError: as the server answered.
+    """
     queues = {target, chosen.queue if isinstance(chosen, JobFilter) else None} - {None}
     known = find_queue_names(gateway) if queues else []
     for queue in sorted(filter(None, queues)):

@@ -11,6 +11,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, JobProgress, JobStep
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.workflows.dependency_overview import JobDependencies, read_dependencies
 
 #: So many executions, steps and acts are read with one job.
 SHOWN_ROWS = 50
@@ -28,6 +29,7 @@ class JobDetail:
         executions: newest first.
         steps: of a live job or a dead letter, in the order in which they ended; the one without a name is the cursor.
         acts: entries of the audit log, newest first.
+        dependencies: what it waits for and what waits for it.
     """
 
     job: Any
@@ -37,6 +39,7 @@ class JobDetail:
     executions: tuple[Any, ...]
     steps: tuple[Any, ...]
     acts: tuple[Any, ...]
+    dependencies: JobDependencies
 
     @property
     def state(self) -> JobState:
@@ -64,6 +67,7 @@ def read_job(job_id: int, *, using: str | None = None) -> JobDetail:
         executions=tuple(executions[:SHOWN_ROWS]),
         steps=tuple(steps[:SHOWN_ROWS]),
         acts=read_audit(AuditQuery(job_id=job_id), limit=SHOWN_ROWS, using=database).rows,
+        dependencies=read_dependencies(job_id, database),
     )
 
 

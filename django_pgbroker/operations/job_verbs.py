@@ -95,7 +95,8 @@ def move_jobs(selection: Selection, queue: str, **asking: Unpack[Asking]) -> Ver
 def release_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
     """Make parked jobs pending, whatever they were parked for; the rest is as for ``cancel_jobs``.
 
-    One whose reason still holds may be parked again by the next claim.
+    One whose reason still holds may be parked again by the next claim. A blocked job waits for nothing any more; by a
+    filter that is done only where it asks for blocked ones.
     """
     return change_jobs(verbs.RELEASE_JOB, selection, {}, **asking)
 
@@ -106,7 +107,9 @@ def redrive_jobs(
     """Send dead letters back to their queues, as the same jobs: id, history, steps and idempotency key stay.
 
     Cancelled and expired jobs come back too where the selection names them; their steps are forgotten, for nobody was
-    to need them. A former expiry or deadline is gone.
+    to need them. A former expiry or deadline is gone. What was cancelled because of such a job comes back with it. A
+    job that waits for others comes back blocked; it is refused while one of those has failed and does not come back
+    with it.
 
     Args:
         selection: as for ``cancel_jobs``; a filter without states means the dead letters.

@@ -8,17 +8,21 @@ from django.db.models.functions import Left
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, UnknownJobType, UnknownQueue
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.querysets import in_group
+from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
+from django_pgbroker.operations.workflows.group_lookup import resolve_group
 
 #: Characters of an error's message that a list reads.
 _ERROR_START = 200
 
-_ERROR_FILTERS = ("error", "error_class", "finished_after", "finished_before")
+_ERROR_FILTERS = ("error", "error_class", "fingerprint", "finished_after", "finished_before")
 
 #: How a link is filtered by name, and what is said of a name that does not exist.
 _NAMES: tuple[tuple[str, type[Model], type[PgbrokerError], str], ...] = (
@@ -34,6 +38,7 @@ def list_jobs(
     is_finished: bool = False,
     before: int | None = None,
     limit: int = 100,
+    group: int | str | None = None,
     using: str | None = None,
 ) -> Page:
     """One page of jobs, the latest enqueued first.
@@ -43,6 +48,7 @@ def list_jobs(
         is_finished: list finished jobs where the filter names no state; else live ones.
         before: only jobs with a lower id, as ``next_before`` of the page before.
         limit: jobs on a page.
+        group: only members of this run group: its id, or its name; see ``resolve_group``.
         using: alias of the database; by default ``PGBROKER["DATABASE"]``.
 
     Returns:
@@ -51,16 +57,19 @@ def list_jobs(
 
     Raises:
         InvalidOption: live and finished states together, or a condition that only finished jobs can meet.
+        GroupNotFound: there is no such group.
         UnknownQueue, UnknownJobType: no such name in this database.
         django.db.DatabaseError: as the server answered.
     """
     database = using or get_settings().database
+    if chosen.fingerprint is not None:
+        chosen = replace(chosen, states=(JobState.DEAD.label,))
     states = chosen.chosen_states
     finished = {state for state in states if state.is_finished}
     if finished and finished != states:
         raise InvalidOption("live and finished jobs are two lists: ask for one of them at a time")
     if not (finished or (is_finished and not states)):
-        return _list_live(chosen, database, before, limit)
+        return _list_live(chosen, database, before, limit, group)
     everything: QuerySet[Any, Any]
     if finished == {JobState.DEAD}:
         everything = DeadLetter.objects.using(database)
@@ -73,10 +82,33 @@ def list_jobs(
         wanted = wanted.filter(state__in=finished)
     is_served = finished <= {JobState.DEAD} and not _is_narrow(chosen)
     narrowed = _narrow(wanted, chosen, database)
+    if group is not None:
+        return _read_members(everything, narrowed, chosen, (group, database), before, limit)
     return read_page(everything, narrowed, before=before, limit=limit, is_served=is_served)
 
 
-def _list_live(chosen: JobFilter, database: str, before: int | None, limit: int) -> Page:
+def _read_members(  # noqa: PLR0917
+    everything: QuerySet[Any, Any],
+    wanted: QuerySet[Any, Any],
+    chosen: JobFilter,
+    place: tuple[int | str, str],
+    before: int | None,
+    limit: int,
+) -> Page:
+    """The index of members leads with their group; what else is asked for is looked for among them."""
+    meant, database = place
+    found = resolve_group(open_caller_gateway(database), meant, chosen.tenant)
+    return read_page(
+        in_group(everything, found.id),
+        in_group(wanted, found.id),
+        before=before,
+        limit=limit,
+        is_served=chosen == JobFilter(),
+        order=("-run_group_id", "-pk"),
+    )
+
+
+def _list_live(chosen: JobFilter, database: str, before: int | None, limit: int, group: int | str | None) -> Page:
     for name in _ERROR_FILTERS:
         if getattr(chosen, name) is not None:
             raise InvalidOption(f"{name} is known of finished jobs only: choose their states, such as dead")
@@ -85,13 +117,17 @@ def _list_live(chosen: JobFilter, database: str, before: int | None, limit: int)
     states = chosen.chosen_states
     if states:
         wanted = wanted.filter(state__in=states) if len(states) > 1 else wanted.filter(state=min(states))
+    if group is not None:
+        narrowed = _narrow(wanted, chosen, database)
+        return _read_members(everything, narrowed, chosen, (group, database), before, limit)
     # the running are few, and have an index of their own
     is_served = states == {JobState.RUNNING} or not (states or _is_narrow(chosen))
     return read_page(everything, _narrow(wanted, chosen, database), before=before, limit=limit, is_served=is_served)
 
 
 def _is_narrow(chosen: JobFilter) -> bool:
-    return replace(chosen, states=()) != JobFilter()
+    """Whether it asks for what no index finds."""
+    return replace(chosen, states=(), fingerprint=None) != JobFilter()
 
 
 def _narrow(wanted: QuerySet[Any, Any], chosen: JobFilter, database: str) -> QuerySet[Any, Any]:
@@ -106,6 +142,7 @@ def _narrow(wanted: QuerySet[Any, Any], chosen: JobFilter, database: str) -> Que
         "finished_at__lt": chosen.finished_before,
         "error_class": chosen.error_class,
         "error_message__icontains": chosen.error,
+        "fingerprint": None if chosen.fingerprint is None else read_fingerprint(chosen.fingerprint),
     }
     return wanted.filter(**{name: value for name, value in given.items() if value is not None})
 

@@ -8,8 +8,9 @@ from typing import Any
 from django.db.models import F, Q
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.domain.presence import Presence, judge_presence
-from django_pgbroker.models import Queue, Worker
+from django_pgbroker.models import Breaker, ErrorGroup, JobType, Queue, Worker
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.overview import find_unknown_types
@@ -23,6 +24,9 @@ UNKNOWN_TYPES_BATCH = 5_000
 
 #: More workers than this are not listed.
 WORKER_LIMIT = 1_000
+
+#: Errors in quarantine that are named.
+_MOST_ERRORS = 100
 
 #: A worker found dead stays in the overview this long.
 LOST_SHOWN_FOR = timedelta(hours=1)
@@ -89,11 +93,14 @@ class UnknownType:
 
 @dataclass(frozen=True, slots=True)
 class Overview:
-    """The broker at one moment. Queues come with the longest wait first."""
+    """The broker at one moment. Queues come with the longest wait first; what holds jobs back comes by name."""
 
     queues: tuple[QueueOverview, ...]
     workers: tuple[WorkerOverview, ...]
     unknown_types: tuple[UnknownType, ...]
+    tripped_breakers: tuple[str, ...] = ()
+    quarantined_types: tuple[str, ...] = ()
+    quarantined_errors: tuple[str, ...] = ()
 
 
 def name_unserved(queues: Iterable[QueueOverview], workers: Iterable[WorkerOverview]) -> frozenset[str]:
@@ -103,7 +110,7 @@ def name_unserved(queues: Iterable[QueueOverview], workers: Iterable[WorkerOverv
 
 
 def read_overview(using: str | None = None) -> Overview:
-    """How the broker stands, in three cheap reads whatever the number of jobs.
+    """How the broker stands, in six cheap reads whatever the number of jobs.
 
     Args:
         using: alias of the database; by default ``PGBROKER["DATABASE"]``.
@@ -118,7 +125,23 @@ def read_overview(using: str | None = None) -> Overview:
         queues=tuple(list_queues(database)),
         workers=tuple(list_workers(database)),
         unknown_types=tuple(UnknownType(row.name, row.waiting) for row in unknown),
+        tripped_breakers=tuple(
+            Breaker.objects.using(database).filter(state__gt=0).order_by("name").values_list("name", flat=True)
+        ),
+        quarantined_types=tuple(
+            JobType.objects.using(database)
+            .filter(quarantined_at__isnull=False)
+            .order_by("name")
+            .values_list("name", flat=True)
+        ),
+        quarantined_errors=_list_quarantined_errors(database),
     )
+
+
+def _list_quarantined_errors(database: str) -> tuple[str, ...]:
+    groups = ErrorGroup.objects.using(database).filter(quarantined_at__isnull=False).order_by("fingerprint")
+    found = groups.values_list("fingerprint", flat=True)[:_MOST_ERRORS]
+    return tuple(write_fingerprint(fingerprint) for fingerprint in found)
 
 
 def describe_count(count: int | None) -> str:

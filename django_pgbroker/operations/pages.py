@@ -26,7 +26,7 @@ class Page:
     """
 
     rows: tuple[Any, ...]
-    next_before: int | None
+    next_before: int | str | None
 
 
 def read_page(
@@ -37,6 +37,7 @@ def read_page(
     limit: int,
     is_served: bool,
     window_rows: int = WINDOW_ROWS,
+    order: tuple[str, ...] = ("-pk",),
 ) -> Page:
     """Read one page.
 
@@ -47,6 +48,7 @@ def read_page(
         limit: rows on a page.
         is_served: whether an index finds the wanted rows in the order of their ids, so that no window is needed.
         window_rows: how many rows a page looks at where none does.
+        order: of the ids, descending; with what is the same in all rows and leads the index, before it.
 
     Raises:
         django.db.DatabaseError: as the server answered.
@@ -55,11 +57,12 @@ def read_page(
         everything, wanted = everything.filter(pk__lt=before), wanted.filter(pk__lt=before)
     edge = None
     if not is_served:
-        looked_at = everything.select_related(None).order_by("-pk").values("pk")[:window_rows]
+        looked_at = everything.select_related(None).order_by(*order).values("pk")[:window_rows]
         edge = looked_at.aggregate(edge=Min("pk"))["edge"]
         wanted = wanted.filter(pk__gte=edge) if edge is not None else wanted.none()
-    rows = list(wanted.order_by("-pk")[: limit + 1])
+    rows = list(wanted.order_by(*order)[: limit + 1])
     if len(rows) > limit:
         return Page(tuple(rows[:limit]), rows[limit - 1].pk)
-    goes_on = edge is not None and everything.filter(pk__lt=edge).order_by("-pk").values("pk")[:1].exists()
+    # in order, and so by the index: exists() would drop the order and go through the table
+    goes_on = edge is not None and bool(everything.filter(pk__lt=edge).order_by(*order).values("pk")[:1])
     return Page(tuple(rows), edge if goes_on else None)

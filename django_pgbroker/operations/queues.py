@@ -6,11 +6,12 @@ from typing import Any, NamedTuple
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import LONGEST_AGEING_SECONDS, get_settings
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import verbs
 from django_pgbroker.domain.errors import InvalidOption, UnknownQueue
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.options import Instant, Moment, read_moment, read_whole
+from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
 from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway

@@ -73,12 +73,12 @@ def open_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
     The arguments and the errors are those of ``open_connection``. Close it by ``gateway.connection.close()``.
     """
     if not get_settings().is_pooled(alias):
-        return Gateway(open_connection(alias, role, **session_settings))
+        return Gateway(open_connection(alias, role, **session_settings), alias)
     wrapper = connections[alias]
     connection = _connect(wrapper, role, is_pooled=True)
     settings = _compose_settings(connection, wrapper, session_settings, is_local=True)
     _set_up(connection, settings)
-    return PooledGateway(connection, settings)
+    return PooledGateway(connection, settings, alias)
 
 
 def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> BoundedConnection:

@@ -16,6 +16,9 @@ CHANNEL = "pgbroker_wake"
 #: Before the id of a running job that is to be cancelled; no queue has a colon in its name.
 _CANCEL = "cancel:"
 
+#: What announces that other job types or queues are barred than before.
+GATES = "gates:"
+
 
 def name_cancel(job_id: int) -> str:
     """What announces that a running job is to be cancelled, in place of a queue's name."""

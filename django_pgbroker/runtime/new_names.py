@@ -4,7 +4,9 @@ Called by enqueue for names used for the first time, and after migrate and at a 
 """
 
 import threading
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 
 from django.db import DatabaseError, InterfaceError
 
@@ -14,10 +16,29 @@ from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.registry import registry
 from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.names import Names, add_names, add_names_apart, find_missing_names
+from django_pgbroker.store.names import Names, add_names, add_names_apart, find_missing_names, find_patience
 
 #: Longest wait for a second connection: a pooler that is full lets its clients wait for minutes.
 LIMIT_SECONDS = 5.0
+
+#: The database whose transaction is a trial.
+_trial: ContextVar[str | None] = ContextVar("pgbroker_trial", default=None)
+
+
+@contextmanager
+def undoing_new_names(alias: str) -> Iterator[None]:
+    """Create new names in the transaction of the block, so that they go when it is rolled back.
+
+    For trials only, which are short: other first users of such a name wait for its end.
+
+    Args:
+        alias: the key of ``settings.DATABASES`` that the trial is on.
+    """
+    token = _trial.set(alias)
+    try:
+        yield
+    finally:
+        _trial.reset(token)
 
 
 def create_missing_names(gateway: CallerGateway, spec: JobSpec) -> None:
@@ -41,6 +62,15 @@ def create_missing_names(gateway: CallerGateway, spec: JobSpec) -> None:
     )
     if names:
         _add(gateway, names)
+
+
+def create_missing_tenant(gateway: CallerGateway, tenant: str) -> None:
+    """Create the row of a tenant that does not exist, as ``create_missing_names`` does.
+
+    Raises:
+        django.db.DatabaseError: no second connection within five seconds, or a transaction holds the name.
+    """
+    _add(gateway, Names(tenants=(tenant,)))
 
 
 def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
@@ -77,18 +107,18 @@ def ageing_of(queue: str, settings: Settings) -> int:
 
 
 def _add(gateway: CallerGateway, names: Names) -> None:
-    if gateway.is_in_transaction:
-        _add_in_thread(gateway.alias, names)
+    if gateway.is_in_transaction and _trial.get() != gateway.alias:
+        _add_in_thread(gateway.alias, names, find_patience(gateway))
     else:
         add_names(gateway, names)
 
 
-def _add_in_thread(alias: str, names: Names) -> None:
+def _add_in_thread(alias: str, names: Names, patience_milliseconds: int) -> None:
     failures: list[Exception] = []
 
     def add() -> None:
         try:
-            add_names_apart(alias, names)
+            add_names_apart(alias, names, patience_milliseconds)
         except Exception as error:
             failures.append(error)
 

@@ -21,10 +21,11 @@ class PooledGateway(Gateway):
     Args:
         connection: an open connection in autocommit mode that prepares no statements.
         settings: a statement that makes the settings of the transaction.
+        alias: the key of ``settings.DATABASES`` that it was made by.
     """
 
-    def __init__(self, connection: psycopg.Connection[Row], settings: sql.Composed) -> None:
-        super().__init__(connection)
+    def __init__(self, connection: psycopg.Connection[Row], settings: sql.Composed, alias: str) -> None:
+        super().__init__(connection, alias)
         self._settings = settings
         self._is_in_transaction = False
 

@@ -1,8 +1,9 @@
-"""Send Django signals from a thread of their own, so that slow receivers stall nobody. For workers and reclaimer."""
+"""Send signals and call hooks in a thread of their own, so that slow ones stall nobody. For workers and reclaimer."""
 
 import threading
 import time
 from collections import deque
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
 
@@ -10,9 +11,13 @@ from django.db import connections
 from django.dispatch import Signal
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.failures.job_failure import JobFailure
 
 #: So many signals may wait; what comes beyond is dropped.
 MOST_WAITING = 10_000
+
+#: A hook that takes longer is told of in the log, once.
+SLOW_SECONDS = 30.0
 
 #: The thread ends after this long without work.
 _IDLE_SECONDS = 5.0
@@ -25,24 +30,60 @@ class Sending(NamedTuple):
     sender: object
     kwargs: dict[str, Any]
 
+    @property
+    def name(self) -> str:
+        """What is delivered, for the log."""
+        return "a signal"
+
+    def deliver(self) -> None:
+        """Send it; what receivers raise is logged by Django."""
+        self.signal.send_robust(self.sender, **self.kwargs)
+
+
+class HookCall(NamedTuple):
+    """One hook of a job type to be called."""
+
+    option: str
+    hook: Callable[[JobFailure], object]
+    failure: JobFailure
+
+    @property
+    def name(self) -> str:
+        """What is delivered, for the log."""
+        return f"{self.option} of {self.failure.job_type}"
+
+    def deliver(self) -> None:
+        """Call it; what it raises is logged."""
+        try:
+            self.hook(self.failure)
+        except BaseException as error:
+            telemetry.error(
+                "hook.failed", f"{self.name}: {type(error).__name__}", exc_info=error, job=self.failure.job_id
+            )
+
 
 class SignalSender:
     """A bounded queue and a daemon thread, which lives only while there is work.
 
     Args:
-        most_waiting: how many signals may wait.
+        most_waiting: how many signals and calls of hooks may wait.
+        slow_seconds: a delivery that takes longer is told of once, by name.
     """
 
-    def __init__(self, most_waiting: int = MOST_WAITING) -> None:
+    def __init__(self, most_waiting: int = MOST_WAITING, slow_seconds: float = SLOW_SECONDS) -> None:
         self._most = most_waiting
+        self._slow_seconds = slow_seconds
+        self._begun: tuple[str, float] | None = None
+        self._told_slow: set[str] = set()
         self._changed = threading.Condition()
-        self._waiting: deque[Sending] = deque()
+        self._waiting: deque[Sending | HookCall] = deque()
         self._is_running = False
         self._is_sending = False
         self._has_told = False
 
-    def put(self, sendings: list[Sending]) -> None:
-        """Have signals sent soon; never waits. Those that find the queue full are dropped, which is told once."""
+    def put(self, sendings: Sequence[Sending | HookCall]) -> None:
+        """Have these delivered soon; never waits. Those that find the queue full are dropped, which is told once."""
+        self._tell_slow()
         with self._changed:
             room = self._most - len(self._waiting)
             self._waiting.extend(sendings[:room])
@@ -59,15 +100,32 @@ class SignalSender:
     def flush(self, limit_seconds: float) -> bool:
         """Wait until everything so far is sent; False when the limit came first."""
         with self._changed:
-            return self._changed.wait_for(lambda: not (self._waiting or self._is_sending), limit_seconds)
+            is_done = self._changed.wait_for(lambda: not (self._waiting or self._is_sending), limit_seconds)
+        self._tell_slow()
+        return is_done
+
+    def _tell_slow(self) -> None:
+        """Asked by those who bring more and by the thread after each delivery: who hangs alone holds nobody up."""
+        if (begun := self._begun) is None or time.monotonic() - begun[1] <= self._slow_seconds:
+            return
+        name = begun[0]
+        with self._changed:
+            if name in self._told_slow:
+                return
+            self._told_slow.add(name)
+        message = f"{name} takes longer than {self._slow_seconds:g} s; signals and hooks of other jobs wait behind it"
+        telemetry.warning("hook.slow", message)
 
     def _run(self) -> None:
         try:
             while sending := self._take():
                 _settle_connections()
+                self._begun = (sending.name, time.monotonic())
                 # a receiver may end its thread by SystemExit, which send_robust lets pass
                 with suppress(BaseException):
-                    sending.signal.send_robust(sending.sender, **sending.kwargs)
+                    sending.deliver()
+                self._tell_slow()
+                self._begun = None
                 with self._changed:
                     is_idle = not self._waiting
                 if is_idle:
@@ -75,7 +133,7 @@ class SignalSender:
         finally:
             connections.close_all()
 
-    def _take(self) -> Sending | None:
+    def _take(self) -> Sending | HookCall | None:
         """Wait for the next one; None after a long enough time without any: the thread is to end."""
         with self._changed:
             self._is_sending = False
@@ -113,8 +171,8 @@ def _discard(wrapper: Any) -> None:
     del connections[wrapper.alias]
 
 
-def send_later(sendings: list[Sending]) -> None:
-    """Send these signals from the thread of this process; returns at once and never raises."""
+def send_later(sendings: Sequence[Sending | HookCall]) -> None:
+    """Send these signals and call these hooks from the thread of this process; returns at once and never raises."""
     if sendings:
         _sender.put(sendings)
 

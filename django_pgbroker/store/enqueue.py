@@ -19,13 +19,18 @@ def enqueue_job(gateway: CallerGateway, spec: JobSpec, arguments: str, headers: 
     if spec.is_timed:
         rows = enqueue_timed_job(gateway, spec, arguments, headers)
     else:
-        rows = gateway.fetch_guarded("enqueue_job", _params(spec, arguments, headers))
+        rows = gateway.fetch_guarded("enqueue_job", enqueue_params(spec, arguments, headers))
     return int(rows[0][0]) if rows else None
 
 
 def enqueue_timed_job(gateway: CallerGateway, spec: JobSpec, arguments: str, headers: str | None = None) -> list[Row]:
     """Store a job that has a start, an expiry or a deadline: a longer statement, which most jobs need not pay for."""
-    times = {
+    return gateway.fetch_guarded("enqueue_timed_job", {**enqueue_params(spec, arguments, headers), **time_params(spec)})
+
+
+def time_params(spec: JobSpec) -> dict[str, object]:
+    """The times of a job as its statements take them."""
+    return {
         "delay_seconds": spec.available.seconds,
         "run_at": spec.available.at,
         "expires_seconds": spec.expires.seconds,
@@ -33,10 +38,10 @@ def enqueue_timed_job(gateway: CallerGateway, spec: JobSpec, arguments: str, hea
         "deadline_seconds": spec.deadline.seconds,
         "deadline_at": spec.deadline.at,
     }
-    return gateway.fetch_guarded("enqueue_timed_job", {**_params(spec, arguments, headers), **times})
 
 
-def _params(spec: JobSpec, arguments: str, headers: str | None) -> dict[str, object]:
+def enqueue_params(spec: JobSpec, arguments: str, headers: str | None) -> dict[str, object]:
+    """All of a job but its times, as its statements take it."""
     return {
         "queue": spec.queue,
         "job_type": spec.job_type,

@@ -2,6 +2,7 @@
 
 from typing import Self
 
+import psycopg
 from django.db import DatabaseError, DataError, InterfaceError, OperationalError
 from django.db.transaction import TransactionManagementError
 
@@ -59,9 +60,22 @@ def find_sqlstate(error: BaseException) -> str | None:
     return None
 
 
+def find_constraint(error: BaseException) -> str | None:
+    """The name of the constraint or index that a Django or psycopg error is about."""
+    for candidate in (error, error.__cause__):
+        if isinstance(candidate, psycopg.Error):
+            return candidate.diag.constraint_name
+    return None
+
+
 def is_passing(error: BaseException) -> bool:
     """Whether a concurrent transaction was in the way that is over now: the same may well succeed at once."""
     return find_sqlstate(error) in _CONFLICTS - {_LOCKED}
+
+
+def is_locked_out(error: BaseException) -> bool:
+    """Whether another transaction holds what was needed, and was waited for as long as the limit says."""
+    return find_sqlstate(error) == _LOCKED
 
 
 def wrap_database_error(error: DatabaseError | InterfaceError, purpose: str) -> BrokerDatabaseError:

@@ -6,9 +6,11 @@ from functools import cache
 from typing import Any
 
 import psycopg
+from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, InterfaceError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
-from psycopg.pq import PipelineStatus, TransactionStatus
+from django.db.backends.utils import CursorWrapper
+from psycopg.pq import Format, PipelineStatus, TransactionStatus
 
 from django_pgbroker.store.statement import statement
 
@@ -16,6 +18,7 @@ type Params = Mapping[str, Any]
 type Row = tuple[Any, ...]
 
 _SAVEPOINT = "pgbroker_guard"
+_TIMESTAMPTZ = psycopg.postgres.types["timestamptz"].oid
 
 
 class Gateway:
@@ -23,10 +26,12 @@ class Gateway:
 
     Args:
         connection: an open connection in autocommit mode, made by ``runtime.connections``.
+        alias: the key of ``settings.DATABASES`` that it was made by.
     """
 
-    def __init__(self, connection: psycopg.Connection[Row]) -> None:
+    def __init__(self, connection: psycopg.Connection[Row], alias: str = DEFAULT_DB_ALIAS) -> None:
         self.connection = connection
+        self.alias = alias
 
     @property
     def process_id(self) -> int | None:
@@ -125,7 +130,7 @@ class CallerGateway:
 
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""
-        with self.connection.cursor() as cursor:
+        with self._open_cursor() as cursor:
             cursor.execute(statement(name).text, params or {})
             return list(cursor.fetchall())
 
@@ -154,7 +159,7 @@ class CallerGateway:
                 return self._fetch_in_three(name, params, pipeline.sync)
         if self._binds_on_server:
             return self._fetch_in_three(name, params, lambda: None)
-        with connection.cursor() as cursor:
+        with self._open_cursor() as cursor:
             try:
                 cursor.execute(_guard(name), params or {})
             except (DatabaseError, InterfaceError):
@@ -215,6 +220,14 @@ class CallerGateway:
         """
         self.connection.validate_no_broken_transaction()
         self.connection.connection.execute(statement(name).text, params)
+
+    @contextmanager
+    def _open_cursor(self) -> Iterator[CursorWrapper]:
+        """A cursor whose instants are aware: with ``USE_TZ = False`` Django takes the zone off what it reads."""
+        with self.connection.cursor() as cursor:
+            if not settings.USE_TZ and (loader := psycopg.adapters.get_loader(_TIMESTAMPTZ, Format.TEXT)):
+                cursor.adapters.register_loader("timestamptz", loader)
+            yield cursor
 
     @property
     def _binds_on_server(self) -> bool:

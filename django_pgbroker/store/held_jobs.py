@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.options import LARGEST_ID
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
@@ -72,13 +73,29 @@ def lock_matching_jobs(
     params = {"after": after, "until": until, "batch": batch}
     if _are_live(states):
         return _held(gateway.fetch("lock_matching_jobs", {**_live_params(chosen, states), **params}))
+    if chosen.fingerprint is not None:
+        return _held(gateway.fetch("lock_matching_in_group", {**_group_params(chosen), **params}))
     return _held(gateway.fetch("lock_matching_archived_jobs", {**_archived_params(chosen, states), **params}))
 
 
 def find_window(
-    gateway: CallerGateway, states: Iterable[JobState], *, after: int, until: int | None, rows: int
+    gateway: CallerGateway,
+    chosen: JobFilter,
+    states: Iterable[JobState],
+    *,
+    after: int,
+    until: int | None,
+    rows: int,
 ) -> int | None:
     """The last id among the next ``rows`` rows behind ``after``; None when none is left up to ``until``.
+
+    Args:
+        gateway: the caller's.
+        chosen: the filter: with a fingerprint the rows are those of its group, else all of these states.
+        states: live ones, or finished ones.
+        after: look behind this id.
+        until: look up to this id; None sets no end.
+        rows: so many.
 
     Raises:
         django.db.DatabaseError: as the server answered.
@@ -86,6 +103,9 @@ def find_window(
     params: Params = {"after": after, "until": LARGEST_ID if until is None else until, "rows": rows}
     if _are_live(states):
         [(edge,)] = gateway.fetch("find_job_window", params)
+    elif chosen.fingerprint is not None:
+        group = {"fingerprint": read_fingerprint(chosen.fingerprint)}
+        [(edge,)] = gateway.fetch("find_group_window", {**params, **group})
     else:
         [(edge,)] = gateway.fetch("find_archived_window", {**params, "states": array_of_integers(states)})
     return None if edge is None else int(edge)
@@ -102,6 +122,8 @@ def count_matching(
     params = {"most": most, "rows": rows}
     if _are_live(states):
         [(count, is_complete)] = gateway.fetch("count_matching_jobs", {**_live_params(chosen, states), **params})
+    elif chosen.fingerprint is not None:
+        [(count, is_complete)] = gateway.fetch("count_matching_in_group", {**_group_params(chosen), **params})
     else:
         [(count, is_complete)] = gateway.fetch(
             "count_matching_archived_jobs", {**_archived_params(chosen, states), **params}
@@ -163,3 +185,10 @@ def _archived_params(chosen: JobFilter, states: Iterable[JobState]) -> dict[str,
         "finished_after": chosen.finished_after,
         "finished_before": chosen.finished_before,
     }
+
+
+def _group_params(chosen: JobFilter) -> dict[str, object]:
+    """Its states are no question: all are dead letters."""
+    params = _archived_params(chosen, ())
+    del params["states"]
+    return {**params, "fingerprint": read_fingerprint(chosen.fingerprint)}

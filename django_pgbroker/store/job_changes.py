@@ -5,7 +5,10 @@ Each answers the ids that it changed, and raises ``django.db.DatabaseError`` as 
 
 from collections.abc import Iterable
 from datetime import datetime
+from typing import NamedTuple
 
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.edges import RELEASED_BY
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway
 
@@ -45,16 +48,39 @@ def release_jobs(gateway: CallerGateway, ids: Iterable[int]) -> list[int]:
     return _change(gateway, "release_jobs", ids)
 
 
-def redrive_jobs(gateway: CallerGateway, ids: Iterable[int], *, keep_attempts: bool, timeout_seconds: int) -> list[int]:
-    """Send finished jobs back to their queues.
+def release_blocked_jobs(gateway: CallerGateway, ids: Iterable[int], actor: str, reason: str | None) -> list[int]:
+    """Satisfy what blocked jobs wait for; due ones are pending then, the others scheduled."""
+    why = ": ".join(filter(None, (f"{RELEASED_BY}{actor}", reason)))
+    return _change(gateway, "release_blocked_jobs", ids, reason=why)
+
+
+class Redriven(NamedTuple):
+    """One job that came back: its state now, and the name of its queue."""
+
+    id: int
+    state: JobState
+    queue: str
+
+
+def redrive_jobs(
+    gateway: CallerGateway, ids: Iterable[int], *, keep_attempts: bool, timeout_seconds: int
+) -> list[Redriven]:
+    """Send finished jobs back to their queues; those that wait for others come back blocked.
 
     Args:
         gateway: the caller's.
-        ids: of the jobs.
+        ids: of the jobs; what they wait for is held (``hold_open_parents``).
         keep_attempts: grant one more attempt than were used, instead of all of them anew.
         timeout_seconds: of those whose own is not known.
     """
-    return _change(gateway, "redrive_jobs", ids, keep_attempts=keep_attempts, timeout_seconds=timeout_seconds)
+    params = {
+        "ids": array_of_integers(ids),
+        "keep_attempts": keep_attempts,
+        "timeout_seconds": timeout_seconds,
+        "is_revival": False,
+    }
+    rows = gateway.fetch("redrive_jobs", params)
+    return [Redriven(job_id, JobState(state), queue) for job_id, state, queue, _ in rows]
 
 
 def discard_jobs(gateway: CallerGateway, ids: Iterable[int], actor: str, reason: str | None) -> list[int]:

@@ -54,13 +54,28 @@ def add_names(gateway: CallerGateway, names: Names) -> None:
     )
 
 
-def add_names_apart(alias: str, names: Names) -> None:
+def find_patience(gateway: CallerGateway) -> int:
+    """How long another connection may wait for names, in milliseconds: no longer than the caller's transaction would.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    [(limit,)] = gateway.fetch("read_lock_timeout")
+    return min(LOCK_TIMEOUT_MILLISECONDS, limit or LOCK_TIMEOUT_MILLISECONDS)
+
+
+def add_names_apart(alias: str, names: Names, lock_timeout_milliseconds: int) -> None:
     """Create the rows that do not exist in a transaction of its own, on a second connection.
+
+    Args:
+        alias: a key of ``settings.DATABASES``.
+        names: that should have rows.
+        lock_timeout_milliseconds: the longest wait for a name that another transaction is about to create.
 
     Raises:
         django.db.DatabaseError: as the server answered, or no connection is to be had.
     """
-    with separate_transaction(alias, LOCK_TIMEOUT_MILLISECONDS) as gateway:
+    with separate_transaction(alias, lock_timeout_milliseconds) as gateway:
         add_names(gateway, names)
 
 

@@ -1,24 +1,36 @@
 """Recover jobs whose lease has lapsed, and what a worker holds after a commit in doubt."""
 
 import random
-from collections.abc import Collection
+from collections.abc import Callable, Collection
 
-from django_pgbroker.domain.backoff import Exponential
+from django_pgbroker.domain.failures.retry_by_error import wait_after
 from django_pgbroker.domain.records import LapsedJob, ReclaimedJob, Verdict
 from django_pgbroker.domain.verdicts import judge_loss
+from django_pgbroker.registry import choose_retry_policy, registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.failures.quarantine import divert_quarantined
 from django_pgbroker.store.gateway import Gateway
 
-#: The reaper knows no job types, so all lost jobs wait by one policy.
-_RETRY_POLICY = Exponential()
+#: Jobs that are lost together come back over so much more time for each of them: a hundred over a second.
+_SPREAD_SECONDS = 0.01
 
 
-def reclaim_jobs(gateway: Gateway, batch: int) -> list[ReclaimedJob]:
+def reclaim_jobs(
+    gateway: Gateway, batch: int, quarantine_after: Callable[[str], int | None] = lambda _: None
+) -> list[ReclaimedJob]:
     """Move up to ``batch`` lapsed jobs back to their queue, or to the dead letters when their attempts are spent.
 
+    Those of a type whose losses are quarantined as an error wait there instead.
+
     Safe in any number of processes, and beside the owner: the acknowledge asks again, under the lock, whether the lease
-    is over, and a row that somebody else holds is seen again on the next tick.
+    is over, and a row that somebody else holds is seen again on the next tick. The more jobs were lost together, the
+    longer is the time over which they come back.
+
+    Args:
+        gateway: a connection of the broker's own.
+        batch: the most jobs to move.
+        quarantine_after: asked with a job type's name after how many deaths a job of it waits in quarantine.
 
     Returns:
         What was moved.
@@ -29,18 +41,24 @@ def reclaim_jobs(gateway: Gateway, batch: int) -> list[ReclaimedJob]:
     lapsed = [LapsedJob._make(row) for row in gateway.fetch("find_lapsed_jobs", {"batch": batch})]
     if not lapsed:
         return []
-    verdicts = {job.id: _judge(job) for job in lapsed}
+    spread = _SPREAD_SECONDS * (len(lapsed) - 1)
+    judged = [_judge(job, spread, quarantine_after(job.job_type)) for job in lapsed]
+    verdicts = {verdict.job_id: verdict for verdict in divert_quarantined(gateway, judged)}
     report = acknowledge_jobs(gateway, list(verdicts.values()), lapsed=True)
     return [
-        ReclaimedJob(job.id, job.worker_id, job.queue, job.job_type, job.attempt, verdicts[job.id].next_state)
+        ReclaimedJob(
+            job.id, job.worker_id, job.queue, job.job_type, job.attempt, verdicts[job.id].next_state, job.has_begun
+        )
         for job in lapsed
         if job.id not in report.busy and job.id not in report.stale
     ]
 
 
-def _judge(job: LapsedJob) -> Verdict:
-    delay_seconds = _RETRY_POLICY.delay_seconds(job.attempt, random.random)
-    return judge_loss(job, delay_seconds)
+def _judge(job: LapsedJob, spread_seconds: float, quarantine_after: int | None) -> Verdict:
+    """It waits as was said when it was enqueued, or as its type says, where this process knows the type."""
+    policy = choose_retry_policy(registry.find(job.job_type), job.headers)
+    seconds = wait_after(policy, job.attempt, random.random).seconds
+    return judge_loss(job, seconds + spread_seconds * random.random(), quarantine_after)  # noqa: S311 - no secret
 
 
 def find_claims_of_worker(gateway: Gateway, worker_id: int) -> set[tuple[int, int]]:

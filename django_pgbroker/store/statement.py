@@ -1,10 +1,10 @@
-"""Read the statements of ``store/sql`` and the header in their comments. Used by the gateway and by tests."""
+"""Read the statements in the folders ``sql`` and the header in their comments. Used by the gateway and by tests."""
 
 import re
 from dataclasses import dataclass
 from pathlib import Path
 
-_FOLDER = Path(__file__).parent / "sql"
+_FOLDER = Path(__file__).parent
 _FIELD = re.compile(r"^-- (?P<name>purpose|params|returns|moves|locks|index):\s*(?P<text>.*)$")
 _CONTINUED = re.compile(r"^--\s{2,}(?P<text>\S.*)$")
 
@@ -30,7 +30,7 @@ class Statement:
 
 
 def statement(name: str) -> Statement:
-    """The statement in ``store/sql/<name>.sql``.
+    """The statement in ``<name>.sql``, in whichever folder of the store it is.
 
     Raises:
         KeyError: there is no such statement.
@@ -64,4 +64,4 @@ def _read_header(lines: list[str]) -> dict[str, str]:
 
 
 #: All of them, read with the code that calls them: a release that is replaced under a running process mixes nothing.
-_STATEMENTS = {path.stem: _read(path) for path in _FOLDER.glob("*.sql")}
+_STATEMENTS = {path.stem: _read(path) for path in _FOLDER.rglob("*.sql")}

@@ -3,7 +3,7 @@
 import json
 from collections.abc import Iterable, Mapping
 
-from django_pgbroker.domain.records import Orders
+from django_pgbroker.domain.records import Gates, Orders
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
 
@@ -70,8 +70,13 @@ def beat_worker(
     rows = gateway.fetch("beat_worker", params)
     if not rows:
         return None
-    drain, stop, epoch_seconds, concurrency, paused_queues = rows[0]
-    return Orders(drain, stop, epoch_seconds, concurrency, frozenset(paused_queues))
+    drain, stop, epoch_seconds, concurrency, paused_queues, gates = rows[0]
+    return Orders(drain, stop, epoch_seconds, concurrency, frozenset(paused_queues), _read_gates(gates))
+
+
+def _read_gates(found: Mapping[str, list[int]]) -> Gates:
+    names = ("types", "queues", "probes", "quarantined", "muted")
+    return Gates(*(frozenset(found[name]) for name in names))
 
 
 def end_worker(gateway: Gateway, worker_id: int, reason: str) -> None:

@@ -1,7 +1,7 @@
 """How a worker ends: what has not begun goes back, what runs may finish for a while, the rest is interrupted."""
 
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import ClaimedJob
@@ -109,9 +109,9 @@ def hand_back_waiting(pools: Pools | Pool, holdings: Holdings) -> None:
     holdings.accept([release(claim) for claim in pools.take_back()])
 
 
-def hand_back_queues(pools: Pools, holdings: Holdings, queue_ids: Collection[int]) -> None:
-    """Release the claims of these queues that wait for a place; the others go on waiting, in their order."""
+def hand_back(pools: Pools, holdings: Holdings, is_meant: Callable[[ClaimedJob], bool]) -> None:
+    """Release some of the claims that wait for a place; the others go on waiting, in their order."""
     for pool in pools:
         waiting = pool.take_back()
-        holdings.accept([release(claim) for claim in waiting if claim.queue_id in queue_ids])
-        pool.give([claim for claim in reversed(waiting) if claim.queue_id not in queue_ids])
+        holdings.accept([release(claim) for claim in waiting if is_meant(claim)])
+        pool.give([claim for claim in reversed(waiting) if not is_meant(claim)])

@@ -61,9 +61,9 @@ class Fetcher:
         """What the slots could finish if they were always busy."""
         return self._concurrency / self._handler_seconds if self._handler_seconds else 0.0
 
-    def measure(self, jobs: int, run_seconds: float) -> None:
-        """Take in how long the handlers of so many jobs took together."""
-        newest = max(run_seconds / jobs, _SHORTEST_SECONDS)
+    def measure(self, calls: float, run_seconds: float) -> None:
+        """Take in how long so many calls of handlers took together."""
+        newest = max(run_seconds / calls, _SHORTEST_SECONDS)
         known = newest if self._handler_seconds is None else self._handler_seconds
         self._handler_seconds = known + _SMOOTHING * (newest - known)
 
@@ -93,7 +93,7 @@ class Fetcher:
         """The looks of this turn: the free room, shared among the queues that are due, or all of it for the next one.
 
         Args:
-            held: claims that this process holds already.
+            held: slots that the claims of this process fill already.
             now: monotonic seconds.
         """
         if not self.has_room(held):
@@ -125,7 +125,7 @@ class Fetcher:
         for lane, share in zip(due, shares, strict=True):
             if share:
                 looks.append(lane.look(share, now, begin=min(share, free)))
-                free -= looks[-1].begin
+                free -= min(share, free)
         return looks
 
 

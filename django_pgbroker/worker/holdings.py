@@ -24,6 +24,10 @@ class Holdings:
         self._recorded: list[tuple[Verdict, ClaimedJob]] = []
         self._lost: set[int] = set()
         self._has_interruptions = False
+        #: Claims that were made anew while their handlers ran here, until those end.
+        self._given_up: dict[int, ClaimedJob] = {}
+        #: What was dropped without a turn, for those who want to hear of it.
+        self._refused: list[tuple[Verdict, ClaimedJob]] = []
 
     def __len__(self) -> int:
         """Claims whose verdict no turn has taken yet."""
@@ -82,11 +86,24 @@ class Holdings:
     def _give_up(self, lost: ClaimedJob) -> None:
         self._replaced += lost.lease_token in self._in_turn_tokens
         held = [verdict for verdict in self._waiting if verdict.job_id == lost.id]
+        self._given_up[lost.lease_token] = lost
         if held:
             self._waiting = [verdict for verdict in self._waiting if verdict.job_id != lost.id]
-            _tell_refused(held)
+            self._refuse(held)
         else:
             self._lost.add(lost.lease_token)
+
+    def take_refused(self) -> list[tuple[Verdict, ClaimedJob]]:
+        """Verdicts of claims that were given up, with these claims; each is told once."""
+        refused, self._refused = self._refused, []
+        return refused
+
+    def _refuse(self, verdicts: Iterable[Verdict]) -> None:
+        verdicts = list(verdicts)
+        _tell_refused(verdicts)
+        for verdict in verdicts:
+            if claim := self._given_up.pop(verdict.lease_token, None):
+                self._refused.append((verdict, claim))
 
     def accept(self, verdicts: Iterable[Verdict]) -> None:
         """Take in verdicts of claims that are still held; those of claims that were given up change nothing."""
@@ -94,7 +111,7 @@ class Holdings:
             claim = self._claims.get(verdict.job_id)
             if claim is None or claim.lease_token != verdict.lease_token:
                 self._lost.discard(verdict.lease_token)
-                _tell_refused([verdict])
+                self._refuse([verdict])
                 continue
             if verdict.is_recorded:
                 self._lost.discard(verdict.lease_token)
@@ -124,7 +141,7 @@ class Holdings:
     def abandon_turn(self) -> None:
         """The turn failed: its verdicts wait for another one."""
         current = [verdict for verdict in self._in_turn if self._is_current(verdict)]
-        _tell_refused([verdict for verdict in self._in_turn if not self._is_current(verdict)])
+        self._refuse([verdict for verdict in self._in_turn if not self._is_current(verdict)])
         self._waiting = [*current, *self._waiting]
         self._clear_turn()
 
@@ -148,7 +165,10 @@ class Holdings:
         self._waiting = kept + self._waiting
         ended = [(verdict, self._claims.pop(verdict.job_id)) for verdict in done if self._is_current(verdict)]
         if stale:
-            _tell_refused([verdict for verdict in done if verdict.job_id in stale])
+            self._refuse([verdict for verdict in done if verdict.job_id in stale])
+        if self._given_up:
+            for verdict in done:  # recorded after all
+                self._given_up.pop(verdict.lease_token, None)
         if self._lost:
             self._lost.difference_update(verdict.lease_token for verdict in done)
         self._clear_turn()
@@ -164,6 +184,7 @@ class Holdings:
     def clear(self) -> None:
         """Let go of everything; the leases bring the jobs back."""
         self._claims.clear()
+        self._given_up.clear()
         self._waiting = []
         self._recorded = []
 

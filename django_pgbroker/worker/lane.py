@@ -7,6 +7,7 @@ from typing import NamedTuple
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Promotion
 from django_pgbroker.store.claim import NO_FLOOR
+from django_pgbroker.store.promote import NO_BUDGET
 from django_pgbroker.worker.claim_floor import ClaimFloor
 
 #: Scheduled jobs are looked for this often even where none is known.
@@ -44,6 +45,8 @@ class Lane:
         queue_id: of the queue.
         kind: of the pool that runs the jobs.
         job_type_ids: what to claim, as an array's text.
+        retry_share: while fresh jobs wait, so much of a promotion may be retries.
+        chunk: how many of its jobs one handler takes at once.
         poll_min_seconds: the first pause after a look that found nothing.
         poll_max_seconds: the longest pause.
     """
@@ -58,12 +61,16 @@ class Lane:
         *,
         kind: ExecutorKind = ExecutorKind.THREAD,
         job_type_ids: str = "{}",
+        retry_share: float = NO_BUDGET,
+        chunk: int = 1,
     ) -> None:
         self.name = name
         self.weight = weight
         self.queue_id = queue_id
         self.kind = kind
         self.job_type_ids = job_type_ids
+        self.retry_share = retry_share
+        self.chunk = chunk
         self.is_empty = False
         #: Whether an operator asked this worker to leave the queue.
         self.is_paused = False
@@ -102,14 +109,15 @@ class Lane:
         self._next_due_at = min(self._next_due_at, due_at)
         self.next_look_at = min(self.next_look_at, due_at)
 
-    def look(self, batch: int, now: float, begin: int | None = None) -> Look:
-        """The next look into this queue, for ``batch`` jobs of which ``begin``, by default all, find a free slot."""
+    def look(self, room: int, now: float, begin: int | None = None) -> Look:
+        """The next look into this queue, for ``room`` handlers of which ``begin``, by default all, find a free slot."""
+        batch = room * self.chunk
         is_woken, has_news = self._is_woken, self._has_news
         self._is_woken = self._has_news = False
         floor = self._claim_floor.choose(now, is_idle=self._is_idle, has_news=has_news)
         is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
         promote_floor = self._choose_promote_floor(now) if is_promotion_due else None
-        return Look(self, batch, batch if begin is None else begin, floor, promote_floor, is_woken)
+        return Look(self, batch, batch if begin is None else begin * self.chunk, floor, promote_floor, is_woken)
 
     def _choose_promote_floor(self, now: float) -> float:
         if now - self._promote_head_at < _PROMOTE_HEAD_SECONDS:
@@ -135,7 +143,9 @@ class Lane:
     def _learn_promotion(self, look: Look, promotion: Promotion, now: float) -> None:
         self._promoted_at = now
         due_in = promotion.next_due_seconds
-        self._next_due_at = now if promotion.moved >= look.batch else math.inf if due_in is None else now + due_in
+        self._next_due_at = (
+            now if promotion.moved + promotion.put_off >= look.batch else math.inf if due_in is None else now + due_in
+        )
         if promotion.moved:
             self._has_news = True
             self._promoted_to = max(self._promoted_to, promotion.promoted_to or NO_FLOOR)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import ClaimedJob, Orders
-from django_pgbroker.worker.drain import hand_back_queues
+from django_pgbroker.worker.drain import hand_back
 from django_pgbroker.worker.holdings import Holdings
 from django_pgbroker.worker.lane import Lane
 from django_pgbroker.worker.pools.pools import Pools
@@ -75,7 +75,7 @@ class LocalOrders:
             elif lane.name in taken_up:
                 lane.resume(time.monotonic())
         if left:
-            hand_back_queues(self._pools, self._holdings, self._paused_ids)
+            hand_back(self._pools, self._holdings, lambda claim: not self.may_begin(claim))
         for verb, names in (("leave", left), ("take up", taken_up)):
             for name in sorted(names):
                 telemetry.info("worker.ordered", f"an operator asked this worker to {verb} a queue", queue=name)

@@ -6,11 +6,11 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.records import Orders
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.registry import JobType
-from django_pgbroker.runtime.listener import read_cancel
+from django_pgbroker.runtime.listener import GATES, read_cancel
 from django_pgbroker.runtime.stopping import Stopping
+from django_pgbroker.worker.handlers.stops import Stops
 from django_pgbroker.worker.holdings import Holdings
 from django_pgbroker.worker.mailbox import Mailbox
-from django_pgbroker.worker.stops import Stops
 
 
 class News:
@@ -51,7 +51,10 @@ class News:
         self.is_ordered_away = False
 
     def hear(self, payload: str | None) -> None:
-        """A queue has work, or a running job is to be cancelled, which the next renewal verifies."""
+        """A queue has work, a running job is to be cancelled, or others are barred: heartbeats bring the last two."""
+        if payload == GATES:
+            self._beat_now()
+            return
         job_id = read_cancel(payload)
         if job_id is None:
             self._mailbox.wake(payload)

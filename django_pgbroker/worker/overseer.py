@@ -10,9 +10,9 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.runtime.database_clock import DatabaseClock
+from django_pgbroker.worker.handlers.stops import Stops
 from django_pgbroker.worker.pools.pool import Running
 from django_pgbroker.worker.pools.pools import Pools
-from django_pgbroker.worker.stops import Stops
 
 #: How often it looks at what runs.
 _GLANCE_SECONDS = 0.25
@@ -79,22 +79,22 @@ class Overseer(threading.Thread):
 
     def _look(self, now: float) -> None:
         running = self._pools.running()
-        for each in running:
-            self._attend(each, now)
+        # all are told before one is pursued: jobs of one chunk end together
+        stopped = [(each, stop) for each in running if (stop := self._find_stop(each, now))]
+        for each, stop in stopped:
+            self._pursue(each, stop, now)
         if self._pursued:
             tokens = {each.claim.lease_token for each in running}
             for token in self._pursued.keys() - tokens:
                 del self._pursued[token]
 
-    def _attend(self, running: Running, now: float) -> None:
+    def _find_stop(self, running: Running, now: float) -> Stop | None:
+        """Why this handler must end whatever it does, if it must; it is told as well."""
         token = running.claim.lease_token
         stop = self._stops.find(token)
-        if stop is None:
-            if (stop := self._find_timeout(running, now)) is None:
-                return
+        if stop is None and (stop := self._find_timeout(running, now)) is not None:
             self._stops.add(token, stop)
-        if stop.kind in (StopKind.CANCELLED, StopKind.TIMED_OUT):
-            self._pursue(running, stop, now)
+        return stop if stop is not None and stop.kind in (StopKind.CANCELLED, StopKind.TIMED_OUT) else None
 
     def _find_timeout(self, running: Running, now: float) -> Stop | None:
         claim, begun_at = running

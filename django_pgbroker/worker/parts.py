@@ -6,9 +6,14 @@ from dataclasses import dataclass, field
 from django_pgbroker.domain.records import ClaimedJob, Orders
 from django_pgbroker.runtime.listener import Listener, make_listener
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.worker.async_executor import AsyncExecutor
+from django_pgbroker.worker.children.worker_link import WorkerLink
 from django_pgbroker.worker.drain import Drain
-from django_pgbroker.worker.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.gate_minder import GateMinder
+from django_pgbroker.worker.gates import KnownGates
+from django_pgbroker.worker.handlers.async_executor import AsyncExecutor
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.progress_board import ProgressBoard
+from django_pgbroker.worker.handlers.stops import Stops
 from django_pgbroker.worker.holdings import Holdings
 from django_pgbroker.worker.lease_keeper import LeaseKeeper
 from django_pgbroker.worker.lease_trust import LeaseTrust, LeaseWatchdog
@@ -19,11 +24,8 @@ from django_pgbroker.worker.options import WorkerOptions
 from django_pgbroker.worker.overseer import Overseer
 from django_pgbroker.worker.pool_maker import make_pools
 from django_pgbroker.worker.pools.pools import Pools
-from django_pgbroker.worker.progress_board import ProgressBoard
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.stations import Stations, make_stations
-from django_pgbroker.worker.stops import Stops
-from django_pgbroker.worker.worker_link import WorkerLink
 
 
 @dataclass(frozen=True)
@@ -36,6 +38,7 @@ class Shared:
     heartbeats: HandlerHeartbeats = field(default_factory=HandlerHeartbeats)
     stops: Stops = field(default_factory=Stops)
     board: ProgressBoard = field(default_factory=ProgressBoard)
+    gates: KnownGates = field(default_factory=KnownGates)
 
 
 @dataclass(frozen=True)
@@ -72,6 +75,7 @@ class Parts:
             look_now=self._look_now,
             note_orders=self._note_orders,
         )
+        self._gates = shared.gates
         self.keeper = self._make_keeper(session, options, shared, callbacks)
         link = WorkerLink(
             stops=shared.stops,
@@ -82,7 +86,13 @@ class Parts:
             clock=session.clock,
             board=shared.board,
         )
-        executor = AsyncExecutor(session.directory, settings.result_limit_bytes, link, shared.heartbeats)
+        executor = AsyncExecutor(
+            session.directory,
+            settings.result_limit_bytes,
+            link,
+            shared.heartbeats,
+            is_muted=shared.gates.is_muted,
+        )
         self.pools: Pools = make_pools(
             session,
             options,
@@ -94,6 +104,7 @@ class Parts:
         )
         self.stations: Stations = make_stations(session, options, self.pools)
         self.orders = LocalOrders(session.lanes, self.stations, self.pools, shared.holdings, self._beat_now)
+        self.minder = GateMinder(session, shared.gates, self.pools, shared.holdings, self._beat_now)
         self.overseer = Overseer(
             self.pools,
             shared.stops,
@@ -142,7 +153,8 @@ class Parts:
         self.overseer.look_now()
 
     def _note_orders(self, orders: Orders) -> bool:
-        return self.orders.note(orders)
+        has_orders = self.orders.note(orders)
+        return self._gates.note(orders.gates) or has_orders
 
     def _running_ids(self) -> set[int]:
         return self.pools.running_ids()

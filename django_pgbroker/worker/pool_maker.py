@@ -1,15 +1,15 @@
 """Make the pools that a worker needs: one of each kind that some of its job types run in. Called at its start."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.verdicts import release
-from django_pgbroker.worker.async_executor import AsyncExecutor
-from django_pgbroker.worker.children_brief import write_brief
-from django_pgbroker.worker.handler_heartbeats import HandlerHeartbeats
-from django_pgbroker.worker.interruption import Region
-from django_pgbroker.worker.link import JobLink
+from django_pgbroker.worker.children.children_brief import write_brief
+from django_pgbroker.worker.handlers.async_executor import AsyncExecutor
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.interruption import Region
+from django_pgbroker.worker.handlers.link import JobLink
 from django_pgbroker.worker.options import WorkerOptions
 from django_pgbroker.worker.pools.children import ChildPool
 from django_pgbroker.worker.pools.event_loop import EventLoopPool
@@ -47,6 +47,11 @@ def make_pools(
     def execute(claim: ClaimedJob, region: Region) -> Verdict:
         return executor.execute(claim, region) if may_begin(claim) else release(claim)
 
+    def execute_chunk(claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
+        begun = [claim for claim in claims if may_begin(claim)]
+        released = [release(claim) for claim in claims if claim not in begun]
+        return released + (executor.execute_chunk(begun, region) if begun else [])
+
     async def execute_async(claim: ClaimedJob) -> Verdict:
         return await executor.execute_async(claim) if may_begin(claim) else release(claim)
 
@@ -66,6 +71,6 @@ def make_pools(
                     now=session.clock.now,
                     deliver=deliver,
                 )
-        return ThreadPool(capacity, execute, deliver)
+        return ThreadPool(capacity, execute, deliver, execute_chunk, session.directory.chunks)
 
     return Pools({kind: make_pool(kind) for kind in dict.fromkeys(lane.kind for lane in session.lanes)})

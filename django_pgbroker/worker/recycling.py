@@ -16,6 +16,10 @@ RECYCLED = 4
 #: Memory is looked at this often at most.
 _GLANCE_SECONDS = 1.0
 
+#: So long the handlers that were given up must have been too many. The thread of a call that a job has left behind
+#: counts among them, and needs a moment to end even when its statement is cancelled at once.
+HUNG_SECONDS = 5.0
+
 _MEBIBYTE = 1_048_576
 
 
@@ -25,8 +29,10 @@ class Recycling:
     Args:
         max_jobs: after so many handlers; None for no limit.
         max_memory_mb: resident memory in MiB above which it is enough; None for no limit.
-        most_hung: so many handlers that were given up and have not ended are too many.
+        most_hung: so many handlers that were given up and have not ended are too many, when they have been so for
+            ``HUNG_SECONDS``.
         measure: answers the resident bytes; by default those of this process.
+        clock: answers seconds that only grow.
     """
 
     def __init__(
@@ -35,7 +41,10 @@ class Recycling:
         max_memory_mb: int | None,
         most_hung: int,
         measure: Callable[[], int] | None = None,
+        clock: Callable[[], float] = time.monotonic,
     ) -> None:
+        self._clock = clock
+        self._too_many_since: float | None = None
         self._measure = measure or measure_resident_bytes
         self._max_jobs = max_jobs
         self._max_memory = None if max_memory_mb is None else max_memory_mb * _MEBIBYTE
@@ -75,7 +84,7 @@ class Recycling:
         """
         if self.reason is not None:
             return False
-        if hung_count >= self._most_hung:
+        if self._are_too_many(hung_count):
             message = "too many handlers that were given up go on: a fresh process is needed"
             telemetry.error("worker.too_many_hung", message, hung=hung_count)
             self.reason = f"{hung_count} handlers hang"
@@ -88,9 +97,19 @@ class Recycling:
         telemetry.info("worker.recycled", f"{self.reason}: this process ends, for a fresh one", jobs=self._ended)
         return True
 
+    def _are_too_many(self, hung_count: int) -> bool:
+        """Whether so many hang, and have done so for a while."""
+        if hung_count < self._most_hung:
+            self._too_many_since = None
+            return False
+        now = self._clock()
+        if self._too_many_since is None:
+            self._too_many_since = now
+        return now - self._too_many_since >= HUNG_SECONDS
+
     def _check_memory(self) -> str | None:
         """Only after a job: a limit below what the bare process needs would else make it end again and again."""
-        now = time.monotonic()
+        now = self._clock()
         if now - self._looked_at < _GLANCE_SECONDS or self._max_memory is None:
             return None
         self._looked_at = now

@@ -3,19 +3,22 @@
 import os
 import socket
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from django.db import connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.failures.breakers import StoredBreaker
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.database_clock import DatabaseClock
+from django_pgbroker.runtime.declared_breakers import list_declared_breakers
 from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.failures.breakers import declare_breakers
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids, find_tenant_name
 from django_pgbroker.store.workers import (
@@ -25,7 +28,7 @@ from django_pgbroker.store.workers import (
     has_unfinished_work,
     register_worker,
 )
-from django_pgbroker.worker.executor import Directory
+from django_pgbroker.worker.handlers.executor import Directory
 from django_pgbroker.worker.lane import Lane
 from django_pgbroker.worker.options import WorkerOptions
 
@@ -51,6 +54,7 @@ class Session:
         directory: ids to job types, queues and tenants.
         lanes: the queues, once for each kind of pool that has job types in it.
         clock: of the database.
+        breakers: all that the code declares.
     """
 
     options: WorkerOptions
@@ -59,6 +63,7 @@ class Session:
     directory: Directory
     lanes: list[Lane]
     clock: DatabaseClock
+    breakers: list[StoredBreaker] = field(default_factory=list)
 
     def __post_init__(self) -> None:
         self.process_id = self.gateway.process_id
@@ -115,7 +120,7 @@ class Session:
         """Log what stays in the queues although nothing in them is for this worker."""
         for queue_id, name in self.directory.queues.items():
             if job_types := find_left_types(self.gateway, queue_id):
-                message = "jobs stay: the queue is paused, or this worker takes none of their type"
+                message = "jobs stay: the queue is paused or its breaker open, or this worker takes none of their type"
                 telemetry.warning("worker.left_jobs", message, queue=name, job_types=", ".join(job_types))
 
     def end(self, reason: str) -> None:
@@ -150,6 +155,8 @@ def open_session(options: WorkerOptions) -> Session:
         database=options.database,
     )
     lanes = _make_lanes(options, directory, queue_ids)
+    declared = list_declared_breakers()
+    breakers = declare_breakers(gateway, declared) if declared else []
     clock = DatabaseClock()
     worker_id, epoch_seconds = register_worker(
         gateway,
@@ -167,27 +174,33 @@ def open_session(options: WorkerOptions) -> Session:
         message = "no job type is known: is each app with a jobs.py in INSTALLED_APPS? Nothing will be run"
         telemetry.warning("worker.no_job_types", message, worker=worker_id)
     telemetry.info("worker.started", "ready for jobs", worker=worker_id, name=options.name, job_types=len(type_ids))
-    return Session(options, gateway, worker_id, directory, lanes, clock)
+    return Session(options, gateway, worker_id, directory, lanes, clock, breakers)
 
 
 def _make_lanes(options: WorkerOptions, directory: Directory, queue_ids: Mapping[str, int]) -> list[Lane]:
-    """A lane for each queue and each kind of pool that runs some of its jobs; where nothing is known, threads look."""
-    types_of: dict[tuple[str, ExecutorKind], list[int]] = {}
+    """A lane for each queue and each kind of pool that runs some of its jobs; where nothing is known, threads look.
+
+    A type whose handler takes several jobs has lanes of its own: they fill a slot with many claims.
+    """
+    types_of: dict[tuple[str, ExecutorKind, int], list[int]] = {}
     for share in options.queues:
         for type_id, job_type in directory.job_types.items():
             kind = options.kind_of(job_type, share.name)
-            types_of.setdefault((share.name, kind), []).append(type_id)
+            types_of.setdefault((share.name, kind, type_id if job_type.chunk else 0), []).append(type_id)
     if not types_of:
-        types_of = {(share.name, ExecutorKind.THREAD): [] for share in options.queues}
+        types_of = {(share.name, ExecutorKind.THREAD, 0): [] for share in options.queues}
     settings = options.settings
+    shares = {share.name: position for position, share in enumerate(options.queues)}
+    kinds = list(ExecutorKind)
     return [
         Lane(
-            share.name, share.weight, queue_ids[share.name], settings.poll_min_seconds, settings.poll_max_seconds,
-            kind=kind, job_type_ids=array_of_integers(types_of[share.name, kind]),
+            name, options.queues[shares[name]].weight, queue_ids[name], settings.poll_min_seconds,
+            settings.poll_max_seconds, kind=kind, job_type_ids=array_of_integers(type_ids),
+            retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(chunked, 1),
         )
-        for kind in ExecutorKind
-        for share in options.queues
-        if (share.name, kind) in types_of
+        for (name, kind, chunked), type_ids in sorted(
+            types_of.items(), key=lambda each: (kinds.index(each[0][1]), shares[each[0][0]], each[0][2])
+        )
     ]  # fmt: skip
 
 

@@ -22,20 +22,20 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.one_job import JobStanding, claim_one_job, find_job_standing, promote_one_job
+from django_pgbroker.worker.children.worker_link import WorkerLink
 from django_pgbroker.worker.doubt import settle_doubt
-from django_pgbroker.worker.executor import Executor
-from django_pgbroker.worker.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.executor import Executor
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.interruption import Interruptible
+from django_pgbroker.worker.handlers.job_signals import tell_ended
+from django_pgbroker.worker.handlers.middleware import require_middleware
+from django_pgbroker.worker.handlers.progress_board import ProgressBoard
+from django_pgbroker.worker.handlers.stops import Stops
 from django_pgbroker.worker.holdings import Holdings
-from django_pgbroker.worker.interruption import Interruptible
-from django_pgbroker.worker.job_signals import tell_ended
 from django_pgbroker.worker.lease_keeper import LeaseKeeper
-from django_pgbroker.worker.middleware import require_middleware
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
-from django_pgbroker.worker.progress_board import ProgressBoard
 from django_pgbroker.worker.session import Session, open_session
-from django_pgbroker.worker.stops import Stops
 from django_pgbroker.worker.turn import take_safe_turn
-from django_pgbroker.worker.worker_link import WorkerLink
 
 #: How long to try to record the verdict, when the database is away or somebody holds the row.
 _RECORD_SECONDS = 30.0

@@ -1,8 +1,8 @@
 """Match claims with pools: a station for each pool, with the lanes that feed it and the fetcher that sizes claims."""
 
+import math
 import time
-from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Verdict
@@ -35,11 +35,15 @@ class Station:
 
     def measure(self, verdicts: Iterable[Verdict], holdings: Holdings) -> None:
         """Learn how long handlers take; what waits for them for too long goes back."""
-        now = time.monotonic()
         run_microseconds = [verdict.run_microseconds for verdict in verdicts if verdict.outcome]
-        if run_microseconds:
+        self.measure_calls(len(run_microseconds), sum(run_microseconds), holdings)
+
+    def measure_calls(self, calls: float, run_microseconds: float, holdings: Holdings) -> None:
+        """Learn from so many calls of handlers, and how long they took together."""
+        now = time.monotonic()
+        if calls:
             self._measured_at = now
-            self.fetcher.measure(len(run_microseconds), sum(run_microseconds) / 1_000_000)
+            self.fetcher.measure(calls, run_microseconds / 1_000_000)
         waiting = self.pool.backlog_size
         has_stalled = waiting and now - self._measured_at > _STALL_SECONDS
         if has_stalled:
@@ -54,12 +58,19 @@ class Stations:
     Args:
         stations: by the kind of their pool.
         kinds: of the pool that runs a job, by the ids of its queue and its type.
+        chunks: by the ids of the types of which a handler takes several jobs at once: how many.
     """
 
-    def __init__(self, stations: dict[ExecutorKind, Station], kinds: dict[tuple[int, int], ExecutorKind]) -> None:
+    def __init__(
+        self,
+        stations: dict[ExecutorKind, Station],
+        kinds: dict[tuple[int, int], ExecutorKind],
+        chunks: Mapping[int, int],
+    ) -> None:
         self._stations = stations
         self._kinds = kinds
-        self._only = next(iter(stations.values())) if len(stations) == 1 else None
+        self._chunks = chunks
+        self._only = next(iter(stations.values())) if len(stations) == 1 and not chunks else None
 
     def __iter__(self) -> Iterator[Station]:
         """Each station."""
@@ -91,13 +102,19 @@ class Stations:
         return [look for station, held in counts for look in station.fetcher.plan(held, now)]
 
     def _count_held(self, holdings: Holdings, found: Sequence[Found]) -> list[tuple[Station, int]]:
-        """How many claims, whose verdict no turn has taken, each station holds."""
+        """How many slots of each station are filled by claims whose verdict no turn has taken."""
         if self._only:
             return [(self._only, len(holdings) + sum(map(len, found)))]
-        counts = Counter(self._kind_of(claim) for claim in holdings.open_claims)
+        filled = dict.fromkeys(self._stations, 0.0)
+        for claim in holdings.open_claims:
+            filled[self._kind_of(claim)] += self._weigh(claim)
         for each in found:
-            counts[each.look.lane.kind] += len(each)
-        return [(station, counts[kind]) for kind, station in self._stations.items()]
+            filled[each.look.lane.kind] += len(each) / each.look.lane.chunk
+        return [(station, math.ceil(filled[kind])) for kind, station in self._stations.items()]
+
+    def _weigh(self, claim: ClaimedJob) -> float:
+        """Its share of a slot."""
+        return 1 / self._chunks.get(claim.job_type_id, 1)
 
     def _kind_of(self, claim: ClaimedJob) -> ExecutorKind:
         return self._kinds[claim.queue_id, claim.job_type_id]
@@ -111,12 +128,15 @@ class Stations:
         if self._only:
             self._only.measure(verdicts, holdings)
             return
-        by_kind: dict[ExecutorKind, list[Verdict]] = {kind: [] for kind in self._stations}
+        calls, microseconds = dict.fromkeys(self._stations, 0.0), dict.fromkeys(self._stations, 0.0)
         for verdict in verdicts:
-            if claim := holdings.find(verdict.job_id):
-                by_kind[self._kind_of(claim)].append(verdict)
-        for kind, own in by_kind.items():
-            self._stations[kind].measure(own, holdings)
+            claim = holdings.find(verdict.job_id)
+            if claim and verdict.outcome:
+                kind, weight = self._kind_of(claim), self._weigh(claim)
+                calls[kind] += weight
+                microseconds[kind] += weight * verdict.run_microseconds
+        for kind, station in self._stations.items():
+            station.measure_calls(calls[kind], microseconds[kind], holdings)
 
 
 def make_stations(session: Session, options: WorkerOptions, pools: Pools) -> Stations:
@@ -134,4 +154,4 @@ def make_stations(session: Session, options: WorkerOptions, pools: Pools) -> Sta
         for queue_id, name in directory.queues.items()
         for type_id, job_type in directory.job_types.items()
     }
-    return Stations(stations, kinds)
+    return Stations(stations, kinds, directory.chunks)

@@ -16,7 +16,7 @@ from dataclasses import dataclass, field
 from django_pgbroker import telemetry
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.worker.leash import ABORT, DRAIN
+from django_pgbroker.worker.children.leash import ABORT, DRAIN
 from django_pgbroker.worker.recycling import RECYCLED
 
 MOST_PROCESSES = 64

@@ -13,9 +13,9 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import read_ack_report, send_acknowledge_jobs
 from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs
 from django_pgbroker.store.complete import send_count_completed_jobs
-from django_pgbroker.store.dependants import read_woken_queues, send_release_dependants
 from django_pgbroker.store.progress import send_record_progress
 from django_pgbroker.store.promote import read_promotion, send_promote_jobs
+from django_pgbroker.store.workflows.dependants import Released, read_released, send_release_dependants
 from django_pgbroker.worker.lane import Look
 from django_pgbroker.worker.session import Session
 
@@ -54,13 +54,15 @@ class Found:
 class TurnReport(NamedTuple):
     """What one turn did: the exceptions of its acknowledge, what its looks found, and queues that have new work.
 
-    ``progressed`` are the exceptions of what it wrote of the progress of running jobs.
+    ``progressed`` are the exceptions of what it wrote of the progress of running jobs, ``untold`` completed jobs whose
+    dependants are still to be told.
     """
 
     acknowledged: AckReport
     found: list[Found]
     woken_queues: list[str]
     progressed: AckReport = _NOTHING
+    untold: tuple[int, ...] = ()
 
 
 def take_turn(  # noqa: PLR0917
@@ -101,7 +103,9 @@ def take_turn(  # noqa: PLR0917
         for look in looks:
             promotion = None
             if look.promote_floor is not None:
-                promotion = send_promote_jobs(gateway, look.lane.queue_id, look.batch, look.promote_floor)
+                promotion = send_promote_jobs(
+                    gateway, look.lane.queue_id, look.batch, look.promote_floor, look.lane.retry_share
+                )
             claim = send_claim_jobs(
                 gateway,
                 queue_id=look.lane.queue_id,
@@ -113,11 +117,13 @@ def take_turn(  # noqa: PLR0917
                 floor=look.floor,
             )
             sent.append((look, claim, promotion))
+    told = read_released(released) if released else Released([], [])
     return TurnReport(
         acknowledged=read_ack_report(acknowledged) if acknowledged else _NOTHING,
         found=[Found(*each) for each in sent],
-        woken_queues=read_woken_queues(released) if released else [],
+        woken_queues=told.queues,
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
+        untold=tuple(told.untold),
     )
 
 
@@ -167,4 +173,5 @@ def _join(first: TurnReport, second: TurnReport) -> TurnReport:
         [*first.found, *second.found],
         [*first.woken_queues, *second.woken_queues],
         first.progressed,
+        (*first.untold, *second.untold),
     )

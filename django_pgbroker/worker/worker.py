@@ -1,7 +1,7 @@
 """The worker: a main thread that takes turns with the database, and slots that run handlers. For pgbroker_worker."""
 
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 import django.db
 import psycopg
@@ -15,12 +15,13 @@ from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.busy_pace import BusyPace
 from django_pgbroker.worker.doubt import LateTurns, settle_doubt
 from django_pgbroker.worker.drain import hand_back_waiting
-from django_pgbroker.worker.forks import protect_forks
-from django_pgbroker.worker.job_signals import tell_ended
+from django_pgbroker.worker.group_endings import GroupEndings
+from django_pgbroker.worker.handlers.forks import protect_forks
+from django_pgbroker.worker.handlers.job_signals import tell_ended, tell_refused
+from django_pgbroker.worker.handlers.middleware import require_middleware
 from django_pgbroker.worker.lane import Look
 from django_pgbroker.worker.lease_trust import LEASES_NOT_KEPT
 from django_pgbroker.worker.mailbox import TURN_LIMIT, Wake
-from django_pgbroker.worker.middleware import require_middleware
 from django_pgbroker.worker.options import WorkerOptions
 from django_pgbroker.worker.outage import Outage
 from django_pgbroker.worker.parts import Callbacks, Parts, Shared
@@ -58,13 +59,14 @@ class Worker:
         self._on_lapse = on_lapse
         self.stopping = Stopping(on_change=self._note_stopping)
         self._shared = Shared(self.stopping)
-        self._mailbox, self._holdings = self._shared.mailbox, self._shared.holdings
+        self._mailbox, self._holdings, self._gates = self._shared.mailbox, self._shared.holdings, self._shared.gates
         #: Claims of the last turn that this process has not taken in yet.
         self._found: list[Found] = []
         self._outage = Outage()
         self._turned_at = time.monotonic()
         self._late_turns = LateTurns()
         self._busy_pace = BusyPace()
+        self._group_endings = GroupEndings()
         self._recycling = Recycling(
             options.max_jobs, options.max_memory_mb, options.max_hung or max(1, options.concurrency // 2)
         )
@@ -122,7 +124,7 @@ class Worker:
         self._session = session
         self._parts = parts = Parts(session, self.options, self._shared, callbacks)
         self._keeper, self._pools, self._stations = parts.keeper, parts.pools, parts.stations
-        self._trust, self._drain, self._orders = parts.trust, parts.drain, parts.orders
+        self._trust, self._drain, self._orders, self._minder = parts.trust, parts.drain, parts.orders, parts.minder
         self.vitals.attach(session.worker_id, parts.keeper, parts.pools.running_ids)
         protect_forks()
         parts.start()
@@ -131,6 +133,7 @@ class Worker:
     def _finish(self, session: Session, parts: Parts) -> None:
         patience = 1.0 if self._outage.is_on else 5.0
         self.left_running = parts.stop(patience)
+        tell_refused(self._holdings.take_refused(), session.directory)
         try:
             session.end("aborted" if self.stopping.abort.is_set() else "stopped")
         except psycopg.Error:
@@ -145,6 +148,8 @@ class Worker:
             return False
         if self.stopping.drain.is_set():
             return True
+        if self._group_endings.seconds_left is not None:
+            return False
         if not self.options.until_empty or not all(lane.is_empty or lane.is_paused for lane in session.lanes):
             return False
         try:
@@ -161,7 +166,9 @@ class Worker:
     def _work_once(self, session: Session) -> None:
         self.vitals.note_move()
         verdicts, wakes = self._mailbox.read(self._patience())
+        verdicts = self._gates.divert(verdicts)
         self._holdings.accept(verdicts)
+        tell_refused(self._holdings.take_refused(), session.directory)
         self._orders.carry_out()
         for wake in wakes:
             self._wake(session, wake)
@@ -172,7 +179,9 @@ class Worker:
                 self._take_in(session)
                 until = self._keeper.last_moment if self._trust.is_given_up else None
                 self._drain.step(is_busy=self._busy_pace.is_busy, until=until)
+            self._mind_gates(self._found)
             self._run_turn(session)
+            self._settle_groups(session)
             self._check_recycling()
             if self._late_turns.is_due:
                 self._take_in(session)
@@ -181,13 +190,15 @@ class Worker:
             self._recover(session, error)
 
     def _patience(self) -> float:
-        if self._found:
+        if self._found or self._gates.has_news:
             return 0.0
         if self._holdings.has_verdicts:
             return self._busy_pace.seconds
         glance = min(_GLANCE_SECONDS, self.options.settings.heartbeat_seconds / 4)
         if self._holdings.has_recorded:
             glance = _COUNT_SECONDS
+        if (until_settled := self._group_endings.seconds_left) is not None:
+            glance = min(glance, until_settled)
         if seconds_left := self._drain.seconds_left:
             return min(glance, seconds_left)
         if not self._may_claim() or not self._stations.has_room(self._holdings, self._found):
@@ -221,6 +232,7 @@ class Worker:
             raise
         self._shared.board.settle(report.progressed)
         self._note_turn(session, report, recorded)
+        self._mind_gates([*self._found, *report.found])
         self._take_in(session)
         self._found = report.found
         if not self._mailbox.has_items:
@@ -250,15 +262,26 @@ class Worker:
         self._busy_pace.learn(bool(report.acknowledged.busy))
         woken = set(report.woken_queues)
         ended = [*self._holdings.end_turn(report.acknowledged), *recorded]
+        self._minder.note_ended(ended, report.acknowledged.stale)
+        self._group_endings.note(ended, report.untold)
         self._recycling.note_ended(sum(verdict.outcome is not Outcome.RELEASED for verdict, _ in ended))
         tell_ended(ended, session.directory, refused=report.acknowledged.stale, stops=self._shared.stops)
+        tell_refused(self._holdings.take_refused(), session.directory)
         for verdict, claim in ended:
             self._shared.stops.forget(claim.lease_token)
             if verdict.next_state < JobState.COMPLETED:
                 session.expect(claim.queue_id, now + verdict.delay_seconds)
             if verdict.next_state is JobState.PENDING:
                 woken.add(session.directory.queues[claim.queue_id])
-        for name in woken:
+        self._tell_woken(session, woken)
+
+    def _settle_groups(self, session: Session) -> None:
+        """What ended in groups, and what waited for jobs that failed, between two turns."""
+        is_idle = self._holdings.is_empty and not self._found
+        self._tell_woken(session, self._group_endings.settle(session.gateway, is_idle=is_idle))
+
+    def _tell_woken(self, session: Session, queues: Iterable[str]) -> None:
+        for name in queues:
             self._wake(session, Wake(name))
             if self.options.settings.listen:
                 announce(self.options.database, name)
@@ -288,7 +311,13 @@ class Worker:
         """Whether a claim may begin: not where others may have it, nor while its handler would find no database."""
         if self._outage.is_on or self._keeper.is_trust_over or self._holdings.is_lost(claim.lease_token):
             return False
-        return self._orders.may_begin(claim) and self._recycling.may_begin()
+        return self._orders.may_begin(claim) and self._gates.may_begin(claim) and self._recycling.may_begin()
+
+    def _mind_gates(self, found: Sequence[Found]) -> None:
+        """Tell what failed, and hear what is barred, before any claim that is found begins."""
+        self._minder.tell()
+        if self._gates.has_news:
+            self._minder.adopt([claim for each in found for claim in each.claims])
 
     # -------------------------------------------------------------------------------------------- wakes
 

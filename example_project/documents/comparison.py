@@ -1,13 +1,13 @@
 """Compare what the jobs of a batch left in the database with a plain loop over the same files. Used by the demo."""
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import batched
 from pathlib import Path
 from typing import NamedTuple
 
 from django_pgbroker import JobState
 from django_pgbroker.models import ArchivedJob, Execution
-from example_project.documents.analysis import Analysis, analyse_file
+from example_project.documents.analysis import GIVEN_ENCODING, Analysis, analyse_file
 from example_project.documents.models import Batch, CatalogueEntry, Document
 
 _IDS_PER_QUERY = 1000
@@ -42,9 +42,12 @@ class Plain(NamedTuple):
 
 
 def compare(batch: Batch, paths: Sequence[Path]) -> Report:
-    """Read every file of ``paths`` again, without any job, and compare it with its document and the end of its job."""
-    plain = run_plain_loop(paths)
+    """Read every file of ``paths`` again, without any job, and compare it with its document and the end of its job.
+
+    Files that were repaired since are read as their repair says.
+    """
     documents = list(Document.objects.filter(batch=batch))
+    plain = run_plain_loop(paths, {document.path for document in documents if document.encoding == GIVEN_ENCODING})
     entries = list(CatalogueEntry.objects.filter(document__batch=batch))
     rows: list[Document | CatalogueEntry] = [*documents, *entries]
     job_ids = [row.job_id for row in rows if row.job_id is not None]
@@ -78,12 +81,12 @@ def compare(batch: Batch, paths: Sequence[Path]) -> Report:
     )
 
 
-def run_plain_loop(paths: Iterable[Path]) -> Plain:
-    """Analyse ``paths`` one after the other in this process."""
+def run_plain_loop(paths: Iterable[Path], repaired: Collection[str] = ()) -> Plain:
+    """Analyse ``paths`` one after the other in this process, those that are ``repaired`` in the given encoding."""
     plain = Plain({}, {})
     for path in paths:
         try:
-            plain.analyses[str(path)] = analyse_file(path)
+            plain.analyses[str(path)] = analyse_file(path, GIVEN_ENCODING if str(path) in repaired else "")
         except Exception as error:
             plain.errors[str(path)] = type(error).__name__
     return plain

@@ -8,6 +8,7 @@ from typing import NamedTuple
 from django.conf import settings
 from django.db import Error
 
+from django_pgbroker import JobHandle, JobState
 from example_project.documents.account import USERNAME, open_account
 from example_project.documents.children import ChildEnded, Children
 from example_project.documents.comparison import Report, compare
@@ -15,7 +16,9 @@ from example_project.documents.database import DatabaseStopped, database_answers
 from example_project.documents.ingest import broken_sources, find_sources, ingest, jobs_for
 from example_project.documents.models import Batch
 from example_project.documents.progress import Count, Display, count, display, live_jobs
+from example_project.documents.repair import Repair, describe_groups, repair, wait_for_groups, wait_until
 from example_project.documents.stopping import Starter
+from example_project.documents.summary import check_summary, open_folders, seal_folders
 from example_project.documents.web import choose_port, start_web_server
 
 TICK_SECONDS = 0.25
@@ -24,10 +27,11 @@ STALL_SECONDS = 120
 
 
 class Result(NamedTuple):
-    """What the demo found, and how long the jobs took from the first enqueue to the end of the last one."""
+    """What the demo found, how long the jobs took from the first enqueue to the end of the last one, and the repair."""
 
     report: Report
     seconds: float
+    repair: Repair
 
 
 class Demonstration:
@@ -80,24 +84,37 @@ class Demonstration:
         address = start_web_server(self.children, self.pause)
         self.write(f"Admin: {address}  {account}")
         started = time.monotonic()
-        batch = self.feed_and_wait()
+        batch, summary = self.feed_and_wait()
         seconds = time.monotonic() - started
-        result = Result(compare(batch, self.paths), seconds)
+        report = compare(batch, self.paths)
+        report.complaints.extend(check_summary(summary, report.by_jobs))
+        self.write(f"Summary, by a job that waited for the run groups of all folders: {describe(summary)}")
+        result = Result(report, seconds, self.repair())
         after(result)
         return result
 
-    def feed_and_wait(self) -> Batch:
-        """Enqueue the work, show how it is done, and return when no job of the batch is live any more."""
+    def repair(self) -> Repair:
+        """Show the errors by group, fix those whose cause is known, and have their jobs done."""
+        wait_for_groups(self.pause)
+        for line in describe_groups():
+            self.write(line)
+        return repair(self.pause)
+
+    def feed_and_wait(self) -> tuple[Batch, JobHandle]:
+        """Enqueue the work, show how it is done, and return when no job of the batch is live, its summary the last."""
         batch = Batch.objects.create(folder=str(self.folder))
         self.write(f"Reading {len(self.paths)} files of {self.folder}, a hundred in one transaction, as {batch}.")
         job_ids: set[int] = set()
+        groups = open_folders(batch, self.paths)
         with display(total=jobs_for(len(self.paths))) as shown:
-            for some in ingest(batch, self.paths):
+            for some in ingest(batch, self.paths, groups):
                 job_ids.update(some)
                 shown.show(count(batch, job_ids))
                 self.check()
+            summary = seal_folders(batch, groups)
             self.wait_until_done(batch, job_ids, shown)
-        return batch
+        wait_until(lambda: not live_jobs([summary.id]), self.pause)
+        return batch, summary
 
     def wait_until_done(self, batch: Batch, job_ids: set[int], shown: Display) -> None:
         """Show the counts until no job is live, or until nothing has changed for so long that something is wrong."""
@@ -132,6 +149,13 @@ class Demonstration:
             raise DatabaseStopped
         self.children.check_alive()
         self.starter.check_alive()
+
+
+def describe(summary: JobHandle) -> str:
+    """What the last job of a batch answered, as words."""
+    if summary.status() is not JobState.COMPLETED:
+        return f"none, job {summary.id} is {summary.status()}"
+    return ", ".join(f"{number:,} {name}" for name, number in summary.result().items())
 
 
 def describe_account(password: str | None) -> str:

@@ -9,6 +9,7 @@ from django.db import transaction
 
 from example_project.documents.jobs import analyse_document, list_in_catalogue
 from example_project.documents.models import Batch, CatalogueEntry, Document
+from example_project.documents.summary import Groups, folder_of
 
 FILES_PER_TRANSACTION = 100
 #: One document in ten, counted in each transaction, goes to the catalogue as well.
@@ -63,19 +64,26 @@ def jobs_for(file_count: int) -> int:
     return file_count + len(range(0, file_count, CATALOGUED_EVERY))
 
 
-def ingest(batch: Batch, paths: list[Path]) -> Iterator[list[int]]:
+def ingest(batch: Batch, paths: list[Path], groups: Groups) -> Iterator[list[int]]:
     """Save and enqueue ``paths``, a hundred in a transaction; yield the ids of the jobs of each once committed."""
     for hundred in batched(paths, FILES_PER_TRANSACTION):
-        yield ingest_hundred(batch, hundred)
+        yield ingest_hundred(batch, hundred, groups)
 
 
 @transaction.atomic
-def ingest_hundred(batch: Batch, paths: tuple[Path, ...]) -> list[int]:
-    """Save a document for each of ``paths`` and enqueue its jobs, all or nothing; return the ids of the jobs."""
+def ingest_hundred(batch: Batch, paths: tuple[Path, ...], groups: Groups) -> list[int]:
+    """Save a document for each of ``paths`` and enqueue its jobs, all or nothing; return the ids of the jobs.
+
+    The analysis of a document is a member of the run group of its folder.
+    """
     documents = Document.objects.bulk_create([Document(batch=batch, path=str(path)) for path in paths])
-    analyse = analyse_document.using(correlation_id=f"batch-{batch.pk}")
+    analyse = {
+        folder: analyse_document.using(group=group, correlation_id=f"batch-{batch.pk}")
+        for folder, group in groups.items()
+    }
     for document in documents:
-        document.job_id = analyse.enqueue(document_id=document.pk).id
+        folder = folder_of(batch, Path(document.path))
+        document.job_id = analyse[folder].enqueue(document_id=document.pk).id
     Document.objects.bulk_update(documents, ["job_id"])
 
     entries = CatalogueEntry.objects.bulk_create(

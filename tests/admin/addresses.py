@@ -14,6 +14,12 @@ from tests import factories
 
 APP = "django_pgbroker"
 
+#: The form of a schedule.
+SCHEDULE: dict[str, Any] = {
+    "job": "shop.send_receipt", "arguments": '{"order_id": 7}', "cron": "0 9 * * *", "tz": "UTC",
+    "missing": "next_valid", "repeated": "first", "day_rule": "either", "misfire": "run_once", "overlap": "allow",
+}  # fmt: skip
+
 #: What a confirmation must be given for the verb to be done.
 VALUES: dict[str, dict[str, Any]] = {
     "job.postpone": {"delay": "5"},
@@ -23,6 +29,11 @@ VALUES: dict[str, dict[str, Any]] = {
     "job.clone": {"argument.order_id": "8"},
     "job.enqueue": {"job_type": "shop.send_receipt", "argument.order_id": "8"},
     "queue.set": {"ageing_seconds": "30"},
+    "error.note": {"note": "known"},
+    "schedule.create": {"name": "new", "tenant": "default", "is_enabled": "on", **SCHEDULE},
+    "schedule.edit": SCHEDULE,
+    "schedule.backfill": {"first": "2026-01-01 00:00", "last": "2026-01-02 12:00"},
+    "signal.send": {"name": "approved", "tenant": "default"},
     "worker.resize": {"concurrency": "3"},
     "worker.pause_queue": {"queue": "default"},
     "worker.resume_queue": {"queue": "away"},
@@ -53,9 +64,45 @@ class Address:
             paused = {"paused_at": factories.timezone.now(), "paused_by": "ada"}
             Queue.objects.filter(name="mail").update(**(paused if self.verb.name == "queue.resume" else {}))
             return Queue.objects.get(name="mail")
+        if self.model == "breaker":
+            return factories.BreakerFactory(state=1 if self.verb.name == "breaker.close" else 0)
+        if self.model == "jobtype":
+            when = factories.timezone.now() if self.verb.name == "job_type.release" else None
+            return factories.JobTypeFactory(name="shop.charge", quarantined_at=when)
         if self.model == "worker":
             return factories.WorkerFactory(queues={"default": 1, "away": 1}, paused_queues=["away"])
+        if self.model in {"signal", "schedule"}:
+            return make_other(self.verb)
+        if self.model == "rungroup":
+            return make_group(self.verb)
+        if self.model == "errorgroup":
+            return make_error(self.verb)
         return make_job(self.model, self.verb.states or frozenset(JobState))
+
+
+def make_other(verb: Verb) -> Any:
+    """A signal; or a schedule, disabled for who enables it."""
+    if verb.name == "signal.send":
+        return factories.SignalFactory()
+    return factories.ScheduleFactory(is_enabled=verb.name != "schedule.enable")
+
+
+def make_group(verb: Verb) -> Any:
+    """An open run group with a member that can be cancelled and one that can be redriven."""
+    group = factories.RunGroupFactory(
+        sealed_at=None if verb.name == "run_group.seal" else factories.timezone.now(), member_count=2, failed_count=1
+    )
+    factories.JobFactory(run_group=group)
+    factories.ArchivedJobFactory(dead=True, run_group=group)
+    return group
+
+
+def make_error(verb: Verb) -> Any:
+    """An error with a dead letter, muted for who unmutes it, quarantined for who releases it."""
+    factories.ArchivedJobFactory(dead=True)
+    column = {"error.unmute": "muted_at", "error.release": "quarantined_at"}.get(verb.name)
+    given = {column: factories.timezone.now()} if column else {}
+    return factories.ErrorGroupFactory(fingerprint=42, dead_count=1, **given)
 
 
 def make_job(model: str, states: frozenset[JobState]) -> Any:
@@ -85,10 +132,17 @@ def find_addresses() -> list[Address]:
 ADDRESSES = find_addresses()
 
 #: The models with actions on selections, and the verbs of these.
-ACTIONS = [each for each in ADDRESSES if not each.is_for_one and each.verb.name != "job.enqueue"]
+ACTIONS = [
+    each
+    for each in ADDRESSES
+    if not each.is_for_one and each.verb.name not in {"job.enqueue", "schedule.create", "signal.send"}
+]
 
 
 def list_everything() -> dict[str, list[dict[str, Any]]]:
     """All rows that a verb could change, to be compared with later."""
-    names = ("job", "jobpayload", "archivedjob", "queue", "worker", "auditentry")
+    names = (
+        "job", "jobpayload", "archivedjob", "queue", "worker", "auditentry", "errorgroup", "breaker", "jobtype",
+        "rungroup", "schedule", "schedulerun", "signal",
+    )  # fmt: skip
     return {name: list(apps.get_model(APP, name).objects.order_by("pk").values()) for name in names}

@@ -6,7 +6,22 @@ from django.urls import reverse
 
 from tests import factories
 
-MODELS = ["job", "archivedjob", "deadletter", "execution", "queue", "worker", "auditentry"]
+MODELS = [
+    "job",
+    "archivedjob",
+    "deadletter",
+    "execution",
+    "queue",
+    "worker",
+    "auditentry",
+    "errorgroup",
+    "breaker",
+    "jobtype",
+    "rungroup",
+    "schedule",
+    "schedulerun",
+    "signal",
+]
 
 
 def list_url(model: str) -> str:
@@ -26,7 +41,14 @@ def make_row(model: str) -> Any:
         "execution": lambda: factories.ExecutionFactory(failed=True),
         "queue": factories.QueueFactory,
         "worker": factories.WorkerFactory,
+        "errorgroup": factories.ErrorGroupFactory,
         "auditentry": factories.AuditEntryFactory,
+        "breaker": factories.BreakerFactory,
+        "jobtype": factories.JobTypeFactory,
+        "rungroup": factories.RunGroupFactory,
+        "schedule": factories.ScheduleFactory,
+        "schedulerun": factories.ScheduleRunFactory,
+        "signal": factories.SignalFactory,
     }[model]()
 
 

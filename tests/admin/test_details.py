@@ -11,6 +11,7 @@ from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
 from django_pgbroker import cancel_job
+from django_pgbroker.domain.own_headers import RETRY_HEADER
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, JobPayload, Queue
 from tests import factories
@@ -40,6 +41,18 @@ def test_a_job_shows_its_payload_its_lease_and_its_executions(operator: Client):
     assert address_of("queue", job.queue) in page
     assert "Traceback of attempt 1" in page
     assert re.search(r"<pre[^>]*>Traceback \(most recent call last\):\nValueError: no such order</pre>", page)
+
+
+def test_a_job_shows_how_it_waits_when_it_fails_and_a_dead_letter_by_which_policy_it_did(operator: Client):
+    kept = {RETRY_HEADER: {"kind": "linear", "step_seconds": 10, "jitter": 0}}
+    job = factories.JobFactory(state=JobState.PENDING, attempt=1, max_attempts=4)
+    JobPayload.objects.filter(pk=job.pk).update(headers=kept)
+    page = read(operator, "job", job)
+    assert "10 s more each time, 4 min 16 s at most" in page
+    assert "attempt 2: 20 s, attempt 3: 30 s<" in page
+
+    dead = factories.ArchivedJobFactory(state=JobState.DEAD, headers=kept)
+    assert "10 s more each time, 4 min 16 s at most" in read(operator, "archivedjob", dead)
 
 
 def test_a_running_job_that_is_to_be_cancelled_shows_who_wants_it_and_why(operator: Client):
@@ -230,8 +243,10 @@ def test_a_detail_page_counts_nothing_and_costs_few_queries(operator: Client, mo
     with CaptureQueriesContext(connection) as captured:
         read(operator, model, row)
 
-    assert len(captured) <= 9
-    assert not [query["sql"] for query in captured if "count(" in query["sql"].lower()]
+    assert len(captured) <= 10
+    # the members of an error are counted up to a bound
+    queries = [query["sql"].lower() for query in captured]
+    assert not [query for query in queries if "count(" in query and "limit 1000" not in query]
 
 
 def test_long_histories_are_cut_and_say_so(operator: Client):

@@ -8,7 +8,9 @@ from django.db import transaction
 from django.test import Client
 from django.utils.html import escape
 
-from django_pgbroker.models import Execution, Job, Worker
+from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.models import ArchivedJob, BreakerChange, Execution, Job, Worker
+from django_pgbroker.models import JobType as Type
 from tests import factories
 from tests.admin.addresses import ADDRESSES
 from tests.admin.screens import address_of, list_url
@@ -31,7 +33,19 @@ HOSTILE = [
 QUESTIONS = {
     f"question of {each}"
     for each in ADDRESSES
-    if each.verb.needs_reason or each.verb.name in {"queue.set", "worker.drain", "worker.resize", "worker.pause_queue"}
+    if each.verb.needs_reason
+    or each.verb.name
+    in {
+        "queue.set",
+        "worker.drain",
+        "worker.resize",
+        "worker.pause_queue",
+        "error.note",
+        "run_group.redrive",
+        "schedule.edit",
+        "schedule.backfill",
+    }
+    or (each.model, each.verb.name) == ("errorgroup", "job.redrive")
 }
 
 
@@ -45,7 +59,7 @@ class Markup(HTMLParser):
         self.feed(page)
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        if tag != "wbr":  # stands behind the dots of names
+        if tag != "wbr":  # stands within names
             self.elements.append((tag, tuple(name for name, _ in attrs)))
         self.targets += [value or "" for name, value in attrs if name in {"href", "src", "action"}]
 
@@ -78,14 +92,60 @@ def make_hostile_rows(text: str) -> dict[str, Any]:
     execution = factories.ExecutionFactory(
         failed=True, worker=worker, job_id=dead.pk, **names, **(error | {"traceback": text})
     )
+    group = factories.ErrorGroupFactory(
+        fingerprint=dead.fingerprint, dead_count=1, error_class=text, message=text, traceback=text, note=text,
+        noted_by=text, mute_reason=text, muted_by=text, muted_at=factories.timezone.now(),
+    )  # fmt: skip
+    factories.ErrorGroupMemberFactory(fingerprint=group.pk, **names)
     factories.AuditEntryFactory(
         actor=text, source=text, action=text, reason=text, target={"jobs": [job.pk]}, before={text: text}, after=[text]
     )
     act = factories.AuditEntryFactory(
         actor=text, source=text, action=text, reason=text, target={"queue": text}, before={text: text}, after=[text]
     )
+    Type.objects.filter(name=text).update(
+        quarantined_at=factories.timezone.now(), quarantined_by=text, quarantine_reason=text
+    )
+    breaker = factories.BreakerFactory(
+        name=text, state=1, changed_by=text, change_reason=text, job_type_ids=[names["job_type"].pk], queue=queue
+    )
+    BreakerChange.objects.create(breaker=breaker, from_state=0, to_state=1, actor=text, reason=text)
+    outer = factories.RunGroupFactory(name=f"{text} outer", tenant=names["tenant"])
+    run_group = factories.RunGroupFactory(
+        name=text, tenant=names["tenant"], parent=outer, created_by=text, reason=text, unsealed=True, failed_count=1,
+        member_count=2,
+    )  # fmt: skip
+    factories.RunGroupFactory(name=f"{text} inner", tenant=names["tenant"], parent=run_group)
+    Job.objects.filter(pk=job.pk).update(run_group=run_group)
+    ArchivedJob.objects.filter(pk=dead.pk).update(run_group=run_group)
+    for number, job_id in enumerate((job.pk, dead.pk)):
+        factories.JobNameFactory(job_id=job_id, run_group=run_group, name=f"{text} {number}", tenant=names["tenant"])
+        factories.JobNameFactory(job_id=job_id, name=f"{text} {number}", tenant=names["tenant"])
+        factories.JobDependencyFactory(job_id=job_id, signal=text, reason=text)
+        factories.JobDependencyFactory(job_id=job_id, depends_on_group=run_group, reason=text)
+        factories.JobDependencyFactory(job_id=job_id, is_deferred=True, wanted={"kind": "job", "key": text})
+    factories.JobDependencyFactory(job_id=dead.pk, depends_on_job_id=job.pk, is_deferred=True, reason=text)
+    words = {"job": "shop.send_receipt", "arguments": {text: text}, "cron": "0 7 * * *", "tz": "Europe/Berlin"}
+    schedule = factories.ScheduleFactory(
+        name=text, tenant=names["tenant"], definition=read_schedule(words).as_json(), failure=text, failures=1,
+        created_by=text,
+    )  # fmt: skip
+    removed = factories.ScheduleFactory(
+        name=f"{text} removed", tenant=names["tenant"], definition={"tz": text}, is_enabled=False, owner=text,
+        disabled_at=factories.timezone.now(), disabled_by=text, disabled_reason=text,
+        removed_at=factories.timezone.now(),
+    )  # fmt: skip
+    occurrence = factories.ScheduleRunFactory(schedule=schedule, job_id=dead.pk)
     return {
+        "removed": removed,
+        "breaker": breaker,
+        "rungroup": run_group,
+        "schedule": schedule,
+        "schedulerun": occurrence,
+        "signal": factories.SignalFactory(name=text, sent_by=text, payload={text: text}, tenant=names["tenant"]),
+        "jobtype": names["job_type"],
         "auditentry": act,
+        "errorgroup": group,
         "job": job,
         "archivedjob": dead,
         "deadletter": dead,
@@ -99,7 +159,9 @@ def read_all_pages(browser: Client, text: str) -> dict[str, str]:
     """Every page about rows that are full of ``text``; the rows are gone afterwards."""
     with transaction.atomic():
         rows = make_hostile_rows(text)
-        urls = {f"list of {model}": list_url(model) for model in rows}
+        removed = rows.pop("removed")
+        urls = {"page of a removed schedule": address_of("schedule", removed)}
+        urls |= {f"list of {model}": list_url(model) for model in rows}
         urls |= {f"page of {model}": address_of(model, row) for model, row in rows.items()}
         urls["filtered list"] = f"{list_url('job')}?queue={rows['queue'].pk}"
         pages = {name: browser.get(url).content.decode() for name, url in urls.items()}
@@ -128,14 +190,16 @@ def test_hostile_text_adds_no_element_no_attribute_and_no_link(operator: Client,
     for name, page in read_all_pages(operator, text).items():
         markup = Markup(page)
         assert markup.elements == harmless[name].elements, name
-        elsewhere = [target for target in markup.targets if not target.startswith("?")]
+        # in a query of our own it is a value, and encoded
+        elsewhere = [target.partition("?")[0] for target in markup.targets]
         assert not [target for target in elsewhere if "evil" in target or target.startswith("javascript")], name
-        assert escape(text) in page, name
+        assert escape(text) in page.replace("<wbr>", ""), name
 
 
 def test_the_names_are_really_on_the_pages(operator: Client):
     """Otherwise the test above would pass on pages that show nothing."""
     rows = make_hostile_rows("<b>shop&co</b>")
+    del rows["removed"]
 
     for model, row in rows.items():
         assert "&lt;b&gt;shop&amp;co&lt;/b&gt;" in operator.get(list_url(model)).content.decode(), model

@@ -14,6 +14,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from tests import factories
 from tests.admin.screens import MODELS, list_url
+from tests.fixtures.statistics import forget_statistics
 
 pytestmark = pytest.mark.django_db
 
@@ -201,6 +202,7 @@ def test_search_finds_one_job_by_its_number(operator: Client):
 
 
 def test_search_uses_the_key_of_the_table(operator: Client):
+    forget_statistics()
     archive(5)
 
     with CaptureQueriesContext(
@@ -224,6 +226,13 @@ FILL: dict[str, Callable[[int], Any]] = {
     "queue": lambda count: [factories.QueueFactory(name=f"queue {count} {n}") for n in range(count)],
     "worker": factories.WorkerFactory.create_batch,
     "auditentry": factories.AuditEntryFactory.create_batch,
+    "errorgroup": lambda count: factories.ErrorGroupFactory.create_batch(count, dead_count=1),
+    "breaker": factories.BreakerFactory.create_batch,
+    "rungroup": factories.RunGroupFactory.create_batch,
+    "schedule": factories.ScheduleFactory.create_batch,
+    "schedulerun": factories.ScheduleRunFactory.create_batch,
+    "signal": factories.SignalFactory.create_batch,
+    "jobtype": lambda count: [factories.JobTypeFactory(name=f"type.{count}_{n}") for n in range(count)],
 }
 
 
@@ -232,12 +241,21 @@ BY_QUEUE = [(model, "queue") for model in ("job", "archivedjob", "deadletter", "
 
 @pytest.mark.parametrize(
     ("model", "parameter"),
-    [(model, "") for model in MODELS] + BY_QUEUE + [("worker", "stopped"), ("auditentry", "actor")],
+    [(model, "") for model in MODELS]
+    + BY_QUEUE
+    + [
+        ("worker", "stopped"),
+        ("auditentry", "actor"),
+        ("errorgroup", "dead"),
+        ("rungroup", "unsealed"),
+        ("schedule", "enabled"),
+    ],
 )
 def test_a_list_of_500_costs_as_many_queries_as_one_of_5_and_counts_nothing(
     operator: Client, model: str, parameter: str
 ):
     values = {"": "", "queue": f"?queue={factories.QueueFactory().pk}", "stopped": "?stopped=0", "actor": "?actor=ada"}
+    values |= {"dead": "?dead=1", "unsealed": "?unsealed=0", "enabled": "?state=enabled"}
     query = values[parameter]
     FILL[model](5)
     operator.get(list_url(model) + query)
@@ -252,8 +270,11 @@ def test_a_list_of_500_costs_as_many_queries_as_one_of_5_and_counts_nothing(
     assert len(with_500) == len(with_5)
     assert len(with_500) <= 9
     for query_text in (captured["sql"].lower() for captured in [*with_5, *with_500]):
-        assert "count(" not in query_text
-        assert " offset " not in query_text
+        # how many jobs wait for a signal is counted up to a bound
+        assert "count(" not in query_text or "as awaited_jobs" in query_text
+        # one of nothing only keeps the planner from joining otherwise
+        # one of nothing only keeps the planner from joining otherwise
+        assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0\n", "")
 
 
 def test_lists_do_not_read_what_they_do_not_show(operator: Client):

@@ -9,7 +9,7 @@ from django.contrib.auth.models import Permission
 from django.test import Client
 from django.urls import reverse
 
-from django_pgbroker.domain.verbs import VERBS
+from django_pgbroker.domain.verbs import SYNC_SCHEDULE, VERBS
 from django_pgbroker.models import AuditEntry
 from tests.admin.addresses import ACTIONS, ADDRESSES, APP, VALUES, Address, list_everything
 from tests.admin.screens import list_url
@@ -37,7 +37,7 @@ def sent_as_action(address: Address, row: Any) -> dict[str, Any]:
 
 
 def test_every_verb_has_an_address_on_a_screen():
-    assert {address.verb for address in ADDRESSES} == set(VERBS)
+    assert {address.verb for address in ADDRESSES} == set(VERBS) - {SYNC_SCHEDULE}
 
 
 @each_address

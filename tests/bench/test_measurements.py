@@ -98,3 +98,24 @@ def test_an_idle_worker():
     assert 20 < report["rss_mb"] < 1_000
     assert 0 <= report["cpu_percent"] < 50
     assert 0 < report["transactions_per_second"] < 100
+
+
+@pytest.mark.parametrize("shape", ["chains", "group", "fan-in", "blocked"])
+def test_workflows_beside_the_same_jobs_without(shape):
+    report = run_bench("workflow", "--shape", shape, "--jobs", "300", "--runs", "1", "--processes", "2")
+    check_conditions(report, "workflow")
+    assert (report["shape"], report["jobs"], report["processes"]) == (shape, 300, 2)
+    assert is_quotient(report, "jobs_per_second", "plain_jobs_per_second")
+    if shape == "fan-in":
+        assert report["fire_ms"] > 0
+    else:
+        assert report["fire_ms"] is None
+
+
+def test_a_tick_of_the_scheduler_beside_its_statements():
+    report = run_bench("schedules", "--schedules", "20", "--planned", "50", "--runs", "1")
+    check_conditions(report, "schedules")
+    assert (report["schedules"], report["planned"]) == (20, 50)
+    assert is_quotient(report, "floor_ms", "tick_ms")
+    assert report["plan_seconds"] > 0
+    assert report["idle_p50_ms"] > 0

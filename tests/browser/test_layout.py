@@ -1,8 +1,12 @@
 """What fits on a screen: lists on a desk, pages on a phone."""
 
+from itertools import pairwise
+
 import pytest
 from playwright.sync_api import Page, expect
 
+from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 from tests import factories
 
 pytestmark = [pytest.mark.browser, pytest.mark.django_db(transaction=True)]
@@ -22,15 +26,53 @@ def make_jobs() -> None:
         3, job_type=kind, dead=True, error_class="shop.errors.PaymentRefused",
         error_message="The bank refused the payment of order 7001 for the third time today",
     )  # fmt: skip
+    message = "The bank refused the payment of order 7001 for the third time today"
+    factories.ErrorGroupFactory(message=message, dead_count=1_234, muted_at=factories.timezone.now(), note="known")
+    factories.RunGroupFactory(
+        name="monthly reports of all subsidiaries 2026-11-30T07:00", member_count=12_345, completed_count=9_876,
+        failed_count=1_234, completion_policy=CompletionPolicy.SHARE, threshold=0.875, culprit_id=4_711, unsealed=True,
+        seal_by=factories.timezone.now(),
+    )  # fmt: skip
+    words = {"job": kind.name, "cron": "30 2 1,15,L * *", "tz": "America/New_York"}
+    schedule = factories.ScheduleFactory(
+        name="monthly report of all subsidiaries", definition=read_schedule(words).as_json(), owner="example_project"
+    )
+    factories.ScheduleRunFactory(schedule=schedule, job_id=2_000_000_000)
 
 
-@pytest.mark.parametrize("model", ["job", "archivedjob", "deadletter"])
+@pytest.mark.parametrize(
+    "model", ["job", "archivedjob", "deadletter", "errorgroup", "rungroup", "schedule", "schedulerun"]
+)
 def test_a_list_fits_a_desk_with_all_its_columns(page: Page, model: str):
     make_jobs()
     page.set_viewport_size(DESK)
     page.goto(f"{model}/")
     expect(page.locator("#result_list")).to_be_visible()
     assert width_beyond(page, ".results") == 0
+
+
+def test_the_drawing_of_a_deep_workflow_fits_a_phone(page: Page):
+    group = factories.RunGroupFactory(member_count=30)
+    kind = factories.JobTypeFactory(name="example_project.reports.tasks.build_monthly_report")
+    jobs = [factories.JobFactory(run_group=group, job_type=kind) for _ in range(30)]
+    for parent, child in pairwise(jobs):
+        factories.JobDependencyFactory(job_id=child.pk, depends_on_job_id=parent.pk)
+    factories.JobDependencyFactory(job_id=jobs[9].pk, depends_on_job_id=jobs[1].pk)
+    page.set_viewport_size(PHONE)
+    page.goto(f"rungroup/{group.pk}/change/")
+    expect(page.locator(".pgb-tree").first).to_be_visible()
+    assert width_beyond(page, "html") == 0
+    assert width_beyond(page, ".pgb-drawing") == 0
+
+
+def test_the_page_of_a_schedule_with_its_calendar_fits_a_phone(page: Page):
+    schedule = factories.ScheduleFactory(name="n" * 150)
+    factories.ScheduleRunFactory(schedule=schedule)
+    page.set_viewport_size(PHONE)
+    page.goto(f"schedule/{schedule.pk}/change/")
+    expect(page.locator(".pgb-strip")).to_be_visible()
+    assert width_beyond(page, "html") == 0
+    assert width_beyond(page, ".pgb-drawing") == 0
 
 
 def test_a_question_about_a_long_name_fits_a_phone(page: Page):

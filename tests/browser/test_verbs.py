@@ -7,7 +7,7 @@ from playwright.sync_api import Page, expect
 
 from django_pgbroker import job
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload, Queue
+from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload, Queue, Schedule
 from django_pgbroker.registry import registry
 from tests import factories
 
@@ -145,6 +145,30 @@ def test_a_job_is_enqueued_by_a_form_that_names_its_mistakes(page: Page):
     stored = Job.objects.select_related("payload").get()
     assert stored.priority == 5
     assert JobPayload.objects.get().arguments == {"order_id": 7, "express": True, "copies": [1, 2]}
+
+
+@pytest.mark.usefixtures("receipts")
+def test_a_schedule_is_looked_at_before_it_is_created(page: Page):
+    page.goto("schedule/")
+    press(page, "Create a schedule")
+    page.get_by_label("Name").fill("receipts")
+    page.get_by_label("Job type").select_option("shop.print_receipt")
+    page.get_by_label("Arguments").fill('{"order_id": 7, "express": true, "copies": [1]}')
+    page.get_by_label("Time zone").fill("Europe/Berlin")
+    page.get_by_label("Cron expression").fill("61 2 * * *")
+    confirm(page, "Preview")
+    expect(page.locator("p.pgb-error", has_text="out of bounds")).to_be_visible()
+    page.get_by_label("Cron expression").fill("30 2 * * *")
+    page.get_by_text("Options of its job").click()
+    page.get_by_label("Start within").fill("2 h")
+    page.get_by_label("Cron expression").press("Enter")  # previews: nothing is saved by accident
+    expect(page.locator("#preview")).to_contain_text("At 02:30 every day, in Europe/Berlin")
+    expect(page.locator("#preview")).to_be_in_viewport()
+    assert not Schedule.objects.exists()
+    confirm(page, "Create")
+    expect_message(page, "Schedule receipts created.")
+
+    assert Schedule.objects.get().definition["expires"] == 7_200
 
 
 @pytest.mark.usefixtures("receipts")

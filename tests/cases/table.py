@@ -9,13 +9,11 @@ from tests.cases.case import (
     LIMITS,
     MODES,
     OPERATOR,
-    SCHEDULES,
     TENANCY,
     UNIQUENESS,
     Case,
 )
-
-_SCHEDULED = {f"B{number:03}": Case("cron, time zones, misfire", waits_for=SCHEDULES) for number in range(1, 37)}
+from tests.cases.table_of_schedules import SCHEDULED
 
 _ODD_ARGUMENTS = (
     "cases/test_b066_values.py::"
@@ -33,7 +31,7 @@ _LATE_FINISH = (
 )
 
 CASES: dict[str, Case] = {
-    **_SCHEDULED,
+    **SCHEDULED,
     "B037": Case(
         "SIGTERM while the claim commits",
         (
@@ -184,16 +182,17 @@ CASES: dict[str, Case] = {
             "test_an_enqueue_on_another_alias_leaves_the_callers_connection_and_transaction_alone",
             "operations/test_transactions.py::test_another_alias_has_a_transaction_of_its_own",
             "worker/test_session.py::test_a_worker_that_runs_within_a_transaction_of_its_caller_leaves_that_one_alone",
+            "cases/test_b002_b033_schedules.py::"
+            "test_b057_the_duty_of_a_second_alias_leaves_the_transaction_of_the_caller_open",
         ),
-        SCHEDULES,
     ),
     "B058": Case(
         "a handler disappears between enqueue and run",
         (
             "cases/test_b052_unknown_handlers.py::test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it",
             "worker/test_retries.py::test_a_changed_signature_fails_clearly_and_burns_no_other_job",
+            "worker/test_retries.py::test_a_job_that_died_of_a_changed_signature_is_redriven_after_the_next_deploy",
         ),
-        OPERATOR,
     ),
     "B059": Case("a recycled worker runs its last job twice", ("worker/test_recycling.py::test_b059_each_job_once",)),
     "B060": Case(
@@ -263,10 +262,12 @@ CASES: dict[str, Case] = {
         (
             "cases/test_b070_b071_times.py::"
             "test_b070_after_many_retries_the_wait_is_the_longest_one_and_the_job_is_still_there",
+            "cases/test_b070_b071_times.py::"
+            "test_b070_a_job_that_died_of_1_000_attempts_is_listed_and_a_redrive_gives_it_all_of_them_again",
             "domain/test_backoff.py::test_a_large_attempt_waits_for_the_cap_and_no_longer",
+            "domain/test_backoff.py::test_every_wait_of_every_policy_lies_between_its_extremes_and_within_a_year",
             "domain/test_verdicts.py::test_a_delay_that_no_date_can_take_is_bounded",
         ),
-        OPERATOR,
     ),
     "B071": Case(
         "naive and foreign times",
@@ -290,13 +291,42 @@ CASES: dict[str, Case] = {
         (
             "store/test_races.py::"
             "test_an_edge_that_is_committed_while_the_acknowledge_runs_is_seen_by_the_second_statement",
+            "store/test_dependency_races.py::"
+            "test_a_parent_that_is_completed_while_the_enqueue_waits_for_it_is_found_completed",
+            "cases/test_b073_parent_finishes.py::"
+            "test_b073_children_that_are_enqueued_while_their_parents_finish_are_all_released",
+        ),
+    ),
+    "B074": Case(
+        "a child of a dead parent waits for ever",
+        (
+            "cases/test_b074_b077_workflows.py::"
+            "test_b074_a_dead_parent_ends_its_descendants_with_a_reason_and_its_redrive_brings_them_back",
+        ),
+    ),
+    "B075": Case(
+        "an empty group",
+        (
+            "cases/test_b074_b077_workflows.py::"
+            "test_b075_an_empty_group_is_complete_at_once_and_each_of_its_callbacks_runs_once",
         ),
         DEPENDENCIES,
     ),
-    "B074": Case("a child of a dead parent waits for ever", waits_for=DEPENDENCIES),
-    "B075": Case("an empty group", waits_for=DEPENDENCIES),
-    "B076": Case("a callback before a retried member is done", waits_for=DEPENDENCIES),
-    "B077": Case("redrive inside a finished group", waits_for=f"{DEPENDENCIES}, {OPERATOR}"),
+    "B076": Case(
+        "a callback before a retried member is done",
+        (
+            "cases/test_b074_b077_workflows.py::"
+            "test_b076_the_callback_waits_for_members_that_are_tried_again_and_runs_once",
+        ),
+        DEPENDENCIES,
+    ),
+    "B077": Case(
+        "redrive inside a finished group",
+        (
+            "cases/test_b074_b077_workflows.py::"
+            "test_b077_a_redrive_in_a_failed_group_opens_it_and_each_callback_runs_once_in_all",
+        ),
+    ),
     "B078": Case("a dead job keeps its unique key", waits_for=UNIQUENESS),
     "B079": Case("a retry collides with its sibling", waits_for=UNIQUENESS),
     "B080": Case("a duplicate resets a running job", waits_for=UNIQUENESS),
@@ -371,8 +401,14 @@ CASES: dict[str, Case] = {
     "B089": Case("one tenant blocks all others", waits_for="fair queues"),
     "B090": Case(
         "retries march in step",
-        ("domain/test_backoff.py::test_full_jitter_draws_from_zero_to_the_bound",),
-        "delays that a server asks for, with jitter above them",
+        (
+            "cases/test_b090_retry_storm.py::"
+            "test_b090_jobs_that_fail_together_come_back_spread_within_documented_bounds",
+            "domain/test_backoff.py::test_full_jitter_draws_from_zero_to_the_bound",
+            "domain/test_backoff.py::test_fixed_waits_are_spread_upwards_and_never_above_the_cap",
+            "domain/test_backoff.py::test_the_draws_of_a_jitter_are_even",
+            "domain/test_retry_after.py::test_the_wait_is_never_shorter_than_asked_and_up_to_a_tenth_longer",
+        ),
     ),
     "B091": Case("an outbox skips a slow transaction", waits_for="the outbox"),
     "B092": Case(

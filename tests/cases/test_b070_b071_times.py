@@ -5,10 +5,11 @@ from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
 
 import pytest
+from django.core.management import call_command
 from django.utils import timezone
 
-from django_pgbroker import Exponential, InvalidOption
-from django_pgbroker.domain.backoff import LONGEST_DELAY_SECONDS
+from django_pgbroker import Exponential, InvalidOption, redrive_jobs
+from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job
 from tests.maintenance.waiting import wait_until
@@ -45,6 +46,30 @@ def test_b070_after_many_retries_the_wait_is_the_longest_one_and_the_job_is_stil
         rows.run(
             "alter table pgbroker.job add constraint job_max_attempts_check check (max_attempts between 1 and 1000)"
         )
+
+
+def test_b070_a_job_that_died_of_1_000_attempts_is_listed_and_a_redrive_gives_it_all_of_them_again(
+    declare, run_until_empty, rows, capsys
+):
+    runs = []
+
+    def fail_once():
+        runs.append(1)
+        if len(runs) == 1:
+            raise ValueError("again")
+
+    policy = Exponential(5, factor=5, cap_seconds=LONGEST_DELAY_SECONDS)
+    handle = declare("tests.fail", retry=policy, max_attempts=1000)(fail_once).enqueue()
+    rows.run("update pgbroker.job set attempt = 999")
+    run_until_empty()
+    assert handle.status() is JobState.DEAD
+    call_command("pgbroker_jobs", "list", "--state", "dead")
+    assert "tests.fail" in capsys.readouterr().out
+
+    assert redrive_jobs([handle.id], actor="test").changed == 1
+    assert Job.objects.get(pk=handle.id).attempt == 0
+    run_until_empty()
+    assert handle.status() is JobState.COMPLETED
 
 
 @pytest.fixture

@@ -3,13 +3,14 @@
 import re
 
 import pytest
-from django.db import connection
+from django.db import connection, transaction
 from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.admin.keyset import WINDOW_ROWS, KeysetChangeList
 from django_pgbroker.runtime.connections import open_gateway
 from tests.admin.screens import detail_url, list_url
 from tests.fixtures.database import empty_broker_tables
+from tests.fixtures.statistics import analyse_broker_tables
 from tests.maintenance.rows import Rows
 from tests.plans.years import Years
 from tests.store.scene import PATIENT
@@ -41,8 +42,7 @@ def years(request, django_db_setup, django_db_blocker):
         for name in NAMES:
             rows.run(f"insert into pgbroker.{name}")
         made = Numbered(rows, request.param)
-        rows.run("analyze pgbroker.archived_job")
-        rows.run("analyze pgbroker.execution")
+        analyse_broker_tables()
         try:
             yield made
         finally:
@@ -53,7 +53,9 @@ def years(request, django_db_setup, django_db_blocker):
 
 def count_rows(query):
     """How many rows the scans of this query touch."""
-    with connection.cursor() as cursor:
+    with transaction.atomic(), connection.cursor() as cursor:
+        # a partition of a few pages may be read whole, and none of the full size is
+        cursor.execute("set local enable_seqscan = off")
         cursor.execute(f"explain (analyze, timing off, format json) {query}")
         return sum(_rows_of(cursor.fetchone()[0][0]["Plan"]))
 
@@ -104,9 +106,9 @@ def test_b085_the_page_of_a_job_and_the_search_for_it_touch_its_own_rows(years, 
 
 @pytest.mark.parametrize("query", ["state=10", "state=11", "state=12", "state=13", "queue=2", "state=12&queue=2"])
 def test_b085_a_filter_touches_a_bounded_number_of_rows_whatever_it_finds(years, operator, monkeypatch, query):
-    """The window is as large a part of the table as at the full size; a small partition may be read whole."""
+    """The window is as large a part of the table as at the full size."""
     window = WINDOW_ROWS * years.count // FULL_SIZE
     monkeypatch.setattr(KeysetChangeList, "window_rows", window)
     _, queries = look(operator, f"{list_url('archivedjob')}?{query}")
     for each in queries:
-        assert count_rows(each) <= window + years.count / 13 + 3 * PAGE, each
+        assert count_rows(each) <= window + 4 * PAGE, each

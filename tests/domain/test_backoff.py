@@ -1,11 +1,22 @@
 """Waits between attempts: doubled, capped before they overflow, spread by full jitter."""
 
+from random import Random
+from statistics import mean
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from django_pgbroker.domain.backoff import Constant, Exponential, RetryPolicy
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.failures.backoff import (
+    LONGEST_DELAY_SECONDS,
+    Constant,
+    Decorrelated,
+    Delays,
+    Exponential,
+    Linear,
+    RetryPolicy,
+)
 
 
 def always(number):
@@ -43,7 +54,7 @@ def test_no_wait_is_negative_or_beyond_the_cap(base, factor, cap, attempt, drawn
 
 
 def test_a_constant_wait_is_always_the_same():
-    assert {Constant(30).delay_seconds(attempt, always(0.5)) for attempt in (1, 2, 2000)} == {30.0}
+    assert {Constant(30, jitter=0).delay_seconds(attempt, always(0.5)) for attempt in (1, 2, 2000)} == {30.0}
 
 
 @pytest.mark.parametrize(
@@ -62,6 +73,24 @@ def test_a_constant_wait_is_always_the_same():
         lambda: Constant(True),
         lambda: Constant(float("inf")),
         lambda: Constant(None),
+        lambda: Constant(30, jitter=-0.1),
+        lambda: Constant(30, jitter=1.1),
+        lambda: Constant(30, jitter=True),
+        lambda: Exponential(jitter=0.2),
+        lambda: Decorrelated(base_seconds=-1),
+        lambda: Decorrelated(base_seconds=300),
+        lambda: Decorrelated(cap_seconds=float("nan")),
+        lambda: Linear(-1),
+        lambda: Linear(300),
+        lambda: Linear(1, cap_seconds=10**12),
+        lambda: Linear(1, jitter=None),
+        lambda: Delays([]),
+        lambda: Delays([1] * 101),
+        lambda: Delays(5),
+        lambda: Delays("155"),
+        lambda: Delays([1, -1]),
+        lambda: Delays([1, None]),
+        lambda: Delays([1], jitter=2),
     ],
 )
 def test_a_policy_that_makes_no_sense_cannot_be_built(build):
@@ -69,10 +98,100 @@ def test_a_policy_that_makes_no_sense_cannot_be_built(build):
         build()
 
 
-def test_both_policies_and_any_object_of_that_shape_are_retry_policies():
-    class Linear:
+def test_all_policies_and_any_object_of_that_shape_are_retry_policies():
+    class Own:
         def delay_seconds(self, attempt, random):
             return 10.0 * attempt
 
-    assert all(isinstance(policy, RetryPolicy) for policy in (Exponential(), Constant(1), Linear()))
+    policies = (Exponential(), Decorrelated(), Constant(1), Linear(1), Delays([1]), Own())
+    assert all(isinstance(policy, RetryPolicy) for policy in policies)
     assert not isinstance(30, RetryPolicy)
+
+
+def test_linear_waits_grow_by_a_step_until_the_cap():
+    policy = Linear(10, cap_seconds=35, jitter=0)
+
+    assert [policy.delay_seconds(attempt, always(0.5)) for attempt in (1, 2, 3, 4, 10**400)] == [10, 20, 30, 35, 35]
+
+
+def test_written_waits_come_in_their_order_and_the_last_again():
+    policy = Delays([5, 30, 300], jitter=0)
+
+    assert [policy.delay_seconds(attempt, always(0.5)) for attempt in (1, 2, 3, 4, 2000)] == [5, 30, 300, 300, 300]
+
+
+@pytest.mark.parametrize(
+    ("policy", "attempt", "least", "most"),
+    [
+        (Constant(100), 1, 100, 120),
+        (Constant(100, jitter=1), 9, 100, 200),
+        (Linear(10), 3, 30, 36),
+        (Linear(100), 3, 256 / 1.2, 256),
+        (Linear(250), 1, 256 / 1.2, 256),
+        (Delays([5, 60]), 2, 60, 72),
+        (Constant(LONGEST_DELAY_SECONDS), 1, LONGEST_DELAY_SECONDS / 1.2, LONGEST_DELAY_SECONDS),
+    ],
+)
+def test_fixed_waits_are_spread_upwards_and_never_above_the_cap(policy, attempt, least, most):
+    assert policy.delay_seconds(attempt, always(0.0)) == pytest.approx(least)
+    assert policy.delay_seconds(attempt, always(1 - 1e-12)) == pytest.approx(most)
+    assert policy.delay_seconds(attempt, always(1 - 1e-12)) <= most
+
+
+def test_decorrelated_waits_draw_from_the_base_to_three_times_the_one_before():
+    draws = iter([0.5, 0.25])
+
+    # from 2 to 6 the middle is 4, from 2 to 12 a quarter is 4.5
+    assert Decorrelated(2).delay_seconds(2, lambda: next(draws)) == pytest.approx(4.5)
+
+
+def test_a_decorrelated_chain_of_any_length_is_bounded():
+    drawn = []
+    wait = Decorrelated().delay_seconds(10**6, lambda: drawn.append(1) or 0.999)
+    assert wait == 256
+    assert len(drawn) <= 100
+
+
+SECONDS = st.floats(0, 10**6)
+JITTER = st.floats(0, 1)
+POLICIES = st.one_of(
+    st.builds(Exponential, st.floats(0, 1000), st.floats(1, 1000), st.floats(1000, 10**6), st.booleans()),
+    st.builds(Decorrelated, st.floats(0, 1000), st.floats(1000, 10**6)),
+    st.builds(Constant, SECONDS, JITTER),
+    st.builds(Linear, st.floats(0, 1000), st.floats(1000, 10**6), JITTER),
+    st.builds(Delays, st.lists(SECONDS, min_size=1, max_size=100), JITTER),
+)
+
+
+@given(POLICIES, st.integers(1, 10**6), st.randoms(use_true_random=False))
+def test_every_wait_of_every_policy_lies_between_its_extremes_and_within_a_year(policy, attempt, random):
+    least = policy.delay_seconds(attempt, always(0.0))
+    most = policy.delay_seconds(attempt, always(1 - 2**-53))
+    wait = policy.delay_seconds(attempt, random.random)
+
+    assert 0 <= least <= wait <= most <= getattr(policy, "cap_seconds", LONGEST_DELAY_SECONDS)
+
+
+@pytest.mark.parametrize(
+    ("policy", "least", "most"),
+    [(Exponential(cap_seconds=100), 0, 100), (Constant(50, jitter=1), 50, 100), (Linear(10), 200, 240)],
+)
+def test_the_draws_of_a_jitter_are_even(policy, least, most):
+    """Mean and quartiles of 10,000 draws lie where those of an even spread lie, within a fiftieth of its width."""
+    random = Random(7)
+    waits = sorted(policy.delay_seconds(20, random.random) for _ in range(10_000))
+    width = most - least
+
+    assert mean(waits) == pytest.approx(least + width / 2, abs=width / 50)
+    for part in (0.25, 0.5, 0.75):
+        assert waits[int(10_000 * part)] == pytest.approx(least + width * part, abs=width / 50)
+
+
+def test_decorrelated_waits_are_spread_over_their_whole_range():
+    random = Random(7)
+    waits = sorted(Decorrelated(1, 100).delay_seconds(20, random.random) for _ in range(10_000))
+
+    assert waits[0] < 3
+    assert waits[-1] == 100
+    # half of a chain's waits are drawn with a cap above them: no value is where most of them are
+    assert waits[2_500] < 20 < waits[5_000] < 80

@@ -27,6 +27,7 @@ def test_every_class_has_a_code_of_its_own():
         errors.InvalidPayload("arguments.a", "no"),
         errors.PayloadTooLarge("arguments", "too large"),
         errors.JobFailed(7, "dead", "ValueError", "no such order"),
+        errors.InvalidSchedule("minute", "60 is out of bounds; use 0 to 59"),
         errors.UnknownQueue("no such queue"),
     ],
 )

@@ -1,17 +1,38 @@
 """Errors of one fault have one fingerprint, whatever changes between two calls of it."""
 
+import os
+import shutil
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
 
-from django_pgbroker.domain.fingerprint import fingerprint_error
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.failures.fingerprint import (
+    fingerprint_absence,
+    fingerprint_error,
+    read_fingerprint,
+    write_fingerprint,
+)
+
+ROOT = Path(__file__).parents[2]
 
 
 def caught(call, *args):
     try:
         call(*args)
-    except Exception as error:
+    except BaseException as error:
         return error
     raise AssertionError("nothing was raised")
+
+
+def fingerprint_of(call, *args):
+    return fingerprint_error(caught(call, *args))
 
 
 def divide(number):
@@ -30,59 +51,259 @@ def recurse(depth):
     return recurse(depth - 1) if depth else divide(1)
 
 
-def test_the_message_does_not_count():
-    assert fingerprint_error(caught(convert, "a")) == fingerprint_error(caught(convert, "b"))
+def ping(depth):
+    return pong(depth - 1) if depth else divide(1)
+
+
+def pong(depth):
+    return ping(depth - 1) if depth else divide(1)
+
+
+def fail(error):
+    raise error
+
+
+def fail_from(error, cause):
+    raise error from cause
+
+
+def fail_while_handling(error, other):
+    try:
+        raise other
+    except type(other):
+        raise error  # noqa: B904 - its context is what is tested
+
+
+def fail_hiding(error, other):
+    try:
+        raise other
+    except type(other):
+        raise error from None
+
+
+def test_values_in_the_message_do_not_count():
+    assert fingerprint_of(convert, "a") == fingerprint_of(convert, "b")
+    assert fingerprint_of(fail, KeyError(7)) == fingerprint_of(fail, KeyError(8))
+
+
+def test_words_in_the_message_count():
+    assert fingerprint_of(fail, OSError("connection refused")) != fingerprint_of(fail, OSError("connection reset"))
 
 
 def test_the_line_does_not_count():
     def raise_here_or_there(where):
         if where:
-            raise ValueError("here")
-        raise ValueError("there")
+            raise ValueError("no such order")
+        raise ValueError("no such order")
 
-    assert fingerprint_error(caught(raise_here_or_there, 0)) == fingerprint_error(caught(raise_here_or_there, 1))
+    assert fingerprint_of(raise_here_or_there, 0) == fingerprint_of(raise_here_or_there, 1)
 
 
 def test_the_class_and_the_functions_count():
     prints = {
-        fingerprint_error(caught(convert, "a")),
-        fingerprint_error(caught(convert, None)),
-        fingerprint_error(caught(divide, 1)),
-        fingerprint_error(caught(through_another_function, "a")),
+        fingerprint_of(convert, "a"),
+        fingerprint_of(convert, None),
+        fingerprint_of(divide, 1),
+        fingerprint_of(through_another_function, "a"),
     }
     assert len(prints) == 4
 
 
-def test_who_called_the_handler_from_far_away_does_not_count():
-    assert fingerprint_error(caught(recurse, 10)) == fingerprint_error(caught(recurse, 50))
+def test_the_depth_of_a_recursion_does_not_count():
+    assert fingerprint_of(recurse, 1) == fingerprint_of(recurse, 50)
+    assert fingerprint_of(ping, 10) == fingerprint_of(ping, 50)
+
+
+def test_where_an_endless_recursion_happens_to_end_does_not_count():
+    def down(depth):
+        return ping(10**9) if depth == 0 else down(depth - 1)
+
+    assert len({fingerprint_of(down, depth) for depth in range(4)}) == 1
+
+
+def test_pythons_own_functions_do_not_count():
+    with ThreadPoolExecutor(1) as pool:
+        in_a_thread = caught(pool.submit(divide, 1).result)
+    names = [frame.tb_frame.f_code.co_name for frame in _frames(in_a_thread)]
+    assert "result" in names
+    assert fingerprint_error(in_a_thread) == fingerprint_of(divide, 1)
+
+
+def call_from(module, call):
+    """A function of another module that calls this one."""
+    names = {"__name__": module, "call": call}
+    exec("def run():\n    return call()", names)
+    return names["run"]
+
+
+@pytest.mark.parametrize(
+    "caller", ["handlers.executor", "handlers.async_executor", "pools.threads", "pools.event_loop"]
+)
+def test_whoever_called_the_handler_does_not_count(caller):
+    def own_middleware():
+        return call_from("django_pgbroker.worker.handlers.middleware", partial(divide, 1))()
+
+    bare = call_from(f"django_pgbroker.worker.{caller}", partial(divide, 1))
+    wrapped = call_from(f"django_pgbroker.worker.{caller}", own_middleware)
+    unknown = call_from("shop.views", partial(divide, 1))
+    assert fingerprint_of(bare) == fingerprint_of(wrapped) != fingerprint_of(unknown)
+
+
+def _frames(error):
+    frame = error.__traceback__
+    while frame:
+        yield frame
+        frame = frame.tb_next
+
+
+def test_causes_count_by_class_and_the_last_one_by_message():
+    prints = [
+        fingerprint_of(fail, ValueError("x")),
+        fingerprint_of(fail_from, ValueError("x"), OSError("refused")),
+        fingerprint_of(fail_from, ValueError("x"), TypeError("refused")),
+        fingerprint_of(fail_from, ValueError("x"), OSError("reset")),
+    ]
+    assert len(set(prints)) == 4
+    assert fingerprint_of(fail_from, ValueError("x"), OSError("7")) == prints_of_seven()
+
+
+def prints_of_seven():
+    return fingerprint_of(fail_from, ValueError("x"), OSError("8"))
+
+
+def test_what_was_being_handled_counts_unless_it_is_hidden():
+    shown = fingerprint_of(fail_while_handling, ValueError("x"), OSError("refused"))
+    assert shown != fingerprint_of(fail_while_handling, ValueError("x"), TypeError("refused"))
+    hidden = fingerprint_of(fail_hiding, ValueError("x"), OSError("refused"))
+    assert hidden == fingerprint_of(fail_hiding, ValueError("x"), TypeError("refused"))
+
+
+def test_a_circle_of_causes_has_an_end():
+    first, second = ValueError("a"), TypeError("b")
+    first.__cause__, second.__cause__ = second, first
+    assert fingerprint_error(first) != fingerprint_error(second)
+
+
+def test_a_group_is_its_parts_whatever_their_order_and_number():
+    boths = [caught(convert, "a"), caught(divide, 1)]
+    group = fingerprint_error(ExceptionGroup("some failed", boths))
+    assert group == fingerprint_error(ExceptionGroup("some failed", [*reversed(boths), caught(convert, "b")]))
+    assert group == fingerprint_error(ExceptionGroup("some failed", [ExceptionGroup("deeper", boths)]))
+    assert group != fingerprint_error(ExceptionGroup("some failed", boths[:1]))
+
+
+def test_a_group_without_an_end_costs_a_moment():
+    group = ExceptionGroup("level", [ValueError("x")])
+    for _ in range(900):
+        group = ExceptionGroup("level", [group, *[ValueError(str(n)) for n in range(500)]])
+    assert fingerprint_error(group) > 0
 
 
 def test_an_error_that_was_never_raised_has_one_too():
     assert fingerprint_error(ValueError()) != fingerprint_error(TypeError())
 
 
-def test_it_fits_a_signed_64_bit_column():
+def test_it_is_positive_and_fits_a_signed_64_bit_column():
     errors = [caught(convert, "a"), caught(divide, 1), *(type(f"E{n}", (Exception,), {})() for n in range(200))]
     prints = [fingerprint_error(error) for error in errors]
-    assert all(-(2**63) <= each < 2**63 for each in prints)
-    assert min(prints) < 0 < max(prints)
+    assert all(0 < each < 2**63 for each in prints)
 
 
-def test_names_that_are_no_utf_8_are_no_obstacle():
-    error = type("Broken", (Exception,), {"__module__": "\ud800"})()
-    assert isinstance(fingerprint_error(error), int)
+class Hostile(Exception):
+    def __str__(self):
+        raise KeyboardInterrupt
 
 
-def test_it_is_the_same_in_another_process():
-    code = (
-        "from django_pgbroker.domain.fingerprint import fingerprint_error\n"
-        "try: int('x')\n"
-        "except ValueError as error: print(fingerprint_error(error))\n"
-    )
-    prints = {
-        subprocess.run(
-            [sys.executable, "-c", code], capture_output=True, check=True, timeout=60, env={"PYTHONHASHSEED": seed}
-        ).stdout
-        for seed in ("1", "2")
-    }
-    assert len(prints) == 1
+class Untellable(Exception):
+    @property
+    def __cause__(self):
+        raise SystemExit
+
+
+@pytest.mark.parametrize(
+    "error",
+    [
+        Hostile(),
+        Untellable("x"),
+        type("Broken", (Exception,), {"__module__": "\ud800"})(),
+        type("Numbered", (Exception,), {"__module__": 7})(),
+        ValueError("\x00 \ud800"),
+        ValueError(10**5000),
+        ValueError("x" * 10_000_000),
+    ],
+    ids=lambda error: type(error).__name__,
+)
+def test_no_error_is_an_obstacle(error):
+    assert fingerprint_error(error) > 0
+
+
+@given(st.text(), st.lists(st.sampled_from([ValueError, TypeError, KeyError, OSError]), min_size=1, max_size=5))
+def test_any_text_and_any_causes_have_one(text, classes):
+    error = None
+    for each in classes:
+        made = each(text)
+        made.__cause__ = error
+        error = made
+    assert fingerprint_error(error) == fingerprint_error(error) > 0
+
+
+SCRIPT = """
+import os, sys, types
+for name in ("django_pgbroker", "django_pgbroker.domain"):  # without Django, which another Python has not got
+    package = sys.modules[name] = types.ModuleType(name)
+    package.__path__ = [os.path.join(os.environ["PLACE"], *name.split("."))]
+from django_pgbroker.domain.failures.fingerprint import fingerprint_error, write_fingerprint
+def load(path):
+    return open(path)
+def charge(order):
+    try: load(f"/srv/{order}/card.txt")
+    except OSError as error: raise RuntimeError(f"order {order} is {order!r} at {object()}") from error
+def spread(): return [1, 2, 3]
+def unpack():
+    first, second = spread()
+for call, args in ((charge, ("a7",)), (unpack, ()), (charge, ("a8",)), ({}.__getitem__, ("x",))):
+    try: call(*args)
+    except Exception as error: print(write_fingerprint(fingerprint_error(error)))
+"""
+
+
+def run_script(python, place, seed):
+    """Run the script from a folder of its own, under a seed of its own."""
+    place.mkdir()
+    (place / "script.py").write_text(SCRIPT)
+    ran = subprocess.run(
+        [python, "script.py"], capture_output=True, check=True, timeout=60, cwd=place, text=True,
+        env={"PYTHONHASHSEED": seed, "PLACE": str(ROOT)},
+    )  # fmt: skip
+    return ran.stdout.split()
+
+
+def test_it_is_the_same_in_every_process_and_folder(tmp_path):
+    first, second = (run_script(sys.executable, tmp_path / seed, seed) for seed in ("1", "2"))
+    assert first == second
+    assert first[0] == first[2]
+    assert len(set(first)) == 3
+
+
+@pytest.mark.parametrize("version", ["3.12", "3.13", "3.14"])
+def test_it_is_the_same_in_every_python(tmp_path, version):
+    python = os.environ.get(f"PYTHON_{version.replace('.', '_')}") or shutil.which(f"python{version}")
+    if python is None or subprocess.run([python, "--version"], capture_output=True, check=False).returncode:
+        pytest.skip(f"no Python {version} here: name one in PYTHON_{version.replace('.', '_')}")
+    assert run_script(python, tmp_path / "there", "0") == run_script(sys.executable, tmp_path / "here", "0")
+
+
+def test_a_failure_without_an_error_is_one_for_each_class_and_job_type():
+    pairs = [(name, job_type) for name in ("WorkerLost", "TimedOut") for job_type in ("shop.charge", "shop.send")]
+    assert len({fingerprint_absence(*pair) for pair in pairs}) == 4
+
+
+@given(st.integers(1, 2**63 - 1))
+def test_what_is_written_is_read_again(number):
+    assert read_fingerprint(write_fingerprint(number)) == read_fingerprint(number) == number
+
+
+@pytest.mark.parametrize("value", [0, -1, 2**63, True, None, "", "7", "0" * 16, "f" * 16, "x" * 16, "0x000000000000ff"])
+def test_what_is_no_fingerprint_is_refused(value):
+    with pytest.raises(InvalidOption, match="16 hexadecimal digits"):
+        read_fingerprint(value)

@@ -58,10 +58,11 @@ def test_every_waiting_job_can_be_cancelled_and_can_expire(state):
     assert is_legal(state, JobState.EXPIRED)
 
 
-def test_a_completed_job_is_final_and_the_other_ends_lead_back_to_the_queue_alone():
+def test_a_completed_job_is_final_and_the_other_ends_lead_back_to_the_queue_or_to_what_they_wait_for():
     assert not any(is_legal(JobState.COMPLETED, target) for target in JobState)
     for end in FINISHED_STATES - {JobState.COMPLETED}:
-        assert [target for target in LIVE_STATES if is_legal(end, target)] == [JobState.PENDING]
+        back = {JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED}
+        assert {target for target in LIVE_STATES if is_legal(end, target)} == back
 
 
 def test_a_dead_letter_can_be_discarded_and_no_other_end_becomes_another_one():

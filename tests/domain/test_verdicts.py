@@ -8,21 +8,21 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from django_pgbroker.domain.backoff import Constant
+from django_pgbroker.domain.directives import Cancel, Retry, Snooze
+from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.records import ClaimedJob, LapsedJob
 from django_pgbroker.domain.states import JobState, Outcome, is_legal
+from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.verdicts import (
     MESSAGE_LIMIT,
     REASON_LIMIT,
     TRACEBACK_LIMIT,
-    Cancel,
-    Retry,
-    Snooze,
     interrupt,
     judge_child_death,
     judge_error,
     judge_loss,
     judge_result,
+    judge_stop,
     record_error,
     release,
 )
@@ -32,7 +32,28 @@ YEAR = 366 * 86_400.0
 
 def claim(attempt=1, max_attempts=3, interruptions=0):
     return ClaimedJob(
-        7, 70, 1, 1, 1, attempt, max_attempts, 0, 60, interruptions, 0.0, None, True, 1, "{}", None, None, 0.0, 0
+        7,
+        70,
+        1,
+        1,
+        1,
+        attempt,
+        max_attempts,
+        0,
+        60,
+        interruptions,
+        0,
+        0,
+        None,
+        0.0,
+        None,
+        True,
+        1,
+        "{}",
+        None,
+        None,
+        0.0,
+        0,
     )
 
 
@@ -41,7 +62,7 @@ def lapsed(attempt, has_begun=True):
 
 
 def judge(error, **attempts):
-    return judge_error(claim(**attempts), error, 500, Constant(30))
+    return judge_error(claim(**attempts), error, 500, Constant(30, jitter=0))
 
 
 def test_a_returned_value_completes_the_job_and_is_kept_as_json():
@@ -99,9 +120,9 @@ def test_a_reason_may_be_anything_such_as_the_error_that_was_caught():
 
 
 def test_a_retry_chooses_its_delay_or_leaves_it_to_the_policy():
-    assert judge(Retry(after_seconds=5)).delay_seconds == 5
+    assert judge(Retry(after=5)).delay_seconds == 5
     assert judge(Retry()).delay_seconds == 30
-    assert judge(Retry(after_seconds=0)).next_state is JobState.PENDING
+    assert judge(Retry(after=0)).next_state is JobState.PENDING
 
 
 def test_a_retry_on_the_last_attempt_is_a_dead_letter_with_its_reason():
@@ -138,10 +159,11 @@ def test_a_retry_waits_a_number_of_seconds_or_is_an_error_in_the_handler(given_d
 
 
 @pytest.mark.parametrize("answer", [-5, float("nan"), "soon", None], ids=str)
-def test_a_retry_policy_that_answers_nonsense_means_no_delay(answer):
+def test_a_retry_policy_that_answers_nonsense_is_replaced_by_exponential_back_off_and_the_reason_says_so(answer):
     policy = SimpleNamespace(delay_seconds=lambda attempt, random: answer)
-    verdict = judge_error(claim(), ValueError(), 500, policy)
-    assert (verdict.delay_seconds, verdict.next_state) == (0, JobState.PENDING)
+    verdict = judge_error(claim(), ValueError(), 500, policy, choose=lambda: 0.5)
+    assert (verdict.delay_seconds, verdict.next_state) == (0.5, JobState.SCHEDULED)
+    assert verdict.reason == "the retry policy failed (no number of seconds, 0 or more); waits as by Exponential()"
 
 
 def test_a_loss_spends_an_attempt_and_the_last_one_makes_a_dead_letter():
@@ -149,15 +171,67 @@ def test_a_loss_spends_an_attempt_and_the_last_one_makes_a_dead_letter():
     assert back[:5] == (7, 70, Outcome.LOST, JobState.SCHEDULED, 12.5)
     dead = judge_loss(lapsed(attempt=3), 12.5)
     assert (dead.outcome, dead.next_state, dead.reason) == (Outcome.LOST, JobState.DEAD, "worker lost")
+    assert back.error == dead.error
+    assert dead.error[:3] == ("django_pgbroker.WorkerLost", "worker lost", None)
 
 
 def test_a_job_whose_child_process_died_has_spent_an_attempt_and_says_how_the_child_ended():
-    back = judge_child_death(claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30))
+    back = judge_child_death(claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30, jitter=0))
     assert back[:6] == (7, 70, Outcome.LOST, JobState.SCHEDULED, 30, 500)
     assert back.reason == "its child process ended by signal 9 (SIGKILL)"
-    dead = judge_child_death(claim(attempt=3), "with status 0", 500, Constant(30))
+    dead = judge_child_death(claim(attempt=3), "with status 0", 500, Constant(30, jitter=0))
     assert (dead.outcome, dead.next_state, dead.delay_seconds) == (Outcome.LOST, JobState.DEAD, 0)
     assert dead.reason == "its child process ended with status 0"
+    assert dead.error[:3] == ("django_pgbroker.WorkerLost", dead.reason, None)
+
+
+def test_failures_without_an_error_are_one_fault_a_job_type_however_they_are_found():
+    sweep = judge_loss(lapsed(attempt=1), 1).error
+    same, other = (
+        judge_child_death(claim(), "with status 0", 5, Constant(1), job_type=name).error
+        for name in ("shop.send", "b.b")
+    )
+    assert sweep.fingerprint == same.fingerprint != other.fingerprint
+    timed_out = judge_stop(claim(), Stop(StopKind.TIMED_OUT, "too long"), 5, Constant(1), job_type="shop.send").error
+    assert timed_out[:3] == ("django_pgbroker.TimedOut", "too long", None)
+    assert timed_out.fingerprint != sweep.fingerprint
+
+
+@pytest.mark.parametrize("kind", [StopKind.CANCELLED, StopKind.DRAINING, StopKind.LOST])
+def test_what_was_asked_to_end_is_no_error(kind):
+    assert judge_stop(claim(), Stop(kind, "as asked"), 5, Constant(1), job_type="a.a").error is None
+
+
+def test_an_error_that_a_time_out_made_is_kept():
+    stop = Stop(StopKind.TIMED_OUT, "too long")
+    assert judge_stop(claim(), stop, 5, Constant(1), error=ValueError("x")).error.error_class == "builtins.ValueError"
+
+
+def test_a_loss_leaves_an_error_of_one_kind_for_each_job_type():
+    first, second = (
+        judge_loss(lapsed(attempt=1), 12.5),
+        judge_child_death(claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30), job_type=lapsed(1).job_type),
+    )
+    assert first.error.error_class == "django_pgbroker.WorkerLost"
+    assert first.error.fingerprint == second.error.fingerprint > 0
+    assert first.error.fingerprint != judge_loss(lapsed(1)._replace(job_type="other"), 0).error.fingerprint
+
+
+def test_a_job_that_killed_its_workers_often_enough_waits_in_quarantine_while_attempts_are_left():
+    job = lapsed(attempt=2)._replace(deaths=1)
+    assert judge_loss(job, 12.5, 3).next_state is JobState.SCHEDULED
+    parked = judge_loss(job, 12.5, 2)
+    assert (parked.outcome, parked.next_state, parked.delay_seconds) == (Outcome.LOST, JobState.PARKED, 0)
+    assert parked.reason == "worker lost; quarantined after 2 deaths"
+    assert judge_loss(job._replace(attempt=3), 12.5, 2).next_state is JobState.DEAD
+    assert judge_loss(job._replace(has_begun=False), 12.5, 2).next_state is JobState.PENDING
+
+    own = claim(attempt=2)._replace(deaths=1)
+    died = judge_child_death(own, "with status 0", 500, Constant(30), quarantine_after=2)
+    assert (died.next_state, died.reason) == (
+        JobState.PARKED, "its child process ended with status 0; quarantined after 2 deaths",
+    )  # fmt: skip
+    assert judge_child_death(own, "with status 0", 500, Constant(30)).next_state is JobState.SCHEDULED
 
 
 @pytest.mark.parametrize("attempt", [1, 3])
@@ -165,6 +239,7 @@ def test_a_loss_before_the_job_began_sends_it_back_at_once_and_never_to_the_dead
     back = judge_loss(lapsed(attempt, has_begun=False), 12.5)
     assert back[:5] == (7, 70, Outcome.LOST, JobState.PENDING, 0)
     assert back.reason == "worker lost before the job began"
+    assert back.error is None
 
 
 def test_what_never_began_or_was_interrupted_is_pending_again():

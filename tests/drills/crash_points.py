@@ -14,7 +14,7 @@ from django.db import transaction
 
 from django_pgbroker.runtime import connections
 from django_pgbroker.store.gateway import CallerGateway, Gateway
-from django_pgbroker.worker import atomic
+from django_pgbroker.worker.handlers import atomic
 
 VARIABLE = "DRILL_CRASH"
 
@@ -68,8 +68,8 @@ def reach(point: str) -> None:
 class TrappedGateway(Gateway):
     """A gateway that dies at the chosen point between two messages to the server."""
 
-    def __init__(self, connection: Any) -> None:
-        super().__init__(connection)
+    def __init__(self, connection: Any, alias: str) -> None:
+        super().__init__(connection, alias)
         self._acknowledges: list[Any] = []
         self._claims: list[Any] = []
         self._is_sweep = False

@@ -7,11 +7,13 @@ from django.test import Client
 
 from example_project.documents.ingest import ingest_hundred
 from example_project.documents.models import Batch, Document
+from example_project.documents.summary import open_folders
 
 
 @pytest.mark.parametrize("model", ["batch", "document", "catalogueentry"])
 def test_a_screen_lists_and_shows_what_the_jobs_wrote_and_changes_nothing(admin_client: Client, model: str) -> None:
-    ingest_hundred(Batch.objects.create(folder="/somewhere"), (Path("/somewhere/<b>one</b>.py"),))
+    batch, paths = Batch.objects.create(folder="/somewhere"), (Path("/somewhere/<b>one</b>.py"),)
+    ingest_hundred(batch, paths, open_folders(batch, paths))
     place = f"/admin/documents/{model}/"
 
     listed = admin_client.get(place)

@@ -33,8 +33,8 @@ def test_the_declared_encoding_is_found_and_lines_are_counted(
 def test_tokens_are_counted_and_the_bytes_hashed_as_they_are(folder: Path) -> None:
     analysis = analyse_file(folder / "plain.py")
 
-    # the encoding, the name, the sign, the number, the end of the line, the end of the file
-    assert analysis.token_count == 6
+    # the name, the sign, the number, the end of the line, the end of the file
+    assert analysis.token_count == 5
     assert analysis.sha256 == hashlib.sha256(b"answer = 42\n").hexdigest()
 
 

@@ -27,10 +27,6 @@ def own_server(tmp_path: Path) -> Iterator[Clone]:
     clone.remove()
 
 
-def url_of(clone: Clone) -> str:
-    return f"postgres://postgres@/pgbroker?host={clone.place.sockets}"
-
-
 def ends_within_seconds(demo: Demo) -> float:
     started = time.monotonic()
     demo.process.wait(60)
@@ -40,7 +36,7 @@ def ends_within_seconds(demo: Demo) -> float:
 def test_a_database_that_is_stopped_ends_the_demo_within_seconds_with_one_line(
     demo: StartDemo, folder: Path, own_server: Clone
 ) -> None:
-    running = demo(str(folder), DATABASE_URL=url_of(own_server))
+    running = demo(str(folder), DATABASE_URL=own_server.url)
     running.wait_for(RUNS_ON)
     before = len(running.lines())
 
@@ -55,7 +51,7 @@ def test_a_database_that_is_stopped_ends_the_demo_within_seconds_with_one_line(
 def test_a_database_that_is_stopped_while_files_are_fed_ends_the_demo_with_the_same_line(
     demo: StartDemo, own_server: Clone
 ) -> None:
-    running = demo("--once", DATABASE_URL=url_of(own_server))
+    running = demo("--once", DATABASE_URL=own_server.url)
     running.wait_for(" jobs: ")
 
     own_server.command("stop")

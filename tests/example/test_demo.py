@@ -10,31 +10,43 @@ from pathlib import Path
 from django.contrib.auth import authenticate
 from django.db import transaction
 
-from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker import JobState, run_schedule_now
+from django_pgbroker.models import ArchivedJob, Execution, Job, Schedule
 from example_project.documents.comparison import compare
 from example_project.documents.ingest import broken_sources, find_sources
 from example_project.documents.models import Batch, CatalogueEntry, Document
 
-from .demo_process import MANAGE, Demo, all_gone
+from .demo_process import MANAGE, Demo, all_gone, eventually
 
 RUNS_ON = "Ctrl-C stops everything"
 
+READERS = ("documents.analyse_document", "documents.list_in_catalogue")
+BY_SCHEDULE = ("documents.compare_with_files", "documents.forget_old_batches")
+
 type StartDemo = Callable[..., Demo]
+
+
+def live_jobs_of_the_batch() -> bool:
+    """A schedule may be due at any moment, the last one too."""
+    return Job.objects.exclude(job_type__name__in=BY_SCHEDULE).exists()
 
 
 def test_once_ends_well_and_says_so_in_its_last_line_and_so_does_a_second_run(demo: StartDemo, folder: Path) -> None:
     done = demo("--once", str(folder))
     assert done.process.wait(120) == 0, done.lines()
-    # nine files and five shipped broken ones, two catalogue entries; six of the files are broken
-    assert re.fullmatch(r"demo: 10 completed, 6 dead, 0 lost in \d+\.\d s", done.lines()[-1])
-    assert not Job.objects.exists()
+    # nine files and five shipped broken ones, two catalogue entries; six of the files are broken, two by their encoding
+    assert "2 of them redriven by group after a fix: 2 completed" in done.lines()
+    assert re.fullmatch(r"demo: 12 completed, 4 dead, 0 lost in \d+\.\d s", done.lines()[-1])
+    assert any(re.search(r"all folders: 8 files, .*, 3 folders", line) for line in done.lines())
+    assert not live_jobs_of_the_batch()
 
     # the standard library, when no folder is named
     again = demo("--once", "--limit", "30")
     assert again.process.wait(120) == 0, again.lines()
-    assert re.fullmatch(r"demo: 34 completed, 5 dead, 0 lost in \d+\.\d s", again.lines()[-1])
-    assert not Job.objects.exists()
-    assert ArchivedJob.objects.count() == 16 + 39
+    assert re.fullmatch(r"demo: 36 completed, 3 dead, 0 lost in \d+\.\d s", again.lines()[-1])
+    assert not live_jobs_of_the_batch()
+    assert ArchivedJob.objects.filter(job_type__name__in=READERS).count() == 16 + 39
+    assert ArchivedJob.objects.filter(job_type__name="documents.summarise_batch", state=JobState.COMPLETED).count() == 2
 
 
 def test_the_comparison_finds_every_falsified_row(demo: StartDemo, folder: Path) -> None:
@@ -42,7 +54,7 @@ def test_the_comparison_finds_every_falsified_row(demo: StartDemo, folder: Path)
     batch = Batch.objects.get()
     paths = [*find_sources(folder), *broken_sources()]
     whole = compare(batch, paths)
-    assert (whole.completed, whole.dead, whole.lost, whole.complaints) == (10, 6, 0, [])
+    assert (whole.completed, whole.dead, whole.lost, whole.complaints) == (12, 4, 0, [])
 
     plain = Document.objects.get(path=str(folder / "plain.py"))
     torn = Document.objects.get(path=str(folder / "torn.py"))
@@ -67,7 +79,7 @@ def test_the_comparison_finds_every_falsified_row(demo: StartDemo, folder: Path)
             transaction.set_rollback(True)
         assert any(words in complaint for complaint in found.complaints), (words, found.complaints)
         if words == "not in the archive":
-            assert (found.completed, found.dead, found.lost) == (9, 6, 1)
+            assert (found.completed, found.dead, found.lost) == (11, 4, 1)
     assert compare(batch, paths) == whole
 
 
@@ -86,6 +98,19 @@ def test_the_admin_opens_with_the_printed_password_until_ctrl_c_ends_everything(
 
     # nothing is left to wait for: the demo ended after its children
     assert not [process for process in family if process.is_running()]
+
+
+def test_its_schedules_are_declared_and_its_worker_does_what_they_make(demo: StartDemo, folder: Path) -> None:
+    running = demo(str(folder))
+    running.wait_for(RUNS_ON)
+
+    assert sorted(Schedule.objects.values_list("name", flat=True)) == list(BY_SCHEDULE)
+    look = run_schedule_now(BY_SCHEDULE[0], actor="ada")
+    looks = ArchivedJob.objects.filter(pk=look.id, state=JobState.COMPLETED)
+    eventually(looks.exists, "a look at the files")
+
+    # of the fourteen files four can never be read
+    assert looks.get().result == {"unchanged": 10, "changed": 0, "gone": 0}
 
 
 def test_a_killed_demo_leaves_no_process(demo: StartDemo, folder: Path) -> None:

@@ -1,15 +1,19 @@
 """Documents and their jobs are one transaction."""
 
 import os
+from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
 
 import pytest
 from django.db import IntegrityError, connection, transaction
 
-from django_pgbroker.models import Job, JobPayload
-from example_project.documents.ingest import UnusableFolder, find_sources, ingest, ingest_hundred, jobs_for
+from django_pgbroker import JobState
+from django_pgbroker.models import Job, JobDependency, JobPayload, RunGroup
+from example_project.documents import ingest as steps
+from example_project.documents.ingest import UnusableFolder, find_sources, jobs_for
 from example_project.documents.models import Batch, CatalogueEntry, Document
+from example_project.documents.summary import folder_of, open_folders, seal_folders
 
 pytestmark = pytest.mark.django_db
 
@@ -17,6 +21,14 @@ pytestmark = pytest.mark.django_db
 @pytest.fixture
 def batch() -> Batch:
     return Batch.objects.create(folder="/somewhere")
+
+
+def ingest_hundred(batch: Batch, paths: tuple[Path, ...]) -> list[int]:
+    return steps.ingest_hundred(batch, paths, open_folders(batch, paths))
+
+
+def ingest(batch: Batch, paths: list[Path]) -> Iterator[list[int]]:
+    return steps.ingest(batch, paths, open_folders(batch, paths))
 
 
 def numbered(count: int) -> list[Path]:
@@ -104,3 +116,25 @@ def test_a_folder_whose_name_is_no_text_is_refused(tmp_path: Path) -> None:
 
     with pytest.raises(UnusableFolder, match="not valid UTF-8"):
         find_sources(odd)
+
+
+def test_each_folder_has_a_run_group_and_each_group_a_summary_that_waits_for_it(batch: Batch) -> None:
+    paths = [Path("/somewhere/top.py"), Path("/somewhere/a/one.py"), Path("/somewhere/a/b/two.py"), Path("/else/x.py")]
+    groups = open_folders(batch, paths)
+    list(steps.ingest(batch, paths, groups))
+
+    last = seal_folders(batch, groups)
+
+    assert [folder_of(batch, path) for path in paths] == [".", "a", "a", "else"]
+    assert sorted(groups) == [".", "a", "else"]
+    assert RunGroup.objects.filter(sealed_at__isnull=True).count() == 0
+    members = [
+        Job.objects.filter(run_group_id=groups[folder].id, job_type__name="documents.analyse_document").count()
+        for folder in (".", "a", "else")
+    ]
+    assert members == [1, 2, 1]
+    summaries = RunGroup.objects.get(name=f"documents:{batch.pk}")
+    waiting = Job.objects.filter(run_group=summaries)
+    assert {job.state for job in waiting} == {JobState.BLOCKED}
+    assert JobDependency.objects.filter(job_id__in=[job.pk for job in waiting]).count() == 3
+    assert JobDependency.objects.get(job_id=last.id).depends_on_group_id == summaries.pk

@@ -6,7 +6,7 @@ from typing import Any, NamedTuple
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, rule
 
-from django_pgbroker.domain.backoff import Constant
+from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.options import Instant
 from django_pgbroker.domain.records import ClaimedJob, Verdict
@@ -14,12 +14,14 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verdicts import (
     LOST_WAITING,
+    WORKER_LOST,
     Cancel,
     Retry,
     Snooze,
     interrupt,
     judge_error,
     judge_result,
+    record_absence,
     release,
 )
 from django_pgbroker.operations import job_verbs
@@ -39,7 +41,7 @@ from tests.histories.model import SECOND, Model
 VERDICTS: dict[str, Callable[[ClaimedJob], Verdict]] = {
     "completes": lambda claim: judge_result(claim, None, 5, 1000),
     "returns a value": lambda claim: judge_result(claim, claim.id, 5, 1000),
-    "fails": lambda claim: judge_error(claim, ValueError("no"), 5, Constant(20)),
+    "fails": lambda claim: judge_error(claim, ValueError("no"), 5, Constant(20, jitter=0)),
     "fails and may go on at once": lambda claim: judge_error(claim, ValueError("no"), 5, Constant(0)),
     "asks for a retry": lambda claim: judge_error(claim, Retry(40, "later"), 5, Constant(0)),
     "snoozes": lambda claim: judge_error(claim, Snooze(15, "tired"), 5, Constant(0)),
@@ -270,7 +272,8 @@ class Histories(RuleBasedStateMachine):
             expected = JobState.DEAD if is_spent else JobState.SCHEDULED if row.has_begun else JobState.PENDING
             assert job.next_state is expected
             reason = "worker lost" if row.has_begun else LOST_WAITING
-            lost = Verdict(row.id, row.token, Outcome.LOST, expected, delay / SECOND, reason=reason)
+            error = record_absence(WORKER_LOST, "of any type", reason) if row.has_begun else None
+            lost = Verdict(row.id, row.token, Outcome.LOST, expected, delay / SECOND, error=error, reason=reason)
             assert self.model.acknowledge(lost)
 
     def _compare_promotion(self, promotion: Any, expected: tuple[int, int | None]) -> None:

@@ -10,6 +10,7 @@ from psycopg import sql
 
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.statement import statement
+from tests.fixtures import statistics
 from tests.maintenance.rows import Rows
 
 BATCH = 100
@@ -20,6 +21,13 @@ STATEMENTS: dict[str, tuple[dict[str, Any], int]] = {
     "find_due_queues": ({}, 20),
     "mark_lost_workers": ({"batch": BATCH}, 0),
     "park_unknown_jobs": ({"batch": BATCH, "head": 200, "declared": "{a.declared}"}, 3 * 200 + 4 * BATCH),
+    "choose_probes": (
+        {"breaker_id": 0, "queue_id": 1, "job_type_ids": "{1000}", "batch": 1, "head": 200, "excluded": "{}"},
+        6 * 200 + 4 * BATCH,
+    ),
+    "find_open_keys": ({}, 4 * BATCH),
+    "park_barred_jobs": ({"batch": BATCH, "head": 200}, 3 * 200 + 4 * BATCH),
+    "wake_barred_jobs": ({"keys": "{-2000}", "batch": BATCH}, 4 * BATCH),
     "prune_stats": ({"batch": BATCH}, 0),
     "prune_workers": ({"batch": BATCH}, 0),
     "sample_queues": ({"batch": BATCH, "bound": 300, "head": 50, "max_age_seconds": 0.0}, 3 * (300 + 300 + 50) + 900),
@@ -88,19 +96,13 @@ def forget_statistics(rows: Rows) -> None:
     """As if no table had ever been analysed, and none is while the test runs."""
     for table in TABLES:
         rows.run(f"alter table pgbroker.{table} set (autovacuum_enabled = off)")
-        rows.run(f"delete from pg_statistic where starelid = 'pgbroker.{table}'::regclass")
+    statistics.forget_statistics()
 
 
 def restore_autovacuum(rows: Rows) -> None:
     """The end of ``forget_statistics``."""
     for table in TABLES:
         rows.run(f"alter table pgbroker.{table} reset (autovacuum_enabled)")
-
-
-def analyse(rows: Rows) -> None:
-    """Take statistics of what is there now."""
-    for table in TABLES:
-        rows.run(f"analyze pgbroker.{table}")
 
 
 def fill(rows: Rows, size: int) -> None:
@@ -117,7 +119,7 @@ def fill(rows: Rows, size: int) -> None:
             select 1, (%s::bigint[])[1 + n %% 3], %s, state, now(), now() - n * interval '1 s',
                 now() - n * interval '1 s',
                 case when n %% 100 = 0 then now() - n * interval '1 s' else 'infinity' end,
-                case when state = 4 then -1000 end, case when state = 4 then 4 end,
+                case when state = 4 then -1000 - 1000 * (n %% 2) end, case when state = 4 then 4 + 2 * (n %% 2) end,
                 case when state = 1 then n end, case when state = 1 then now() end, case when state = 1 then now() end
             from generate_series(1, %s) as n cross join unnest('{0,1,2,3,4}'::int[]) as state
             returning id
@@ -129,6 +131,11 @@ def fill(rows: Rows, size: int) -> None:
         size,
     )
     rows.run(
+        "insert into pgbroker.breaker (name, job_type_ids, failure_count, failure_share, window_seconds, open_seconds,"
+        " probe_count, state) values ('type:a', array[%s]::bigint[], 5, 0.5, 60, 60, 1, 1) on conflict do nothing",
+        job_type,
+    )
+    rows.run(
         "insert into pgbroker.stat_minute"
         " select date_trunc('minute', now()) - n * interval '2 minute', 1, 1, 1, 1, 0, 0, 1, 0, 0"
         " from generate_series(1, %s) as n on conflict do nothing",
@@ -137,7 +144,7 @@ def fill(rows: Rows, size: int) -> None:
     rows.run(
         "insert into pgbroker.worker (name, hostname, process_id, version, queues, job_type_ids, concurrency,"
         " heartbeat_seconds, heartbeat_at, stopped_at)"
-        " select 'w', 'h', 1, '1', '{}', array[1000], 1, 12, now() - n * interval '1 minute',"
+        " select 'w', 'h', 1, '1', jsonb_build_object('first', 1), array[1000], 1, 12, now() - n * interval '1 minute',"
         " case when n > 100 then now() - n * interval '1 hour' end from generate_series(1, 2000) as n"
     )
 
@@ -159,14 +166,14 @@ def never_analysed(rows: Rows, size: int) -> None:
 
 
 def analysed_while_empty(rows: Rows, size: int) -> None:
-    analyse(rows)
+    statistics.analyse_broker_tables()
     fill(rows, size)
 
 
 def analysed_while_all_ran(rows: Rows, size: int) -> None:
     fill(rows, size // 10)
     run_all(rows)
-    analyse(rows)
+    statistics.analyse_broker_tables()
     fill(rows, size)
 
 
@@ -176,9 +183,14 @@ def drained_and_filled_again(rows: Rows, size: int) -> None:
     fill(rows, size)
 
 
+def believed_empty(rows: Rows, size: int) -> None:
+    fill(rows, size)
+    statistics.believe_empty()
+
+
 def many(rows: Rows, size: int) -> None:
     fill(rows, 4 * size)
-    analyse(rows)
+    statistics.analyse_broker_tables()
 
 
 #: Each makes ``size`` jobs of every live state, the last one four times as many.
@@ -187,6 +199,7 @@ STATES: list[Callable[[Rows, int], None]] = [
     analysed_while_empty,
     analysed_while_all_ran,
     drained_and_filled_again,
+    believed_empty,
     many,
 ]
 

@@ -4,8 +4,12 @@ import logging
 
 import pytest
 
+from django_pgbroker.domain.failures.fingerprint import fingerprint_absence
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.verdicts import TIMED_OUT
 from django_pgbroker.maintenance.overdue import Overdue
+from django_pgbroker.runtime.signal_sender import flush_signals
+from django_pgbroker.signals import job_failed, job_retried
 
 MARGIN_SECONDS = 10 + 30  # of the default settings: the grace, and what a worker may need beyond it
 
@@ -69,3 +73,27 @@ def test_by_policy_it_is_only_told_and_once(gateway, rows, run_since, settings, 
                 report()
     assert [record.fields["job"] for record in caplog.records] == [job]
     assert rows.state_of(job) is JobState.RUNNING
+
+
+def test_a_job_whose_time_out_is_quarantined_as_an_error_waits(gateway, rows, run_since):
+    job = run_since(10_000)
+    rows.run(
+        "insert into pgbroker.error_group (fingerprint, error_class, first_seen_at, last_seen_at, last_job_id,"
+        " quarantined_at) values (%s, 'any', now(), now(), 1, now())",
+        fingerprint_absence(TIMED_OUT, "shop.send_receipt"),
+    )
+    heard = []
+
+    def hear(signal, **_):
+        heard.append(signal)
+
+    job_failed.connect(hear), job_retried.connect(hear)
+    try:
+        for report in Overdue().tick(gateway, batch=10).reports:
+            report()
+        assert flush_signals(10)
+    finally:
+        job_failed.disconnect(hear), job_retried.disconnect(hear)
+    assert rows.state_of(job) is JobState.PARKED
+    assert rows.one("select parked_on = -fingerprint from pgbroker.job, pgbroker.execution")
+    assert heard == [job_failed]

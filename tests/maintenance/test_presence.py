@@ -86,3 +86,14 @@ def test_a_lost_worker_is_told_by_name_and_id(gateway, rows, caplog):
     (record,) = caplog.records
     assert record.event == "worker.lost"
     assert record.fields["id"] == worker
+
+
+def test_of_more_than_a_thousand_mutes_or_quarantines_a_worker_hears_the_latest(gateway, rows):
+    rows.run(
+        "insert into pgbroker.error_group (fingerprint, error_class, first_seen_at, last_seen_at, last_job_id,"
+        " muted_at, quarantined_at) select n, 'shop.Refused', now(), now(), 1, now() - n * interval '1 s',"
+        " now() + n * interval '1 s' from generate_series(1, 1100) as n"
+    )
+    orders = beat_worker(gateway, rows.worker(), running_count=0, concurrency=1, wall_clock=0)
+    assert orders.gates.muted == frozenset(range(1, 1001))
+    assert orders.gates.quarantined == frozenset(range(101, 1101))

@@ -1,9 +1,13 @@
 """Jobs of dead workers come back."""
 
 import logging
+import re
 
-from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.failures.fingerprint import fingerprint_absence
+from django_pgbroker.domain.states import JobState, ParkedReason
+from django_pgbroker.domain.verdicts import WORKER_LOST
 from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.registry import JobType, registry
 
 
 def test_a_job_whose_lease_lapsed_comes_back_and_one_whose_lease_stands_does_not(gateway, rows, caplog):
@@ -33,3 +37,101 @@ def test_a_job_whose_attempts_are_spent_is_dead(gateway, rows):
 def test_the_interval_is_a_setting(settings):
     settings.PGBROKER = {"RECLAIM_INTERVAL_SECONDS": 2}
     assert Reclaimer().interval_seconds == 2
+
+
+def test_a_job_under_which_workers_died_too_often_waits_in_quarantine(gateway, rows, settings):
+    settings.PGBROKER = {"QUARANTINE_AFTER_DEATHS": 2, "QUARANTINE_TYPE_AFTER_DEATHS": None}
+    job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=2, max_attempts=9)
+    rows.run("update pgbroker.job set deaths = 1")
+    Reclaimer().tick(gateway, batch=10)
+    assert rows.state_of(job) is JobState.PARKED
+    found = rows.gateway.connection.execute(
+        "select parked_reason, parked_on = -fingerprint, deaths from pgbroker.job, pgbroker.execution"
+    ).fetchone()
+    assert found == (ParkedReason.QUARANTINE, True, 2)
+
+
+def test_a_lost_job_whose_loss_is_quarantined_as_an_error_waits_and_others_do_not(gateway, rows):
+    queue = rows.queue()
+    jobs = [
+        rows.job(queue, JobState.RUNNING, job_type_id=rows.job_type(name), lease_in=-1, attempt=1)
+        for name in ("shop.send_receipt", "shop.other")
+    ]
+    quarantine(rows, fingerprint_absence(WORKER_LOST, "shop.send_receipt"))
+    Reclaimer().tick(gateway, batch=10)
+    assert [rows.state_of(job) for job in jobs] == [JobState.PARKED, JobState.SCHEDULED]
+    assert rows.one("select parked_on = -fingerprint from pgbroker.job, pgbroker.error_group where state = 4")
+    reason = rows.one("select reason from pgbroker.execution where job_id = %s", jobs[0])
+    assert re.fullmatch(r"its error [0-9a-f]{16} is quarantined", reason)
+
+
+def quarantine(rows, fingerprint):
+    rows.run(
+        "insert into pgbroker.error_group (fingerprint, error_class, first_seen_at, last_seen_at, last_job_id,"
+        " quarantined_at) values (%s, 'any', now(), now(), 1, now())",
+        fingerprint,
+    )
+
+
+def test_a_job_type_says_itself_how_many_deaths_are_too_many(gateway, rows):
+    job = rows.job(rows.queue(), JobState.RUNNING, job_type_id=rows.job_type("tests.deadly"), lease_in=-1, attempt=1)
+    declared = registry.register(JobType("tests.deadly", lambda: 1, quarantine_after=1))
+    try:
+        Reclaimer().tick(gateway, batch=10)
+    finally:
+        registry.forget(declared.name)
+    assert rows.state_of(job) is JobState.PARKED
+
+
+def test_a_host_that_dies_with_many_jobs_of_a_type_counts_once_and_too_many_deaths_quarantine_the_type(
+    gateway, rows, settings, caplog
+):
+    settings.PGBROKER = {"QUARANTINE_TYPE_AFTER_DEATHS": 2}
+    queue = rows.queue()
+    jobs = [rows.job(queue, JobState.RUNNING, lease_in=-1, attempt=1) for _ in range(5)]
+    Reclaimer().tick(gateway, batch=10)
+    assert rows.one("select death_count from pgbroker.job_type") == 1
+
+    rows.run(
+        "update pgbroker.job set state = 1, lease_token = id, leased_at = now(), started_at = now(),"
+        " lease_expires_at = now()"
+    )
+    swept = Reclaimer().tick(gateway, batch=10)
+    assert swept.moved == len(jobs)
+    assert swept.has_gate_news
+    row = rows.gateway.connection.execute(
+        "select quarantined_at is not null, quarantined_by, quarantine_reason from pgbroker.job_type"
+    ).fetchone()
+    assert row == (True, "pgbroker", "its handlers died with their process 2 times within 3600 s")
+    assert rows.one("select action || source from pgbroker.audit_entry") == "job_type.quarantineduty"
+    with caplog.at_level(logging.ERROR, "django_pgbroker"):
+        for report in swept.reports:
+            report()
+    assert [record.event for record in caplog.records] == ["job_type.quarantined"]
+
+
+def test_jobs_come_back_whatever_an_operator_has_open_on_their_type(gateway, rival, rows, settings):
+    settings.PGBROKER = {"QUARANTINE_TYPE_AFTER_DEATHS": 2}
+    job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
+    gateway.connection.execute("set lock_timeout = '2s'")
+    with rival.transaction():
+        rival.connection.execute("select from pgbroker.job_type for no key update")
+        assert Reclaimer().tick(gateway, batch=10).moved == 1
+    assert rows.state_of(job) is JobState.SCHEDULED
+    assert rows.one("select death_count from pgbroker.job_type") == 0
+
+
+def test_deaths_that_lie_further_apart_than_the_window_do_not_add_up(gateway, rows, settings):
+    settings.PGBROKER = {"QUARANTINE_TYPE_AFTER_DEATHS": 2}
+    rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
+    rows.run("update pgbroker.job_type set death_count = 1, deaths_since = now() - interval '61 min'")
+    Reclaimer().tick(gateway, batch=10)
+    assert rows.one("select death_count from pgbroker.job_type") == 1
+    assert rows.one("select quarantined_at from pgbroker.job_type") is None
+
+
+def test_jobs_that_only_waited_in_a_worker_that_died_say_nothing_about_their_type(gateway, rows):
+    rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
+    rows.run("update pgbroker.job set started_at = null")
+    Reclaimer().tick(gateway, batch=10)
+    assert rows.one("select death_count from pgbroker.job_type") == 0

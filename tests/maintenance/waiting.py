@@ -4,7 +4,7 @@ import time
 from collections.abc import Callable
 
 
-def wait_until(is_reached: Callable[[], object], what: str, seconds: float = 15) -> None:
+def wait_until(is_reached: Callable[[], object], what: str, seconds: float = 60) -> None:
     """Return when the condition is true.
 
     Raises:

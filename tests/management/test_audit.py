@@ -60,6 +60,9 @@ def test_filters_by_what_it_was_done_to():
     assert ids("--job", "70") == []
     assert ids("--queue", "mail") == [queue.pk]
     assert ids("--worker", "3") == [worker.pk]
+    error = audit(target={"error": f"{42:016x}"})
+    redriven = audit(target={"jobs": [3], "filter": {"fingerprint": f"{42:016x}"}})
+    assert ids("--error", f"{42:016x}") == [redriven.pk, error.pk]
 
 
 def test_filters_by_time_as_a_span_or_a_moment_with_a_zone():

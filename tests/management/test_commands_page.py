@@ -10,6 +10,8 @@ from django.core.management import get_commands, load_command_class
 from django.core.management.base import BaseCommand
 from django.utils import timezone
 
+from django_pgbroker import open_breaker
+from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.management.exit_codes import BROKEN_PIPE, INTERRUPTED, ExitCode
 from tests import factories
 from tests.management.commands import audit, run
@@ -64,7 +66,21 @@ def test_every_exit_status_is_told():
     assert f"| {INTERRUPTED}, {BROKEN_PIPE} |" in PAGE
 
 
-@pytest.mark.parametrize("name", ["pgbroker_jobs", "pgbroker_redrive", "pgbroker_queues", "pgbroker_workers"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "pgbroker_jobs",
+        "pgbroker_redrive",
+        "pgbroker_queues",
+        "pgbroker_workers",
+        "pgbroker_errors",
+        "pgbroker_breakers",
+        "pgbroker_types",
+        "pgbroker_groups",
+        "pgbroker_signals",
+        "pgbroker_schedules",
+    ],
+)
 def test_every_help_has_examples_and_the_exit_codes(name):
     for subcommand, parser in parsers_of(name):
         text = parser.format_help()
@@ -78,20 +94,55 @@ def test_every_key_of_the_json_is_told():
     factories.ExecutionFactory(failed=True, job_id=dead.pk)
     factories.JobStepFactory(job_id=dead.pk)
     audit(target={"jobs": [dead.pk]})
+    audit(target={"error": f"{dead.fingerprint:016x}"})
+    factories.ErrorGroupMemberFactory(fingerprint=factories.ErrorGroupFactory(fingerprint=dead.fingerprint).fingerprint)
     factories.WorkerFactory(heartbeat_at=timezone.now())
+    breaker = factories.BreakerFactory(job_type_ids=[live.job_type_id])
+    open_breaker(breaker.name, actor="ada")
+    group = factories.RunGroupFactory(member_count=2)
+    for member in (factories.JobFactory(run_group=group), factories.ArchivedJobFactory(run_group=group, dead=True)):
+        factories.JobDependencyFactory(job_id=member.pk, depends_on_group=factories.RunGroupFactory(parent=group))
+    for callback in (None, 1):
+        waiting = factories.JobFactory()
+        factories.JobDependencyFactory(job_id=waiting.pk, depends_on_group=group, callback=callback)
+    audit(target={"run_group": group.pk})
+    factories.JobDependencyFactory(job_id=live.pk, signal="paid", tenant=live.tenant)
+    factories.SignalFactory(tenant=live.tenant)
+    missed = {"count": 2, "is_exact": True, "first": "2026-11-30T06:00:00+00:00", "last": "2026-11-30T07:00:00+00:00"}
+    words = {"job": "tests.add", "arguments": {"left": 1, "right": 2}, "every": 3_600, "tz": "UTC"}
+    schedule = factories.ScheduleFactory(definition=read_schedule(words).as_json())
+    factories.ScheduleRunFactory(schedule=schedule, job_id=live.pk, details={"missed": missed})
     runs = [
         ("pgbroker_jobs", ["list"]),
         ("pgbroker_jobs", ["show", str(dead.pk)]),
         ("pgbroker_jobs", ["show", str(live.pk)]),
+        ("pgbroker_errors", ["list"]),
+        ("pgbroker_errors", ["show", f"{dead.fingerprint:016x}"]),
         ("pgbroker_audit", []),
         ("pgbroker_roles", ["--dry-run"]),
         ("pgbroker_status", []),
         ("pgbroker_queues", ["list"]),
         ("pgbroker_queues", ["set", live.queue.name, "--ageing", "7"]),
         ("pgbroker_workers", ["list"]),
+        ("pgbroker_breakers", ["list"]),
+        ("pgbroker_breakers", ["show", breaker.name]),
+        ("pgbroker_groups", ["list"]),
+        ("pgbroker_groups", ["show", group.name]),
+        ("pgbroker_groups", ["graph", group.name]),
+        ("pgbroker_signals", ["list"]),
+        ("pgbroker_schedules", ["list"]),
+        ("pgbroker_schedules", ["show", schedule.name]),
+        ("pgbroker_schedules", ["next", "--within", "7d"]),
+        ("pgbroker_schedules", ["check", "--cron", "0 7 * * *", "--tz", "Europe/Berlin"]),
+        ("pgbroker_schedules", ["backfill", schedule.name, "--from", "2d", "--to", "1d", "--dry-run"]),
+        ("pgbroker_schedules", ["sync"]),
+        ("pgbroker_types", ["list"]),
+        ("pgbroker_types", ["show", live.job_type.name]),
     ]
     for name, words in runs:
-        for key in keys_of(run(name, *words, "--json").json):
+        ran = run(name, *words, "--json")
+        assert ran.out, ran.error
+        for key in keys_of(ran.json):
             assert f"`{key}`" in section_of(name) + section_of(SHARED.get(name, name)), (name, key)
     for key in keys_of(run("pgbroker_jobs", "cancel", str(live.pk), str(dead.pk), "--yes", "--json").json):
         assert f"`{key}`" in PAGE, key
@@ -100,12 +151,15 @@ def test_every_key_of_the_json_is_told():
 #: Whose keys a command prints too.
 SHARED = {
     "pgbroker_jobs": "pgbroker_audit",
+    "pgbroker_errors": "pgbroker_audit",
+    "pgbroker_groups": "pgbroker_audit",
+    "pgbroker_schedules": "pgbroker_audit",
     "pgbroker_queues": "pgbroker_status",
     "pgbroker_workers": "pgbroker_status",
 }
 
 #: What is stored under these is not the commands' own.
-STORED = {"arguments", "headers", "result", "target", "before", "after"}
+STORED = {"arguments", "headers", "result", "target", "before", "after", "payload", "definition", "policies"}
 
 
 def keys_of(value: object) -> set[str]:

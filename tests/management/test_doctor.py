@@ -92,7 +92,8 @@ def test_warnings_and_alarms_are_told_by_text_and_exit_status(fresh_queues, rows
 def test_the_list_of_indexes_is_what_the_migrations_make(subject):
     found = {}
     for index in inspect_indexes(subject.gateway):
-        if not index.is_partition:
+        # dead letters have an index that the other partitions have not
+        if not index.is_partition or index.table in EXPECTED_INDEXES:
             found.setdefault(index.table, set()).add(index.name)
     assert found == EXPECTED_INDEXES
 
@@ -181,8 +182,17 @@ def test_a_session_that_waits_for_a_lock_and_the_one_in_front_are_named(subject,
     assert look("lock_waits", subject).level is Level.OK
 
 
+def forget_dead_rows(rows):
+    """Those of the tests before."""
+    found = rows.gateway.connection.execute(
+        "select relid::regclass::text from pg_stat_all_tables where schemaname = 'pgbroker' and n_dead_tup > 0"
+    )
+    for (table,) in found.fetchall():
+        rows.run(f"vacuum {table}")
+
+
 def test_dead_rows_that_nobody_removes_and_a_table_without_autovacuum_are_told(subject, rows, monkeypatch):
-    rows.run("vacuum pgbroker.job_payload")  # forgets the dead rows of the tests before
+    forget_dead_rows(rows)
     options = "autovacuum_vacuum_threshold = {}, autovacuum_vacuum_scale_factor = {}"
     rows.run(f"alter table pgbroker.job_payload set (autovacuum_enabled = false, {options.format(1001, 0)})")
     try:

@@ -3,7 +3,7 @@
 import pytest
 
 from django_pgbroker.management.columns import align_columns
-from django_pgbroker.management.listing import fit
+from django_pgbroker.management.fitting import fit
 
 HEAD = ("id", "queue", "job type")
 
@@ -11,12 +11,35 @@ HEAD = ("id", "queue", "job type")
 @pytest.mark.parametrize("width", [40, 60, 80, 200])
 def test_lines_are_no_wider_than_the_terminal(width):
     rows = [["1", f"queue-of-customer-with-a-long-name-{number}", "shop.reports.yearly.render"] for number in range(12)]
-    lines = align_columns(HEAD, fit(HEAD, rows, width))
+    lines = align_columns(*fit(HEAD, rows, width))
     assert max(map(len, lines)) <= width
     assert len({line.split()[1] for line in lines[1:]}) == 12, "names are told apart by their ends"
 
 
 def test_what_fits_is_whole_and_where_nothing_can_fit_columns_keep_a_readable_width():
-    assert fit(HEAD, [["1", "mail", "shop.send"]], 80) == [["1", "mail", "shop.send"]]
-    [row] = fit(HEAD, [["1", "q" * 50, "t" * 50]], 10)
-    assert [len(cell) for cell in row] == [1, 8, 8]
+    assert fit(HEAD, [["1", "mail", "shop.send"]], 80) == (HEAD, [["1", "mail", "shop.send"]])
+    _, [row] = fit(HEAD, [["1", "q" * 50, "t" * 50]], 10)
+    assert [len(cell) for cell in row] == [1, 7, 8]
+
+
+def test_columns_without_a_word_give_way_before_anything_is_cut():
+    row = ["1", "q" * 20, "", "t" * 20, ""]
+    head = ("id", "queue", "reason", "job type", "")
+    assert fit(head, [row], 60) == (head, [row])
+    assert fit(head, [row], 50) == (["id", "queue", "job type"], [["1", "q" * 20, "t" * 20]])
+
+
+def test_the_tenant_gives_way_where_there_is_one_alone_that_nobody_has_named():
+    head = ("id", "tenant", "job type")
+    assert fit(head, [["1", "default", "t" * 20]], 30) == (["id", "job type"], [["1", "t" * 20]])
+    assert fit(head, [["1", "acme", "t" * 20], ["2", "default", "t"]], 30)[0] == list(head)
+
+
+def test_moments_are_written_shorter_and_fingerprints_stay_whole_so_that_they_can_be_copied():
+    head = ("fingerprint", "message", "last seen")
+    row = ["00b7cf851d54880a", "order 0: the supplier answers 503", "2026-12-01T04:31:15Z"]
+    assert fit(head, [row], 80) == (head, [row])
+    _, [narrow] = fit(head, [row], 50)
+    assert narrow == ["00b7cf851d54880a", "order 0: …wers 503", "12-01 04:31Z"]
+    _, [narrowest] = fit(head, [row], 20)
+    assert narrowest == ["00b7cf851d54880a", "ord…503", "12-01 04:31Z"]

@@ -25,7 +25,7 @@ def hook(monkeypatch, settings):
 
 
 def test_the_matrix_has_every_verb_with_its_permission_and_its_roles():
-    rows = [re.findall(r"[^|]+", line) for line in PAGE.splitlines() if re.match(r"\| `(job|queue|worker)\.", line)]
+    rows = [re.findall(r"[^|]+", line) for line in PAGE.splitlines() if re.match(r"\| `[a-z_]+\.", line)]
     told = [[cell.strip().strip("`") for cell in row] for row in rows]
 
     assert told == [

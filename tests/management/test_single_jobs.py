@@ -89,7 +89,7 @@ def test_a_job_is_enqueued_by_hand_in_the_name_of_who_asked():
     assert (job.payload.arguments["left"], job.payload.created_by) == (1, "ada")
     entry = AuditEntry.objects.get()
     assert (entry.action, entry.actor, entry.source, entry.reason) == ("job.enqueue", "ada", "command", "by hand")
-    assert f"1 job enqueued: {job.pk + 1}." in jobs("enqueue", "tests.forget", terminal=True).out
+    assert f"1 job enqueued: tests.forget, as {job.pk + 1}." in jobs("enqueue", "tests.forget", terminal=True).out
 
 
 def test_a_dry_run_enqueues_nothing_and_checks_everything():

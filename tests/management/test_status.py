@@ -11,6 +11,7 @@ from django.utils import timezone
 
 from django_pgbroker.models import Queue
 from tests import factories
+from tests.fixtures.schedules import NOON
 
 pytestmark = pytest.mark.django_db
 
@@ -37,7 +38,21 @@ def test_an_empty_broker_says_what_to_do_next():
 
     assert "No queue yet" in text
     assert "manage.py pgbroker_worker" in text
-    assert json.loads(status("--json")) == {"queues": [], "workers": [], "unknown_types": []}
+    assert json.loads(status("--json")) == {
+        "queues": [],
+        "workers": [],
+        "unknown_types": [],
+        "tripped_breakers": [],
+        "quarantined_types": [],
+        "quarantined_errors": [],
+        "schedules": {
+            "standings": dict.fromkeys(("removed", "disabled", "failing", "late", "ended", "enabled"), 0),
+            "late_seconds": 0.0,
+            **dict.fromkeys(("made", "missed", "skipped", "conflicts", "failures"), 0),
+            "punctuality": {"count": 0, "median_seconds": None, "p95_seconds": None, "longest_seconds": None},
+        },
+    }
+    assert "Schedules" not in text
 
 
 def test_queues_are_printed_with_the_longest_wait_first():
@@ -175,10 +190,32 @@ def test_a_database_without_the_schema_is_an_error_that_says_migrate():
             cursor.execute("alter schema elsewhere rename to pgbroker")
 
 
+def test_schedules_are_told_in_lines_and_figures(schedules):
+    schedules.set_clock(NOON)
+    schedules.add("minutely", cron="* * * * *")
+    schedules.add("broken", cron="* * * * *", job="nobody.knows")
+    schedules.set_clock(NOON + timedelta(seconds=2))
+    schedules.tick()
+
+    assert status().splitlines()[-3:] == [
+        "Schedules (pgbroker_schedules): 1 failing, 1 enabled.",
+        "In all 1 made, 0 missed, 0 skipped, 0 there already, 1 failed attempts.",
+        "Of the last hour 1 occurrences: half of them were made within 2.0 s, 95 % within 2.0 s, all within 2.0 s.",
+    ]
+    found = json.loads(status("--json"))["schedules"]
+    assert (found["made"], found["failures"], found["late_seconds"], found["standings"]["failing"]) == (1, 1, 2.0, 1)
+    assert found["punctuality"] == {
+        "count": 1, "median_seconds": 2.0, "p95_seconds": 2.0, "longest_seconds": 2.0,
+    }  # fmt: skip
+
+    schedules.set_clock(NOON + timedelta(minutes=3))
+    assert "Warning: one has been due for 3 min; see pgbroker_doctor." in status()
+
+
 def test_the_help_explains_the_json():
     from django_pgbroker.management.commands.pgbroker_status import Command
 
     text = Command().create_parser("manage.py", "pgbroker_status").format_help()
 
-    for key in ("oldest_pending_seconds", "sampled_seconds_ago", "unknown_types", "presence"):
+    for key in ("oldest_pending_seconds", "sampled_seconds_ago", "unknown_types", "presence", "punctuality"):
         assert key in text

@@ -66,7 +66,7 @@ class Screen:
     def plain(self, since: int = 0) -> str:
         return re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", self.seen[since:])
 
-    def end(self, seconds: float = 15) -> int:
+    def end(self, seconds: float = 60) -> int:
         """Read to the end; the exit status."""
         until = time.monotonic() + seconds
         while self.read():

@@ -6,10 +6,12 @@ from django.db import connection
 from django_pgbroker.models import Job, Tenant
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
 from tests.fixtures.database import empty_broker_tables
+from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
 
 TABLES = """
 select relname from pg_class where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p')
 """
+MANY_QUEUES = "insert into pgbroker.queue (name) select 'q' || n from generate_series(1, 60) as n"
 
 
 def filled_tables() -> dict[str, int]:
@@ -39,3 +41,25 @@ def test_each_test_starts_with_no_rows_and_with_id_one(turn: str) -> None:
     assert Job.objects.count() == 0
 
     assert JobFactory().pk == 1
+
+
+def estimate(table: str) -> float:
+    """How many rows the planner takes the table to have."""
+    with connection.cursor() as cursor:
+        cursor.execute(f"explain (format json) select from pgbroker.{table}")
+        return float(cursor.fetchone()[0][0]["Plan"]["Plan Rows"])
+
+
+@pytest.mark.usefixtures("broker_database")
+def test_a_table_that_was_analysed_when_its_rows_were_gone_is_taken_for_a_new_one_or_for_what_it_is() -> None:
+    with connection.cursor() as cursor:
+        cursor.execute(MANY_QUEUES)
+        cursor.execute("delete from pgbroker.queue")
+        cursor.execute("analyze pgbroker.queue")
+        cursor.execute(MANY_QUEUES)
+    assert estimate("queue") == 1
+
+    forget_statistics()
+    assert estimate("queue") > 1
+    analyse_broker_tables()
+    assert estimate("queue") == 60

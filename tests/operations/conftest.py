@@ -10,9 +10,9 @@ from django.db import connection, connections
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_connection
 from operations import jobs
-from tests.maintenance.connections import rival
+from tests.maintenance.connections import gateway, heard, rival, rows
 
-__all__ = ["rival"]
+__all__ = ["gateway", "heard", "rival", "rows"]
 
 
 @pytest.fixture(autouse=True)
@@ -62,14 +62,15 @@ def unmigrated_alias(broker_database: None) -> Iterator[str]:
 
 @pytest.fixture
 def sqlite_alias() -> Iterator[str]:
-    yield from add_alias("lite", ENGINE="django.db.backends.sqlite3", NAME=":memory:")
+    # DATABASE_URL may have put options of PostgreSQL there
+    yield from add_alias("lite", ENGINE="django.db.backends.sqlite3", NAME=":memory:", OPTIONS={})
 
 
 def add_alias(alias: str, **changes: Any) -> Iterator[str]:
     connections.settings[alias] = {**connections["default"].settings_dict, **changes}
-    # Django's test case allows no alias that it does not know to open a connection by itself
-    connections[alias].connect()
     try:
+        # Django's test case allows no alias that it does not know to open a connection by itself
+        connections[alias].connect()
         yield alias
     finally:
         connections[alias].close()

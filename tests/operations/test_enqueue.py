@@ -98,6 +98,20 @@ def test_one_job_is_one_round_trip_of_the_caller():
     assert len(captured) == 1
 
 
+def test_options_are_added_to_options_and_the_later_ones_count():
+    urgent = add.using(queue="asked", priority=9)
+
+    job = stored(urgent.using(priority=-5, max_attempts=7).enqueue(1))
+
+    assert (job.queue.name, job.priority, job.max_attempts) == ("asked", -5, 7)
+    assert stored(urgent.enqueue(1)).priority == 9
+    assert stored(urgent.using(using="default").enqueue(1)).priority == 9
+    with pytest.raises(InvalidOption, match="Did you mean 'priority'"):
+        urgent.using(prioritty=1)
+    with pytest.raises(InvalidOption):
+        urgent.using(delay=60).using(run_at=FAR)
+
+
 def test_a_delayed_job_is_scheduled_by_the_clock_of_the_database():
     job = stored(add.using(delay=timedelta(hours=1)).enqueue(1))
 

@@ -189,10 +189,10 @@ def test_repeatable_read_may_enqueue_to_known_names(observer):
 
 
 @pytest.mark.parametrize("is_bound_on_server", [False, True])
-def test_an_error_of_enqueue_never_costs_the_callers_writes(observer, is_bound_on_server):
+def test_an_error_of_enqueue_never_costs_the_callers_writes(observer, monkeypatch, is_bound_on_server):
     add.enqueue(0)
     connection.close()
-    connection.settings_dict["OPTIONS"] = {"server_side_binding": is_bound_on_server}
+    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "server_side_binding", is_bound_on_server)
     try:
         with transaction.atomic():
             Group.objects.create(name="before")
@@ -202,7 +202,6 @@ def test_an_error_of_enqueue_never_costs_the_callers_writes(observer, is_bound_o
             add.enqueue(1)
     finally:
         connection.close()
-        connection.settings_dict["OPTIONS"] = {}
 
     assert observer.value("select count(*) from auth_group") == 2
     assert len(observer.job_ids()) == 2

@@ -86,7 +86,8 @@ def test_b055_a_worker_that_cannot_listen_says_so_once_and_finds_jobs_by_polling
         handle = story.enqueue(jobs.quick)
         wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "it polls")
     assert worker.output.count("listener.none") == 1
-    assert rows.one("select count(*) from pg_stat_activity where query ilike 'listen%%'") == 0
+    listening = "select count(*) from pg_stat_activity where datname = current_database() and query ilike 'listen%%'"
+    assert rows.one(listening) == 0
     assert_none_says([worker], *FAULTS)
 
 

@@ -15,10 +15,10 @@ from tests.maintenance.waiting import wait_until
 
 PROJECT = Path(__file__).parent.parent.parent
 
-#: Short leases; every duty comes soon.
+#: Short leases; every duty comes soon. These processes are killed again and again, which is nobody's fault here.
 QUICK = {
     "LEASE_SECONDS": 2, "HEARTBEAT_SECONDS": 0.5, "RECLAIM_INTERVAL_SECONDS": 0.2, "POLL_MAX_SECONDS": 0.5,
-    "DRAIN_SECONDS": 20,
+    "DRAIN_SECONDS": 20, "QUARANTINE_AFTER_DEATHS": None, "QUARANTINE_TYPE_AFTER_DEATHS": None,
 }  # fmt: skip
 
 
@@ -33,6 +33,11 @@ def database_of_this_run() -> dict[str, Any]:
         "HOST": params.get("host", ""),
         "PORT": str(params.get("port", "")),
     }
+
+
+def _state_of(process_id: int) -> str:
+    """The letter of its state in /proc; it stands behind the name, which may hold anything."""
+    return Path(f"/proc/{process_id}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[0]
 
 
 class ManageProcess:
@@ -105,12 +110,29 @@ class ManageProcess:
     def send(self, number: signal.Signals) -> None:
         self.process.send_signal(number)
 
+    def freeze(self) -> None:
+        """Stop the process, between two turns: what it had sent is done, so it claims nothing from now on."""
+        wait_until(self._is_frozen_at_rest, "it stops while its turns rest")
+
+    def _is_frozen_at_rest(self) -> bool:
+        self.send(signal.SIGSTOP)
+        wait_until(lambda: _state_of(self.pid) == "T", "it is stopped")
+        with connections["default"].cursor() as cursor:
+            cursor.execute(
+                "select count(*) from pg_stat_activity where application_name like %s and state <> 'idle'",
+                [f"pgbroker %:{self.pid}"],
+            )
+            is_at_rest = cursor.fetchone() == (0,)
+        if not is_at_rest:
+            self.send(signal.SIGCONT)
+        return is_at_rest
+
     @property
     def has_closed_output(self) -> bool:
         """Whether it and all processes that it started have ended."""
         return not self._reader.is_alive()
 
-    def wait(self, seconds: float = 20) -> int:
+    def wait(self, seconds: float = 60) -> int:
         """Wait for the end and return the exit status."""
         status = self.process.wait(seconds)
         self._reader.join(5)

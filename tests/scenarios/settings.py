@@ -6,7 +6,8 @@ import os
 from example_project.settings import *  # noqa: F403
 from example_project.settings import INSTALLED_APPS as _INSTALLED_APPS
 
-INSTALLED_APPS = [*_INSTALLED_APPS, "tests.scenarios"]
+#: Without the example's own app: migrate would bring its schedules along, whose jobs would come among those of a test.
+INSTALLED_APPS = [app for app in _INSTALLED_APPS if app != "example_project.documents"] + ["tests.scenarios"]
 
 DATABASES = {"default": json.loads(os.environ["SCENARIO_DATABASE"])}
 

@@ -64,7 +64,7 @@ def test_the_verdict_of_a_zombie_is_refused_and_the_zombie_lives_on(start, story
     zombie = start("--concurrency", "1", "--no-maintenance", wait=False)
     other = start("--concurrency", "1", wait=False)
     zombie.wait_until_ready()
-    other.wait_until_ready().send(signal.SIGSTOP)
+    other.wait_until_ready().freeze()
     handle = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun") == 1, "it runs")
     zombie.send(signal.SIGSTOP)

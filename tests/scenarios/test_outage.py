@@ -12,10 +12,7 @@ from tests.scenarios.processes import ManageProcess
 from tests.shell.clones import Clone
 
 #: Enqueues one job and tells its id.
-ENQUEUE = (
-    "from django_pgbroker import enqueue; "
-    "print('job', enqueue('documents.analyse_document', {'document_id': 1}, max_attempts=1).id)"
-)
+ENQUEUE = "from django_pgbroker import enqueue; print('job', enqueue('scenario.hopeless', {'left': 0}).id)"
 
 
 @pytest.fixture(scope="module")

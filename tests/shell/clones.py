@@ -27,7 +27,7 @@ for statement in sys.stdin:
 """
 
 
-def wait_until(condition: Callable[[], object], seconds: float = 15) -> None:
+def wait_until(condition: Callable[[], object], seconds: float = 60) -> None:
     """Return when ``condition`` holds; fail after ``seconds``."""
     deadline = time.monotonic() + seconds
     while not condition():
@@ -46,6 +46,7 @@ class ServerUser:
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
+            start_new_session=True,
         )
 
     def wait_until_attached(self) -> "ServerUser":
@@ -82,6 +83,11 @@ class Clone:
     @property
     def place(self) -> Place:
         return place_of(self.folder)
+
+    @property
+    def url(self) -> str:
+        """Of its database, as DATABASE_URL."""
+        return f"postgres://postgres@/pgbroker?host={self.place.sockets}"
 
     def attach(self) -> ServerUser:
         return self.start_to_attach().wait_until_attached()

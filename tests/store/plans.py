@@ -25,6 +25,7 @@ class Plan:
         read_whole: large tables that were scanned from end to end.
         sorted_rows: the most rows that a sort had before it.
         rows: rows that scans of a table touched, filtered ones included.
+        blocks: that were read of tables and indexes; no other number has what an index was searched through for.
     """
 
     text: str
@@ -32,6 +33,7 @@ class Plan:
     read_whole: set[str] = field(default_factory=set)
     sorted_rows: float = 0
     rows: dict[str, float] = field(default_factory=dict)
+    blocks: int = 0
 
 
 def prepare(gateway: Gateway, name: str) -> None:
@@ -64,10 +66,14 @@ def explain(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
 
 def _explain(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
     values = sql.SQL(", ").join(sql.Literal(params[key]) for key in _order(name))
-    asked = sql.SQL("explain (analyze, timing off, format json) execute {} ({})").format(sql.Identifier(name), values)
+    given = sql.SQL("({})").format(values) if params else sql.SQL("")
+    asked = sql.SQL("explain (analyze, buffers, timing off, format json) execute {} {}").format(
+        sql.Identifier(name), given
+    )
     [[found]] = gateway.connection.execute(asked, prepare=False).fetchall()
-    plan = Plan(text=str(found))
-    for node in _walk(found[0]["Plan"]):
+    top = found[0]["Plan"]
+    plan = Plan(text=str(found), blocks=top["Shared Hit Blocks"] + top["Shared Read Blocks"])
+    for node in _walk(top):
         _note(plan, node)
     return plan
 
@@ -102,4 +108,6 @@ def _of_parent(name: str) -> str:
     if not name.startswith(("execution_", "archived_job_")):
         return name
     table = "execution" if name.startswith("execution_") else "archived_job"
+    if "_run_group_id_id_idx" in name:
+        return f"{table}_group"
     return f"{table}_pkey" if name.endswith("_pkey") else table

@@ -6,6 +6,7 @@ from django.db import connection
 
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
+from tests.fixtures.statistics import analyse_broker_tables
 from tests.maintenance.rows import Rows
 from tests.store.plans import Plan, explain
 from tests.store.statistics import HONEST, SMALL, STATES, TABLES, Fields, Size, Work, add_work
@@ -45,7 +46,7 @@ class Scene:
         STATES[name](self.fields)
         self.work: Work = add_work(self.fields)
         if name in HONEST:
-            self.fields.analyse()
+            analyse_broker_tables()
         self.running = self.rows.one("select count(*) from pgbroker.job where state = 1")
 
     def explain(self, gateway: Gateway, name: str, mode: str) -> Plan:

@@ -8,6 +8,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.gateway import Gateway
+from tests.fixtures.statistics import analyse_broker_tables, believe_empty, forget_statistics
 from tests.maintenance.rows import Rows
 from tests.store.jobs import Shop, completed
 
@@ -51,24 +52,14 @@ class Fields:
             rows.run(f"truncate pgbroker.{table}")
         for table in _TUNED:
             rows.run(f"alter table pgbroker.{table} set (autovacuum_enabled = off)")
-        self.forget_statistics()
+        forget_statistics()
         self.shop = Shop(rows)
-
-    def forget_statistics(self) -> None:
-        self.rows.run(
-            "delete from pg_statistic where starelid in"
-            " (select oid from pg_class where relnamespace = 'pgbroker'::regnamespace)"
-        )
-
-    def analyse(self) -> None:
-        for table in TABLES:
-            self.rows.run(f"analyze pgbroker.{table}")
 
     def restore(self) -> None:
         for table in _TUNED:
             self.rows.run(f"alter table pgbroker.{table} reset (autovacuum_enabled)")
             self.rows.run(f"truncate pgbroker.{table}")
-        self.forget_statistics()
+        forget_statistics()
 
 
 def never_analysed(fields: Fields) -> None:
@@ -76,7 +67,7 @@ def never_analysed(fields: Fields) -> None:
 
 
 def analysed_while_empty(fields: Fields) -> None:
-    fields.analyse()
+    analyse_broker_tables()
     fields.shop.fill(fields.size.few)
 
 
@@ -86,7 +77,7 @@ def all_running(fields: Fields) -> None:
         "update pgbroker.job set state = 1, lease_token = nextval('pgbroker.lease_token_seq'), worker_id = 9,"
         " leased_at = now(), lease_expires_at = now() + interval '1 h'"
     )
-    fields.analyse()
+    analyse_broker_tables()
     fields.shop.fill(fields.size.few)
 
 
@@ -98,9 +89,14 @@ def drained(fields: Fields) -> None:
     fields.shop.fill(fields.size.few)
 
 
+def believed_empty(fields: Fields) -> None:
+    fields.shop.fill(fields.size.few)
+    believe_empty()
+
+
 def many_rows(fields: Fields) -> None:
     fields.shop.fill(fields.size.many)
-    fields.analyse()
+    analyse_broker_tables()
 
 
 STATES: dict[str, Callable[[Fields], None]] = {
@@ -108,6 +104,7 @@ STATES: dict[str, Callable[[Fields], None]] = {
     "analysed while empty, then filled": analysed_while_empty,
     "all running, then filled": all_running,
     "drained, then filled": drained,
+    "believed empty": believed_empty,
     "many rows": many_rows,
 }
 
@@ -177,7 +174,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "results": array_of_texts(None for _ in each), "errors": array_of_texts(None for _ in each),
             "reasons": array_of_texts(None for _ in each), "lapsed": False,
         },
-        "release_dependants": {"ids": array_of_integers(sorted(claim.id for claim in done))},
+        "release_dependants": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {
             "ids": ids, "tokens": tokens, "begun": array_of_booleans(True for _ in each), "lease_seconds": 60.0,
         },
@@ -188,7 +185,9 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
         },
         "record_step": {"id": held[0].id, "token": held[0].lease_token, "name": "step 2", "result": "[1]"},
         "find_steps": {"id": held[0].id},
-        "promote_jobs": {"queue_id": fields.shop.queue, "batch": BATCH, "floor": float("-inf")},
+        "promote_jobs": {
+            "queue_id": fields.shop.queue, "batch": BATCH, "floor": float("-inf"), "retry_share": 0.25,
+        },
         "find_lapsed_jobs": {"batch": BATCH},
         "find_overdue_jobs": {"batch": BATCH, "margin": 0.0},
         "cancel_jobs": {"ids": array_of_integers([held[0].id]), "actor": "ada", "reason": None},
@@ -205,6 +204,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
         "set_job_priorities": {"ids": ids, "priority": 9}, "move_jobs": {"ids": ids, "queue": "default"},
         "redrive_jobs": {
             "ids": array_of_integers(claim.id for claim in done), "keep_attempts": False, "timeout_seconds": 60,
+            "is_revival": False,
         },
         "expire_jobs": {"batch": BATCH},
         "find_job": {"id": held[0].id},

@@ -7,6 +7,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.overview import find_unknown_types
 from django_pgbroker.store.statement import statement
 from tests import factories
+from tests.fixtures.statistics import STATISTICS, forget_statistics
 
 pytestmark = pytest.mark.django_db
 
@@ -24,13 +25,13 @@ def fill(job_type_id: int) -> None:
         cursor.execute(MANY, names)
 
 
-@pytest.mark.parametrize("analysed", [False, True])
-def test_the_search_reads_the_live_table_by_its_indexes(analysed: bool):
+@pytest.mark.parametrize("statistics", STATISTICS)
+def test_the_search_reads_the_live_table_by_its_indexes(statistics: str):
+    forget_statistics()
     fill(factories.JobTypeFactory().pk)
     factories.WorkerFactory()
+    STATISTICS[statistics]()
     with connection.cursor() as cursor:
-        if analysed:
-            cursor.execute("analyze pgbroker.job")
         cursor.execute(f"explain {statement('find_unknown_types').text}", {"batch": 100, "lost_after": 5.0})
         plan = "\n".join(line for (line,) in cursor.fetchall())
 

@@ -94,6 +94,7 @@ def test_no_statement_pages_by_offset(each: Statement):
 def test_every_table_is_named_with_its_schema(each: Statement):
     text = re.sub(r"'[^']*'", "''", each.text)
     text = re.sub(r"\bextract\s*\(\s*\w+\s+from\b|\bis (not )?distinct from\b|\bdo update\b|\bupdate skip\b", " ", text)
+    text = re.sub(r"\bfor (no key )?update of \w+", " ", text)
     subqueries = set(re.findall(r"(\w+)(?:\s*\([^()]*\))?\s+as\s+(?:not\s+)?(?:materialized\s*)?\(", text))
     read = re.findall(r"\b(?:from|join)\s+(?:only\s+)?([a-z_][\w.]*)\b(?!\s*\()", text)
     written = re.findall(r"\b(?:update|into)\s+([a-z_][\w.]*)", text)

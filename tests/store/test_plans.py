@@ -8,6 +8,7 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
+from tests.fixtures.statistics import analyse_broker_tables
 from tests.store.plans import explain_prepared, prepare
 from tests.store.scene import Scene
 from tests.store.statistics import BATCH, HONEST, NAMES, STATES, STEPS, make_params, most_rows
@@ -15,7 +16,7 @@ from tests.store.statistics import BATCH, HONEST, NAMES, STATES, STEPS, make_par
 # The mark has the test database made, which no fixture of one module alone does.
 pytestmark = pytest.mark.django_db
 
-NOBODY = ClaimedJob(1, 1, 1, 1, 1, 1, 3, 0, 60, 0, 0.0, None, True, 1, "{}", None, None, 0.0, 0)
+NOBODY = ClaimedJob(1, 1, 1, 1, 1, 1, 3, 0, 60, 0, 0, 0, None, 0.0, None, True, 1, "{}", None, None, 0.0, 0)
 
 
 @pytest.fixture(scope="module", params=list(STATES))
@@ -85,7 +86,7 @@ def test_plans_that_were_made_on_an_empty_table_still_hold_when_it_is_full(broke
     early.connection.prepare_threshold = None  # or psycopg would forget what is prepared whenever it rolls back
 
     def plan_for_good(scene: Scene) -> None:
-        scene.fields.analyse()
+        analyse_broker_tables()
         for name, params in make_params(scene.fields, [NOBODY], [NOBODY]).items():
             prepare(early, name)
             explain_prepared(early, name, params)

@@ -5,7 +5,7 @@ import logging
 import psycopg
 import pytest
 
-from django_pgbroker.domain.backoff import Constant
+from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import judge_error, judge_result
 from django_pgbroker.store.acknowledge import acknowledge_jobs

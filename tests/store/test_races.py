@@ -1,19 +1,17 @@
 """Two connections at one job: the reclaimer and the owner, the producer of an edge and the acknowledge."""
 
-from concurrent.futures import ThreadPoolExecutor
-
 import pytest
 
 from django_pgbroker.domain.records import LapsedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import judge_loss
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.dependants import read_woken_queues, send_release_dependants
 from django_pgbroker.store.expire import expire_jobs
 from django_pgbroker.store.promote import promote_jobs
 from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
-from tests.maintenance.waiting import wait_until
+from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
+from django_pgbroker.store.workflows.settle import settle_endings_of
 from tests.store.jobs import completed, verdict
 
 
@@ -172,7 +170,7 @@ def add_child(shop, *parents, gateway=None):
 
 
 def release(gateway, *ids):
-    return read_woken_queues(send_release_dependants(gateway, sorted(ids)))
+    return read_released(send_release_dependants(gateway, sorted(ids))).queues
 
 
 def test_an_edge_that_is_committed_while_the_acknowledge_runs_is_seen_by_the_second_statement(
@@ -221,7 +219,7 @@ def test_two_parents_that_finish_in_one_batch_lower_the_count_by_two(gateway, sh
 
 
 def test_two_parents_that_finish_in_two_transactions_at_once_unblock_their_child(gateway, rival, shop):
-    """The second release waits for the first one's lock on the child, and then counts from what that one left."""
+    """The second release does not wait for the first one's lock on the child: it leaves a notice, and says so."""
     shop.fill(2)
     [first], [second] = shop.claim(gateway, 1), shop.claim(rival, 1, worker_id=2)
     child = add_child(shop, first.id, second.id)
@@ -229,15 +227,13 @@ def test_two_parents_that_finish_in_two_transactions_at_once_unblock_their_child
         connection.connection.execute("begin")
         assert not any(acknowledge_jobs(connection, [completed(parent)]))
     assert release(rival, second.id) == []
-    with ThreadPoolExecutor(1) as pool:
-        late = pool.submit(release, gateway, first.id)
-        waiting = "select cardinality(pg_blocking_pids(%s::int)) > 0"
-        wait_until(
-            lambda: shop.rows.one(waiting, gateway.connection.info.backend_pid), "the release waits for the child"
-        )
-        rival.connection.execute("commit")
-        assert late.result(timeout=15) == ["default"]
-    gateway.connection.execute("commit")
+    assert read_released(send_release_dependants(gateway, [first.id])) == ([], [first.id])
+    for connection in (rival, gateway):
+        connection.connection.execute("commit")
+    assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (1, JobState.BLOCKED)
+
+    with gateway.transaction():
+        assert settle_endings_of(gateway, 10, [first.id]).woken_queues == {"default"}
     assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (0, JobState.PENDING)
 
 

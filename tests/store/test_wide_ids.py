@@ -8,7 +8,6 @@ from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.options import Instant
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.dependants import read_woken_queues, send_release_dependants
 from django_pgbroker.store.enqueue import enqueue_job
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids, find_tenant_name
@@ -17,6 +16,7 @@ from django_pgbroker.store.promote import promote_jobs
 from django_pgbroker.store.reclaim import find_claims_of_worker, find_recorded_claims, reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
 from django_pgbroker.store.unknown_types import park_unknown_jobs, wake_known_jobs
+from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
 from tests.maintenance.rows import Rows
 from tests.store.jobs import Shop, completed, verdict
 
@@ -116,7 +116,7 @@ def test_an_edge_beyond_32_bits_is_released(gateway, wide):
         "insert into pgbroker.job_dependency (job_id, depends_on_job_id) values (%s, %s)", child.id, parent.id
     )
     assert not any(acknowledge_jobs(gateway, [completed(parent)]))
-    assert read_woken_queues(send_release_dependants(gateway, [parent.id])) == ["default"]
+    assert read_released(send_release_dependants(gateway, [parent.id])) == (["default"], [])
     assert wide.rows.state_of(child.id) is JobState.PENDING
 
 

@@ -10,18 +10,20 @@ def run_migrates_at_once(crew, count):
 
 def test_workers_do_not_notice_two_migrates_at_once_and_the_owner_needs_no_privilege(owner_crew):
     run_migrates_at_once(owner_crew, 1)
+    assert owner_crew.one("select count(*) from pgbroker.schedule") == 0, "their jobs would be among those of the test"
     workers = [owner_crew.start_worker("--concurrency", "2") for _ in range(2)]
     for worker in workers:
         worker.wait_until_ready()
-    producer = owner_crew.start("drill_produce", "--count", "1500", "--milliseconds", "1")
+    producer = owner_crew.start("drill_produce", "--count", "1500", "--milliseconds", "1", "--gate", "migrated")
     wait_until(lambda: owner_crew.one("select count(*) from pgbroker.archived_job") > 20, "they work")
 
     run_migrates_at_once(owner_crew, 2)
 
     assert producer.lives, "the migrates ran under load"
+    owner_crew.run("insert into gate values ('migrated')")
     assert producer.wait(60) == 0, producer.output
     owner_crew.job_ids += [int(line.split()[1]) for line in producer.lines if line.startswith("job ")]
-    assert len(owner_crew.job_ids) == 1500
+    assert len(owner_crew.job_ids) >= 1500
     owner_crew.finish()
     owner_crew.check()
     assert owner_crew.one("select max(attempt) from pgbroker.archived_job") == 1

@@ -11,9 +11,9 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.verdicts import Verdict
 from django_pgbroker.registry import registry
-from django_pgbroker.worker.children_brief import write_brief
-from django_pgbroker.worker.executor import Directory
-from django_pgbroker.worker.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.children.children_brief import write_brief
+from django_pgbroker.worker.handlers.executor import Directory
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
 from django_pgbroker.worker.pools.children import ChildPool
 from tests.maintenance.waiting import wait_until
 from tests.worker import child_jobs

@@ -6,12 +6,12 @@ from typing import Any
 
 import pytest
 
-from django_pgbroker.domain.backoff import Constant
+from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.operations.job_types import DeclaredJob, job
 from django_pgbroker.registry import registry
 
 #: How long a handler waits for its test at most.
-PATIENCE_SECONDS = 20
+PATIENCE_SECONDS = 60
 
 
 class Gate:

@@ -6,9 +6,9 @@ from datetime import datetime
 from django_pgbroker.domain.progress import Progress, ProgressReport
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.worker.context import JobContext
-from django_pgbroker.worker.link import JobLink
-from django_pgbroker.worker.steps import JobMemory
+from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.handlers.steps import JobMemory
 
 DRAINING = Stop(StopKind.DRAINING, "the test ends")
 
@@ -45,4 +45,4 @@ def make_loose_context(claim: ClaimedJob) -> JobContext:
     def make_memory(claim: ClaimedJob) -> JobMemory:
         return JobMemory(claim.id, claim.lease_token, link, "default", 65_536)
 
-    return JobContext(claim, "tests.fetch", "default", "acme", link=link, make_memory=make_memory)
+    return JobContext(claim, "tests.fetch", "default", "acme", link=link, make_memory=make_memory, database="default")

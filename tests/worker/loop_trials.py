@@ -7,9 +7,9 @@ from django.db import connection
 
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.registry import JobType
-from django_pgbroker.worker.async_executor import AsyncExecutor
-from django_pgbroker.worker.executor import Directory
-from django_pgbroker.worker.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.async_executor import AsyncExecutor
+from django_pgbroker.worker.handlers.executor import Directory
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
 from django_pgbroker.worker.pools.event_loop import EventLoopPool
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink

@@ -154,8 +154,9 @@ def test_a_worker_that_lost_its_lease_can_commit_nothing(  # noqa: PLR0917
     handle = pay.enqueue()
     start(concurrency=1)
     gate.wait_until_arrived()
-    rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s', started_at = now()")
-    wait_until(lambda: [job.id for job in reclaim_jobs(rows.gateway, batch=10)] == [handle.id], "it is taken back")
+    with rows.gateway.transaction():  # or its worker may renew the lease in between
+        rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s', started_at = now()")
+        assert [job.id for job in reclaim_jobs(rows.gateway, batch=10)] == [handle.id]
     gate.open()
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it is run again", seconds=30)
     assert booked() == 1

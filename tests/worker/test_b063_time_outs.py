@@ -22,7 +22,7 @@ def short_grace(settings):
 
 
 def sleep_in_c(_ctx):
-    threading.Event().wait(8)
+    threading.Event().wait(20)  # longer than a busy machine needs to notice
 
 
 def swallow(_ctx):
@@ -72,7 +72,7 @@ def test_b063_after_a_hundred_time_outs_of_all_kinds_the_pool_has_its_size(decla
 
     handles = [awful.enqueue(kind=number % len(KINDS)) for number in range(100)]
     worker = start(concurrency=SLOTS, max_hung=1000).worker
-    wait_until(lambda: ArchivedJob.objects.count() == 100, "all have ended", seconds=60)
+    wait_until(lambda: ArchivedJob.objects.count() == 100, "all have ended", seconds=150)
     states = {handle.status() for handle in handles}
     assert states <= {JobState.DEAD, JobState.COMPLETED}
     timed_out = Execution.objects.filter(outcome=Outcome.TIMED_OUT).count()

@@ -64,9 +64,12 @@ def test_it_keeps_its_pace_and_ends_where_it_is_cancelled(start, rows):
     assert ArchivedJob.objects.filter(state=JobState.DEAD).count() == 500 - redriven
 
 
-def test_it_goes_on_where_an_interrupted_attempt_was(start, rows):
+@pytest.mark.parametrize("chosen", [JobFilter(queue=MAIL), JobFilter(fingerprint=42)], ids=["a queue", "an error"])
+def test_it_goes_on_where_an_interrupted_attempt_was(start, rows, chosen):
+    add_dead_letters(rows, 300, queue="away")
+    rows.run("update pgbroker.archived_job set fingerprint = 43")
     add_dead_letters(rows, 400, queue=MAIL)
-    bulk = JobHandle(redrive_jobs(JobFilter(queue=MAIL), per_second=100, actor="ada").background_job_id)
+    bulk = JobHandle(redrive_jobs(chosen, per_second=100, actor="ada").background_job_id)
     first = start(concurrency=1)
     wait_until(lambda: Job.objects.filter(queue__name=MAIL).count() >= 100, "some are redriven", seconds=20)
     first.worker.stopping.request_abort()
@@ -77,6 +80,7 @@ def test_it_goes_on_where_an_interrupted_attempt_was(start, rows):
     wait_until(lambda: bulk.status() is JobState.COMPLETED, "it is done", seconds=30)
     assert bulk.result() == {"changed": 400, "refused": 0}
     assert audited(bulk.id) == Job.objects.filter(queue__name=MAIL).count() == 400
+    assert ArchivedJob.objects.filter(state=JobState.DEAD).count() == 300
 
 
 def test_the_permission_of_the_user_counts_when_it_runs(start, rows):

@@ -3,6 +3,7 @@
 import hashlib
 import threading
 import time
+from types import SimpleNamespace
 
 import pytest
 from django.db import connection, transaction
@@ -10,6 +11,7 @@ from django.db import connection, transaction
 from django_pgbroker import CancelResult, JobFinished, JobState, JobStopped, Snooze, StopKind, cancel_job
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.worker.pools import statements
 from tests.maintenance.waiting import wait_until
 
 GRACE_SECONDS = 0.6
@@ -100,6 +102,46 @@ def write_and_wait_in_a_transaction():
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute("create table pgbroker_never_committed ()")
         cursor.execute("select pg_sleep(60)")
+
+
+def test_a_request_to_end_a_statement_that_comes_late_spares_the_next_job(
+    declare, start, *, gate, rival, rows, monkeypatch
+):
+    is_time, late = threading.Event(), []
+
+    class LateThread(threading.Thread):
+        def run(self):
+            late.append(self)
+            is_time.wait(60)
+            super().run()
+
+    monkeypatch.setattr(statements, "threading", SimpleNamespace(Thread=LateThread, get_ident=threading.get_ident))
+
+    @declare()
+    def patient(ctx):
+        gate.wait()
+        wait_until(ctx.should_stop, "it is told")
+
+    @declare(max_attempts=1)
+    def wait_for_a_lock():
+        with connection.cursor() as cursor:
+            cursor.execute("select pg_advisory_xact_lock(63)")
+
+    rival.connection.execute("select pg_advisory_lock(63)")
+    first, following = patient.enqueue(), wait_for_a_lock.enqueue()
+    start(concurrency=1)
+    gate.wait_until_arrived()
+    cancel_job(first.id, actor="ada")
+    wait_until(lambda: late, "the request is made")
+    gate.open()
+    waiting = "select count(*) from pg_locks where locktype = 'advisory' and objid = 63 and not granted"
+    wait_until(lambda: rows.one(waiting), "the next job waits in its statement")
+    is_time.set()
+    for thread in late:
+        thread.join(60)
+
+    rival.connection.execute("select pg_advisory_unlock(63)")
+    assert end_of(following) == (JobState.COMPLETED, Outcome.COMPLETED)
 
 
 LOOPS = [loop_in_python, loop_over_sleeps, wait_in_sql, wait_in_sql_and_swallow, write_and_wait_in_a_transaction]

@@ -8,7 +8,7 @@ from django.db import connection, transaction
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Queue
-from django_pgbroker.worker.context import current_job
+from django_pgbroker.worker.handlers.context import current_job
 from tests.maintenance.waiting import wait_until
 from tests.worker.loop_trials import make_trial, statement
 

@@ -71,7 +71,12 @@ def test_a_handler_that_awaits_ends_at_the_first_call_and_its_thread_is_free_aga
     trial.give(2)
     assert trial.take()[0].outcome is Outcome.COMPLETED
     wait_until(lambda: trial.pool.hung_count == 0, "no thread is left")
-    assert rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'") == 0
+    # the server hears that a session was closed after its client has gone on
+    wait_until(
+        lambda: rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'") == 0,
+        "it ended",
+        seconds=20,
+    )
 
 
 def test_a_handler_whose_tasks_notice_the_stop_has_stopped_and_not_failed(make_trial):

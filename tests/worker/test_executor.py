@@ -4,21 +4,22 @@ import asyncio
 import contextvars
 import json
 import logging
+import re
 
 import pytest
 
-from django_pgbroker.domain.backoff import Constant
+from django_pgbroker.domain.directives import Cancel, Retry, Snooze
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.domain.verdicts import Cancel, Retry, Snooze
 from django_pgbroker.registry import JobType
-from django_pgbroker.worker.executor import Directory, Executor
-from django_pgbroker.worker.handler_heartbeats import HandlerHeartbeats
-from django_pgbroker.worker.interruption import Interruptible
+from django_pgbroker.worker.handlers.executor import Directory, Executor
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.interruption import Interruptible
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink
 
-HALF_A_MINUTE = Constant(30)
+HALF_A_MINUTE = Constant(30, jitter=0)
 
 
 def execute(handler, arguments=None, *, limit=65_536, retry=HALF_A_MINUTE, store_result=True, **columns):
@@ -193,7 +194,7 @@ def test_cancel_ends_the_job_as_cancelled():
 def test_retry_counts_and_waits_as_the_handler_says():
     verdict = execute(raising(Retry(5, "rate limit")))
     assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 5)
-    assert execute(raising(Retry()), retry=Constant(12)).delay_seconds == 12
+    assert execute(raising(Retry()), retry=Constant(12, jitter=0)).delay_seconds == 12
     assert execute(raising(Retry(5)), attempt=3, max_attempts=3).next_state is JobState.DEAD
 
 
@@ -217,10 +218,12 @@ class Broken:
         raise ZeroDivisionError("a bug in the policy")
 
 
-def test_a_retry_policy_that_fails_costs_a_minute_and_not_the_slot(caplog):
+def test_a_retry_policy_that_fails_is_replaced_and_costs_neither_the_slot_nor_the_error(caplog):
     verdict = execute(raising(ValueError("first")), retry=Broken())
-    assert (verdict.next_state, verdict.delay_seconds) == (JobState.SCHEDULED, 60)
-    assert "ZeroDivisionError" in verdict.reason
+    assert verdict.next_state is JobState.SCHEDULED
+    assert 0 < verdict.delay_seconds <= 1
+    assert verdict.reason == "the retry policy failed (ZeroDivisionError); waits as by Exponential()"
+    assert verdict.reason in caplog.records[0].getMessage()
     assert execute(raising(ValueError()), retry=Broken(), attempt=3).next_state is JobState.DEAD
 
 
@@ -282,9 +285,48 @@ def test_failures_are_warnings_dead_letters_are_errors_and_directives_are_neithe
     assert events(caplog) == [
         ("job.failed", "WARNING"), ("job.dead", "ERROR"), ("job.snoozed", "INFO"), ("job.cancelled", "INFO"),
     ]  # fmt: skip
-    assert caplog.records[0].fields == {"job": 7, "job_type": "tests.any", "attempt": 1, "token": 70}
-    assert caplog.records[0].exc_info is not None
+    fields = dict(caplog.records[0].fields)
+    assert re.fullmatch("[0-9a-f]{16}", fields.pop("fingerprint"))
+    assert fields == {"job": 7, "job_type": "tests.any", "queue": "default", "attempt": 1, "token": 70}
+    assert [record.exc_info is not None for record in caplog.records] == [False, True, False, False]
+
+
+def test_a_dead_letter_whose_error_is_muted_is_info_and_another_one_an_error(caplog):
+    def fail():
+        raise ValueError
+
+    job_type = JobType("tests.any", fail)
+    known = execute(fail).error.fingerprint
+    caplog.clear()
+    for muted in ({known}, {known + 1}):
+        directory = Directory({1: job_type}, {1: "default"}, {1: "acme"})
+        executor = Executor(directory, 1000, LooseLink(), HandlerHeartbeats(), is_muted=muted.__contains__)
+        with caplog.at_level(logging.INFO, "django_pgbroker"):
+            executor.execute(make_claim(attempt=3), Interruptible())
+    assert events(caplog) == [("job.dead", "INFO"), ("job.dead", "ERROR")]
 
 
 def test_an_error_of_our_own_is_a_failure_like_any_other():
     assert execute(raising(PgbrokerError("no"))).error.error_class == "django_pgbroker.domain.errors.PgbrokerError"
+
+
+class Unshowable(Exception):
+    """No traceback of it can be written."""
+
+    @property
+    def __notes__(self):
+        raise SystemExit("no notes")
+
+
+class Lying(Exception):
+    @property
+    def __class__(self):
+        raise SystemExit("no class")
+
+
+@pytest.mark.parametrize("kind", [Unshowable, Lying])
+def test_an_error_that_cannot_be_shown_is_told_once_all_the_same(caplog, kind):
+    with caplog.at_level(logging.INFO, "django_pgbroker"):
+        verdict = execute(raising(kind("x")), attempt=3)
+    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
+    assert events(caplog) == [("job.dead", "ERROR")]

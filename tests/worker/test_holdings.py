@@ -60,3 +60,22 @@ def test_what_was_recorded_before_a_loss_ends_the_claim_that_it_is_of(holdings, 
     holdings.accept([completed(second)])
     holdings.forget({7})
     assert [claim.id for claim in holdings.claims] == [8]
+
+
+def test_a_verdict_of_a_claim_that_was_made_anew_is_handed_out_once_with_that_claim(holdings, first):
+    holdings.end_turn(AckReport(busy=NOTHING, stale=frozenset({7})))
+    assert holdings.take_refused() == [(completed(first), first)]
+    assert holdings.take_refused() == []
+
+
+def test_one_that_was_recorded_all_the_same_is_not_handed_out(holdings, first):
+    holdings.end_turn(AckReport(busy=NOTHING, stale=NOTHING))
+    holdings.accept([completed(first)])
+    assert holdings.take_refused() == []
+
+
+def test_one_whose_turn_failed_and_one_that_comes_late_are_handed_out(holdings, first, second):
+    holdings.abandon_turn()
+    holdings.add([second._replace(lease_token=second.lease_token + 1)])
+    holdings.accept([completed(second)])
+    assert [claim.lease_token for _, claim in holdings.take_refused()] == [first.lease_token, second.lease_token]

@@ -17,7 +17,7 @@ from tests.maintenance.waiting import wait_until
 
 TABLE = "create table note (text text, constraint note_once unique (text) deferrable initially deferred)"
 
-OPEN_TRANSACTION = "django_pgbroker.worker.hygiene.OpenTransaction"
+OPEN_TRANSACTION = "django_pgbroker.worker.handlers.hygiene.OpenTransaction"
 
 
 @pytest.fixture

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.worker.leash import ABORT, DRAIN, follow_leash
+from django_pgbroker.worker.children.leash import ABORT, DRAIN, follow_leash
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.middleware import ContextLogFilter
 from django_pgbroker.models import DeadLetter, JobPayload, Worker
 from django_pgbroker.registry import JobType
-from django_pgbroker.worker.middleware import load_chain
+from django_pgbroker.worker.handlers.middleware import load_chain
 from tests.worker import middleware
 from tests.worker.claims import make_claim
 from tests.worker.links import make_loose_context

@@ -11,9 +11,9 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_result
 from django_pgbroker.models import ArchivedJob, Execution, JobProgress
-from django_pgbroker.worker.context import JobContext
-from django_pgbroker.worker.progress_board import INTERVAL_SECONDS, ProgressBoard
-from django_pgbroker.worker.steps import JobMemory
+from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.progress_board import INTERVAL_SECONDS, ProgressBoard
+from django_pgbroker.worker.handlers.steps import JobMemory
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink
@@ -188,7 +188,7 @@ def context(link):
     def make_memory(claim):
         return JobMemory(claim.id, claim.lease_token, link, "default", 1000)
 
-    return JobContext(claim, "tests.any", "default", "acme", link=link, make_memory=make_memory)
+    return JobContext(claim, "tests.any", "default", "acme", link=link, make_memory=make_memory, database="default")
 
 
 def test_progress_is_a_heartbeat_and_runs_no_sql():

@@ -9,7 +9,7 @@ from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
-from django_pgbroker.worker.recycling import RECYCLED, Recycling, measure_resident_bytes
+from django_pgbroker.worker.recycling import HUNG_SECONDS, RECYCLED, Recycling, measure_resident_bytes
 from django_pgbroker.worker.worker import Worker
 
 MEBIBYTE = 1_048_576
@@ -54,9 +54,17 @@ def test_the_memory_of_this_process_is_measured():
     assert 60 * MEBIBYTE < measure_resident_bytes() - before < 100 * MEBIBYTE
 
 
-def test_too_many_hanging_handlers_are_enough(caplog):
-    recycling = Recycling(None, None, most_hung=2)
+def test_too_many_hanging_handlers_are_enough_once_they_have_been_too_many_for_a_while(caplog):
+    now = 100.0
+    recycling = Recycling(None, None, most_hung=2, clock=lambda: now)
     assert not recycling.check(1, holds_nothing=True)
+    assert not recycling.check(2, holds_nothing=False), "they may be about to end"
+    now += HUNG_SECONDS - 0.1
+    assert not recycling.check(3, holds_nothing=False)
+    assert not recycling.check(1, holds_nothing=False), "they have"
+    now += 1
+    assert not recycling.check(2, holds_nothing=False), "counted from now"
+    now += HUNG_SECONDS
     assert recycling.check(2, holds_nothing=False)
     assert "worker.too_many_hung" in caplog.text
 

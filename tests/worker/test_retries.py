@@ -5,7 +5,7 @@ from datetime import timedelta
 import pytest
 from django.utils import timezone
 
-from django_pgbroker import Cancel, Constant, JobFailed, Retry, Snooze
+from django_pgbroker import Cancel, Constant, JobFailed, Retry, Snooze, redrive_jobs
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from tests.maintenance.waiting import wait_until
@@ -61,7 +61,7 @@ def test_a_job_that_succeeds_at_its_second_attempt_is_completed_with_its_result(
 
 
 def test_a_failed_job_waits_as_its_retry_policy_says(declare, start):
-    @declare(retry=Constant(600))
+    @declare(retry=Constant(600, jitter=0))
     def fail():
         raise ValueError("later")
 
@@ -191,6 +191,18 @@ def test_a_changed_signature_fails_clearly_and_burns_no_other_job(declare, run_u
     assert "unexpected keyword argument 'order'" in dead.error_message
 
 
+def test_a_job_that_died_of_a_changed_signature_is_redriven_after_the_next_deploy(declare, run_until_empty):
+    renamed = declare("tests.renamed", max_attempts=1)(lambda order: order)
+    handle = renamed.enqueue(order=7)
+    object.__setattr__(renamed, "handler", lambda order_id: None)
+    run_until_empty()
+    assert handle.status() is JobState.DEAD
+    object.__setattr__(renamed, "handler", lambda order: order)
+    redrive_jobs([handle.id], actor="test")
+    run_until_empty()
+    assert handle.result() == 7
+
+
 class BrokenPolicy:
     """As one of the host's may be."""
 
@@ -198,16 +210,15 @@ class BrokenPolicy:
         raise ZeroDivisionError
 
 
-def test_a_retry_policy_that_raises_costs_the_job_a_minute_and_not_the_error_of_its_handler(declare, start):
+def test_a_retry_policy_that_raises_is_replaced_and_does_not_hide_the_error_of_the_handler(declare, start):
     @declare(max_attempts=2, retry=BrokenPolicy())
     def fail():
         raise ValueError("no such order")
 
     handle = fail.enqueue()
     start()
-    wait_until(lambda: handle.status() is JobState.SCHEDULED, "it has failed")
+    wait_until(lambda: Execution.objects.filter(job_id=handle.id).exists(), "it has failed")
 
-    failed = Execution.objects.get(job_id=handle.id)
-    assert failed.reason == "the failure could not be judged: ZeroDivisionError"
+    failed = Execution.objects.filter(job_id=handle.id).earliest("lease_token")
+    assert failed.reason == "the retry policy failed (ZeroDivisionError); waits as by Exponential()"
     assert "ValueError: no such order" in failed.traceback
-    assert "ZeroDivisionError" in failed.traceback

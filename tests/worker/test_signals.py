@@ -15,7 +15,7 @@ from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.signal_sender import Sending, SignalSender, flush_signals
-from django_pgbroker.worker.start_signal import atell_started
+from django_pgbroker.worker.handlers.start_signal import atell_started
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
 from tests.worker.links import make_loose_context

@@ -11,7 +11,7 @@ from django_pgbroker.domain.errors import InvalidName, InvalidOption
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobStep
-from django_pgbroker.worker.steps import JobMemory, Step
+from django_pgbroker.worker.handlers.steps import JobMemory, Step
 from tests.maintenance.waiting import wait_until
 from tests.worker.links import LooseLink
 

@@ -8,7 +8,7 @@ from django_pgbroker.management.audit_rows import AUDIT_HEAD, audit_row, encode_
 from django_pgbroker.management.broker_command import BrokerCommand
 from django_pgbroker.management.listing import write_json, write_rows
 from django_pgbroker.management.moments import MOMENT_HELP, place_in_past, read_moment
-from django_pgbroker.management.paging import add_paging_options, tell_more
+from django_pgbroker.management.paging import add_paging_options, read_fingerprint_word, tell_more
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 
 
@@ -32,6 +32,8 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
         parser.add_argument("--until", type=read_moment, metavar="WHEN", help="up to then; as --since")
         parser.add_argument("--job", type=int, metavar="ID", help="what was done to this job")
         parser.add_argument("--queue", metavar="NAME", help="what was done to this queue")
+        text = "what was done to this error, or to its dead letters"
+        parser.add_argument("--error", type=read_fingerprint_word, metavar="FINGERPRINT", help=text)
         parser.add_argument("--worker", type=int, metavar="ID", help="what was done to this worker")
         add_paging_options(parser)
         self.add_read_options(parser)
@@ -47,6 +49,7 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
             job_id=options.job,
             queue=options.queue,
             worker_id=options.worker,
+            error=options.error,
         )
         page = read_audit(query, before=options.after, limit=options.limit, using=options.database)
         if options.json:

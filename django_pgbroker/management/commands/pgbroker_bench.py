@@ -21,8 +21,12 @@ from django_pgbroker.bench.interrupts import sigterm_interrupts
 from django_pgbroker.bench.latency import measure_latency
 from django_pgbroker.bench.processes import measure_processes
 from django_pgbroker.bench.report import Report
+from django_pgbroker.bench.schedules import measure_schedules
+from django_pgbroker.bench.shapes import SHAPES
+from django_pgbroker.bench.workflow import measure_workflow
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
 
 #: What a shell reports for a process that Ctrl-C ended.
 _STOPPED = 130
@@ -104,6 +108,27 @@ MEASUREMENTS = {
         },
         measure_churn,
     ),
+    "workflow": Measurement(
+        "no-op jobs with dependencies or in a run group, beside the same jobs without",
+        "--shape group --jobs 100000 --processes 4",
+        {
+            "jobs": _JOBS,
+            "runs": _RUNS,
+            "concurrency": Option(10, 1, 1_000, "slots of a worker"),
+            "processes": Option(1, 1, 50, "worker processes"),
+        },
+        measure_workflow,
+    ),
+    "schedules": Measurement(
+        "one tick of the scheduler, beside its statements alone; next instants; a tick where nothing is due",
+        "--schedules 1000 --planned 10000",
+        {
+            "schedules": Option(1_000, 1, MOST_TOGETHER, "schedules that are due at once"),
+            "planned": Option(10_000, 1, 1_000_000, "schedules whose next instant is worked out"),
+            "runs": _RUNS,
+        },
+        measure_schedules,
+    ),
     "idle": Measurement(
         "memory, processor time and transactions of a worker without work; needs Linux",
         "--seconds 60",
@@ -152,6 +177,14 @@ class Command(BaseCommand):
                     "ready middleware; or a read and a write by Django's ORM, each for itself or in a transactional "
                     "job (default: noop)",
                 )
+            if what == "workflow":
+                one.add_argument(
+                    "--shape",
+                    choices=list(SHAPES),
+                    default="chains",
+                    help="chains of ten; one group; one group that a further job waits for; as many jobs again that "
+                    "stay blocked (default: chains)",
+                )
             if what == "latency":
                 one.add_argument(
                     "--no-listen", action="store_false", dest="listens", help="without notifications: polling alone"
@@ -164,7 +197,11 @@ class Command(BaseCommand):
             CommandError: the options or the database cannot be used, or what was measured is worth nothing.
         """
         alias = options["database"] or get_settings().database
-        own = {name: options[name] for name in (*MEASUREMENTS[what].options, "handler", "listens") if name in options}
+        own = {
+            name: options[name]
+            for name in (*MEASUREMENTS[what].options, "handler", "listens", "shape")
+            if name in options
+        }
         _check(what, own, alias, explain=options.get("explain", False))
         if options.get("explain"):
             for name, text in floor_statements().items():

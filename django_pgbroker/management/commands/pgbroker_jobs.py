@@ -76,17 +76,20 @@ manage.py pgbroker_jobs retry --state dead --queue mail --dry-run
             "List jobs, the latest enqueued first: those that wait or run, or finished ones.",
             "manage.py pgbroker_jobs list --state running --state pending\n"
             "manage.py pgbroker_jobs list --state dead --type shop.charge --finished-after 24h --json\n"
-            "manage.py pgbroker_jobs list --finished --limit 1000 --after 4711",
+            "manage.py pgbroker_jobs list --finished --limit 1000 --after 4711\n"
+            "manage.py pgbroker_jobs list --group daily-2026-11-30",
         )
         add_filter_options(listing)
         listing.add_argument("--finished", action="store_true", help="list finished jobs, of whatever state")
+        text = "members of this run group: its name, its id, or #id"
+        listing.add_argument("--group", metavar="GROUP", help=text)
         add_paging_options(listing)
         self.add_read_options(listing)
         show = self.add_subcommand(
             parser,
             "show",
             self.show,
-            "Show everything about one job: state, times, arguments, executions, what operators did to it.",
+            "Show everything about one job: state, times, arguments, executions, dependencies, acts.",
             "manage.py pgbroker_jobs show 4711\nmanage.py pgbroker_jobs show 4711 --json",
         )
         show.add_argument("id", type=read_id, metavar="ID", help="of the job")
@@ -134,6 +137,7 @@ manage.py pgbroker_jobs retry --state dead --queue mail --dry-run
             is_finished=options.finished,
             before=options.after,
             limit=options.limit,
+            group=options.group,
             using=options.database,
         )
         if options.json:

@@ -17,6 +17,7 @@ from django_pgbroker.domain.sizes import describe_bytes
 from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.management.columns import align_columns
+from django_pgbroker.management.database_words import tell_refusal
 from django_pgbroker.operations.retention import DuePartition, RetentionPlan, plan_retention
 
 JSON_HELP = """
@@ -70,9 +71,7 @@ class Command(BaseCommand):
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
         except DatabaseError as error:
-            raise CommandError(
-                f"The database did not answer ({str(error).strip()}). Is it up, and has `manage.py migrate` been run?"
-            ) from error
+            raise CommandError(tell_refusal(alias, error)) from error
         outcome = _as_json(before, after, is_dry_run=dry_run)
         self.stdout.write(json.dumps(outcome, indent=2, default=str) if options["json"] else _as_text(outcome))
 

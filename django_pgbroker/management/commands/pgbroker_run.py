@@ -62,7 +62,7 @@ class Command(BaseCommand):
     def _show(self, job_id: int, ended: Ended) -> None:
         verdict = ended.verdict
         seconds = verdict.run_microseconds / 1_000_000
-        if verdict.error:
+        if verdict.error and verdict.error.traceback:
             self.stdout.write(verdict.error.traceback.rstrip())
         self.stdout.write(f"Job {job_id}: {verdict.outcome.label} after {seconds:.3f} s.")
         if verdict.reason:

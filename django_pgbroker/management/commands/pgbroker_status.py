@@ -2,6 +2,7 @@
 
 import json
 from argparse import ArgumentTypeError, RawDescriptionHelpFormatter
+from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any
 
@@ -12,7 +13,8 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.durations import describe_age, describe_seconds
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.presence import Presence, describe_queues
-from django_pgbroker.management.columns import align_columns
+from django_pgbroker.management.columns import align_columns, make_printable
+from django_pgbroker.management.database_words import tell_refusal
 from django_pgbroker.management.listing import write_moment
 from django_pgbroker.operations.overview import (
     STALE_AFTER_SECONDS,
@@ -22,6 +24,8 @@ from django_pgbroker.operations.overview import (
     name_unserved,
     read_overview,
 )
+from django_pgbroker.operations.schedules.schedule_health import ScheduleHealth, read_schedule_health
+from django_pgbroker.operations.schedules.schedule_overview import LATE_AFTER
 
 try:
     from rich.console import Console
@@ -43,6 +47,13 @@ JSON_HELP = """
   workers        list: id, name, presence (alive, draining, lost), heartbeat_seconds_ago, queues, concurrency, running,
                  hostname, process_id, version, started_seconds_ago, ordered_concurrency, paused_queues
   unknown_types  list: name, waiting (among the first jobs of each queue)
+  tripped_breakers   list of names of circuit breakers that are open or half-open
+  quarantined_types  list of names of job types in quarantine
+  quarantined_errors list of fingerprints of errors in quarantine, 100 at most
+  schedules      standings (how many schedules are removed, disabled, failing, late, ended, enabled; each counts once),
+                 late_seconds (of the one that is due the longest), made, missed, skipped, conflicts, failures (of
+                 all), punctuality (of the last hour, 1,000 occurrences at most: count, median_seconds, p95_seconds,
+                 longest_seconds from their instant until they were made)
 
 The text is columns parted by two spaces or more (awk -F '  +'). The exit status is 0 whenever the database answered.
 """
@@ -51,7 +62,7 @@ The text is columns parted by two spaces or more (awk -F '  +'). The exit status
 class Command(BaseCommand):
     """``manage.py pgbroker_status [--json | --watch [SECONDS]] [--database ALIAS]``."""
 
-    help = "Shows queues (longest wait first), workers, and job types that no live worker takes."
+    help = "Shows queues (longest wait first), workers, job types that no live worker takes, and how schedules fare."
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Add the description of the JSON to ``--help``."""
@@ -79,18 +90,15 @@ class Command(BaseCommand):
             if options["watch"] is not None:
                 self._watch(database, options["watch"], as_json=options["json"])
                 return
-            overview = read_overview(database)
+            overview, schedules = read_overview(database), read_schedule_health(database)
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
         except DatabaseError as error:
-            raise CommandError(
-                f"The database {database!r} did not answer ({str(error).strip()}). Is it up, and has "
-                f"`manage.py migrate --database {database}` been run?"
-            ) from error
+            raise CommandError(tell_refusal(database, error)) from error
         if options["json"]:
-            self.stdout.write(json.dumps(_as_json(overview), indent=2, default=str))
+            self.stdout.write(json.dumps(_as_json(overview) | {"schedules": asdict(schedules)}, indent=2, default=str))
         else:
-            self.stdout.write("\n".join(_as_lines(overview)))
+            self.stdout.write("\n".join(_as_lines(overview) + _schedule_lines(schedules)))
 
     def _watch(self, database: str, seconds: float, *, as_json: bool) -> None:
         if as_json or not self.stdout.isatty():
@@ -115,6 +123,9 @@ def _as_json(overview: Overview) -> dict[str, Any]:
         "queues": [asdict(queue) | _judgements(queue) for queue in overview.queues],
         "workers": [asdict(worker) for worker in overview.workers],
         "unknown_types": [asdict(unknown) for unknown in overview.unknown_types],
+        "tripped_breakers": list(overview.tripped_breakers),
+        "quarantined_types": list(overview.quarantined_types),
+        "quarantined_errors": list(overview.quarantined_errors),
     }
 
 
@@ -129,7 +140,37 @@ def _as_lines(overview: Overview) -> list[str]:
         rows = [(unknown.name, f"{unknown.waiting:,}") for unknown in overview.unknown_types]
         lines += ["", "No live worker knows these job types; start one whose code registers them:"]
         lines += align_columns(("job type", "waiting"), rows)
+    if overview.tripped_breakers:
+        lines += ["", f"Breakers that hold jobs back (pgbroker_breakers): {_name_all(overview.tripped_breakers)}"]
+    if overview.quarantined_types:
+        lines += ["", f"Job types in quarantine (pgbroker_types): {_name_all(overview.quarantined_types)}"]
+    if overview.quarantined_errors:
+        lines += ["", f"Errors in quarantine (pgbroker_errors): {_name_all(overview.quarantined_errors)}"]
     return lines
+
+
+def _schedule_lines(health: ScheduleHealth) -> list[str]:
+    if not health.count:
+        return []
+    told = ", ".join(f"{count:,} {word}" for word, count in health.standings.items() if count)
+    lines = ["", f"Schedules (pgbroker_schedules): {told}."]
+    if health.late_seconds > LATE_AFTER.total_seconds():
+        lines.append(f"Warning: one has been due for {describe_seconds(health.late_seconds)}; see pgbroker_doctor.")
+    lines.append(
+        f"In all {health.made:,} made, {health.missed:,} missed, {health.skipped:,} skipped, {health.conflicts:,} "
+        f"there already, {health.failures:,} failed attempts."
+    )
+    seen = health.punctuality
+    if seen.count:
+        lines.append(
+            f"Of the last hour {seen.count:,} occurrences: half of them were made within {seen.median_seconds:.1f} s, "
+            f"95 % within {seen.p95_seconds:.1f} s, all within {seen.longest_seconds:.1f} s."
+        )
+    return lines
+
+
+def _name_all(names: Iterable[str]) -> str:
+    return make_printable(", ".join(names))
 
 
 def _queue_lines(overview: Overview) -> list[str]:

@@ -27,8 +27,8 @@ from django_pgbroker.runtime.announcer import flush_announcements
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.stopping import ignore_signals
 from django_pgbroker.worker.budget import DUTY_PROCESSES
+from django_pgbroker.worker.children.leash import follow_leash
 from django_pgbroker.worker.lease_trust import LEASES_NOT_KEPT
-from django_pgbroker.worker.leash import follow_leash
 from django_pgbroker.worker.options import WorkerOptions, count_children, parse_queues
 from django_pgbroker.worker.supervisor import MOST_PROCESSES, ORDERED_AWAY, Supervisor
 from django_pgbroker.worker.type_choice import parse_patterns

@@ -7,7 +7,17 @@ import psycopg
 from django.db import DatabaseError
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.operations.doctor import history, schema, server, sessions, tables, workers
+from django_pgbroker.operations.doctor import (
+    history,
+    schedule_targets,
+    schedules,
+    schema,
+    server,
+    sessions,
+    silent_schedules,
+    tables,
+    workers,
+)
 from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject
 from django_pgbroker.operations.installation import require_installed
 from django_pgbroker.runtime.connections import open_gateway
@@ -24,6 +34,11 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "duties": workers.examine_duties,
     "unknown_types": workers.examine_unknown_types,
     "untaken_types": workers.examine_untaken_types,
+    "schedules": schedules.examine_schedules,
+    "failing_schedules": schedules.examine_failing_schedules,
+    "silent_schedules": silent_schedules.examine_silent_schedules,
+    "schedule_targets": schedule_targets.examine_schedule_targets,
+    "declared_schedules": schedules.examine_declared_schedules,
     "clocks": workers.examine_clocks,
     "horizon": sessions.examine_horizon,
     "dead_rows": tables.examine_dead_rows,

@@ -3,10 +3,12 @@
 --          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON),
 --          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[]; lapsed boolean (the lease must be over)
 -- returns: only the exceptions: id and 'busy' (still ours, locked by another) or 'stale' (the claim is no longer ours)
--- moves:   running -> pending | scheduled | completed | cancelled | dead
+-- moves:   running -> pending | scheduled | parked | completed | cancelled | dead
 -- locks:   job rows by id, skipping rows that others hold; then nothing but rows of this worker's counters
 -- index:   job_pkey
 -- A job whose cancel was requested ends as cancelled, whatever its next state would have been.
+-- One that is parked waits in quarantine, for the fingerprint of its error.
+-- What a group counts and whose dependants are to be told is appended for others to take up.
 -- Progress moves to the archive (a completed job is at its total); a dead letter keeps its steps, so that a redrive goes on.
 with locked as materialized (
     select
@@ -42,6 +44,30 @@ history as (
         error ->> 'class', error ->> 'message', error ->> 'traceback'
     from locked
     where outcome > 0
+),
+sighted as (
+    insert into pgbroker.error_delta (
+        fingerprint, tenant_id, queue_id, job_type_id, seen, died, occurred_at, job_id, lease_token
+    )
+    select
+        (error ->> 'fingerprint')::bigint, tenant_id, queue_id, job_type_id, count(*),
+        count(*) filter (where next_state = 13), pgbroker.clock(), max(id), (array_agg(lease_token order by id desc))[1]
+    from locked
+    where error is not null
+    group by 1, 2, 3, 4
+),
+grouped as (
+    insert into pgbroker.run_group_delta (run_group_id, completed, failed, cancelled, culprit_id)
+    select
+        run_group_id, count(*) filter (where next_state = 10), count(*) filter (where next_state = 13),
+        count(*) filter (where next_state = 11), min(id) filter (where next_state > 10)
+    from locked
+    where run_group_id is not null and next_state >= 10
+    group by run_group_id
+),
+told as (
+    insert into pgbroker.parent_ending (job_id)
+    select id from locked where next_state > 10
 ),
 finished as (
     delete from pgbroker.job
@@ -96,6 +122,11 @@ returned as (
                 and (started_at is not null or not %(lapsed)s::boolean)
             )::int,
         interruptions = interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 7)::int,
+        snoozes = snoozes + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 4)::int,
+        parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 4 then 5 end,
+        parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 4 then
+            -((%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb ->> 'fingerprint')::bigint
+        end,
         available_at = case
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in (0, 7) then available_at
             else pgbroker.clock() + (%(delays)s::float8[])[width_bucket(id, %(ids)s::bigint[])] * interval '1 second'

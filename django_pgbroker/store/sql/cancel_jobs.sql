@@ -28,6 +28,17 @@ progress as (
 removed_steps as (
     delete from pgbroker.job_step
     where job_id = any (array(select id from target where is_tracked))
+),
+grouped as (
+    insert into pgbroker.run_group_delta (run_group_id, cancelled, culprit_id)
+    select run_group_id, count(*), min(id)
+    from target
+    where run_group_id is not null
+    group by run_group_id
+),
+told as (
+    insert into pgbroker.parent_ending (job_id)
+    select id from target
 )
 insert into pgbroker.archived_job (
     id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, finished_at, state, priority, attempt,

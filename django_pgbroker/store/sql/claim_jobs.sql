@@ -6,24 +6,77 @@
 -- moves:   pending -> running
 -- locks:   job rows in claim order, skipping rows that others hold; nothing is waited for
 -- index:   job_claim
-with candidate as materialized (
+-- A type in quarantine gives nothing, and what tripped breakers guard only what is a probe of each of them: asked here, as
+-- workers hear of it later. Each question is asked once a statement, of an index that is empty as a rule. A probe that has
+-- failed is none any more, and this may be the transaction that records it.
+with gate as materialized (
+    select
+        array(
+            select id
+            from unnest(known) as id
+            where id not in (select unnest(job_type_ids) from pgbroker.breaker where state > 0)
+              and not exists (select from pgbroker.breaker where state > 0 and queue_id = %(queue_id)s::bigint)
+        ) as open_types,
+        case when exists (select from pgbroker.breaker where state > 0) then known end as probed_types,
+        array(select unnest(probe_ids) from pgbroker.breaker where state > 0) as probes
+    from (
+        select array(
+            select id
+            from unnest(%(job_type_ids)s::bigint[]) as id
+            where id not in (select job_type.id from pgbroker.job_type where quarantined_at is not null)
+        ) as known
+    ) as unquarantined
+),
+candidate as materialized (
     select id, claim_order, lapses
     from pgbroker.job
     where queue_id = %(queue_id)s::bigint
       and state = 0
       and claim_order >= to_timestamp(%(floor)s::float8)
       and expires_at > pgbroker.clock()
-      and job_type_id = any (%(job_type_ids)s::bigint[])
+      and job_type_id = any ((select open_types from gate)::bigint[])
       and limit_ids is null
       and sequence_id is null
       and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
+      and (select cardinality(open_types) > 0 from gate)
     order by claim_order, id
     limit %(batch)s::bigint
     for no key update skip locked
 ),
+probe as materialized (
+    select id, claim_order, lapses
+    from pgbroker.job
+    where id = any ((select probes from gate)::bigint[])
+      and job_type_id = any ((select probed_types from gate)::bigint[])
+      and job_type_id <> all ((select open_types from gate)::bigint[])
+      and queue_id = %(queue_id)s::bigint
+      and state not in (1, 2, 3, 4)
+      and expires_at > pgbroker.clock()
+      and limit_ids is null
+      and sequence_id is null
+      and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
+      and (
+          select count(*)
+          from pgbroker.breaker
+          where breaker.state > 0
+            and (breaker.queue_id = job.queue_id or job.job_type_id = any (job_type_ids))
+            and (
+                job.id <> all (probe_ids)
+                or (
+                    select count(*)
+                    from pgbroker.execution
+                    where job_id = job.id
+                      and outcome in (2, 3, 6)
+                      and finished_at >= breaker.changed_at
+                      and leased_at >= breaker.changed_at
+                ) > 0
+            )
+      ) = 0
+    for no key update skip locked
+),
 ranked as materialized (
     select id, lapses, row_number() over (order by lapses > 0 desc, claim_order, id) as rank
-    from candidate
+    from (select * from candidate union all select * from probe) as found
 ),
 claimed as (
     update pgbroker.job as job
@@ -38,6 +91,7 @@ claimed as (
         worker_id = %(worker_id)s::bigint
     where id = any (array(select id from ranked where lapses = 0 or rank <= %(begin)s::bigint))
     returning id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
+        snoozes, deaths, run_group_id,
         extract(epoch from claim_order)::float8 as claim_order, extract(epoch from deadline_at)::float8 as deadline_at,
         started_at is not null as has_begun
 )

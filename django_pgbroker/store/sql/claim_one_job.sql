@@ -25,6 +25,7 @@ claimed as (
         worker_id = %(worker_id)s::bigint
     where id = any (array(select id from candidate))
     returning id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
+        snoozes, deaths, run_group_id,
         extract(epoch from claim_order)::float8 as claim_order, extract(epoch from deadline_at)::float8 as deadline_at,
         started_at is not null as has_begun
 )

@@ -26,6 +26,10 @@ with ended as materialized (
           and finished_at <= pgbroker.clock()
         offset 0
     ) as archived
+),
+told as (
+    delete from pgbroker.parent_ending
+    where id = any (array(select id from pgbroker.parent_ending where job_id = any (%(ids)s::bigint[]) for update skip locked))
 )
 insert into pgbroker.stat_minute as stat (
     minute, worker_id, queue_id, job_type_id, outcome, wait_bucket, run_bucket,

@@ -9,6 +9,20 @@ with discarded as materialized (
     where id = any (%(ids)s::bigint[]) and state = 13
     returning *
 ),
+uncounted as (
+    insert into pgbroker.error_delta (fingerprint, tenant_id, queue_id, job_type_id, seen, died, occurred_at, job_id)
+    select fingerprint, tenant_id, queue_id, job_type_id, 0, -count(*), pgbroker.clock(), max(id)
+    from discarded
+    where fingerprint > 0
+    group by 1, 2, 3, 4
+),
+grouped as (
+    insert into pgbroker.run_group_delta (run_group_id, failed, cancelled, culprit_id)
+    select run_group_id, -count(*), count(*), min(id)
+    from discarded
+    where run_group_id is not null
+    group by run_group_id
+),
 removed_steps as (
     delete from pgbroker.job_step
     where job_id = any (array(select id from discarded))

@@ -8,6 +8,11 @@ select id
 from pgbroker.job
 where id = any (%(ids)s::bigint[])
 union all
-select id
-from pgbroker.archived_job
-where id = any (%(ids)s::bigint[])
+select archived.id
+from unnest(%(ids)s::bigint[]) as wanted (id)
+cross join lateral (
+    select id
+    from pgbroker.archived_job
+    where archived_job.id = wanted.id
+    offset 0
+) as archived

@@ -1,12 +1,16 @@
--- purpose: make the scheduled jobs of one queue pending when they are due, and tell when the next one will be
--- params:  queue_id bigint, batch bigint, floor float8 (epoch of the lowest available_at to look at)
--- returns: how many moved, the seconds until the next scheduled job is due (null: none waits), and the epoch of the latest
---          time among those that moved (null: none did)
+-- purpose: make the scheduled jobs of one queue pending when they are due, few retries at a time while fresh jobs wait, and
+--          tell when the next one will be due
+-- params:  queue_id bigint, batch bigint, floor float8 (epoch of the lowest available_at to look at), retry_share float8
+--          (0 to 1: so much of the batch may be retries while as many fresh jobs wait; 1: all of it)
+-- returns: how many moved, the seconds until the next scheduled job is due (null: none waits), the epoch of the latest time
+--          among those that moved (null: none did), and how many retries were put off
 -- moves:   scheduled -> pending
 -- locks:   job rows in order of their time, skipping rows that others hold
 -- index:   job_due
+-- A retry is what has had an attempt. Those beyond the budget are put off by up to a quarter of a minute: they leave the head
+-- of the due ones, and come back spread out. Those within it queue up behind the fresh jobs that wait already.
 with due as materialized (
-    select id, available_at
+    select id, available_at, attempt > 0 as is_retry
     from pgbroker.job
     where queue_id = %(queue_id)s::bigint
       and state = 2
@@ -16,10 +20,48 @@ with due as materialized (
     limit %(batch)s::bigint
     for no key update skip locked
 ),
+budget as materialized (
+    select case
+        when %(retry_share)s::float8 >= 1 or not exists (select from due where is_retry) then %(batch)s::bigint
+        else greatest(
+            floor(%(retry_share)s::float8 * %(batch)s::bigint + random())::bigint,
+            %(batch)s::bigint - (select count(*) from due where not is_retry) - (
+                select count(*)
+                from (
+                    select attempt
+                    from pgbroker.job
+                    where queue_id = %(queue_id)s::bigint and state = 0
+                    order by claim_order, id
+                    limit 2 * %(batch)s::bigint + 20
+                ) as head
+                where attempt = 0
+            )
+        )
+    end as retries
+),
+ranked as materialized (
+    select
+        id,
+        available_at,
+        not is_retry or row_number() over (partition by is_retry order by available_at, id) <= (select retries from budget)
+            as is_granted
+    from due
+),
 promoted as (
+    update pgbroker.job as job
+    set state = 0,
+        claim_order = case
+            when attempt = 0 or (select retries from budget) >= (select count(*) from due where is_retry) then claim_order
+            else pgbroker.clock()
+                - priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
+        end
+    where id = any (array(select id from ranked where is_granted))
+    returning id
+),
+put_off as (
     update pgbroker.job
-    set state = 0
-    where id = any (array(select id from due))
+    set available_at = pgbroker.clock() + (1 + random() * 14) * interval '1 second'
+    where id = any (array(select id from ranked where not is_granted))
     returning id
 )
 select
@@ -31,4 +73,5 @@ select
         order by available_at
         limit 1
     ),
-    (select extract(epoch from max(available_at))::float8 from due)
+    (select extract(epoch from max(available_at))::float8 from due),
+    (select count(*) from put_off)

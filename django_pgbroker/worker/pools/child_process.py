@@ -11,11 +11,11 @@ from contextlib import suppress
 
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.worker.child_frames import Frame, FrameReader, pack, pack_claims
-from django_pgbroker.worker.child_page import ChildPage, Occupation, make_page_file
+from django_pgbroker.worker.children.child_frames import Frame, FrameReader, pack, pack_claims
+from django_pgbroker.worker.children.child_page import ChildPage, Occupation, make_page_file
 
 _READ_BYTES = 262_144
-_PROGRAM = "django_pgbroker.worker.child"
+_PROGRAM = "django_pgbroker.worker.children.child"
 
 
 class ChildProcess:

@@ -14,10 +14,13 @@ from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.domain.verdicts import interrupt, judge_child_death, release
-from django_pgbroker.worker.child_frames import ChildBrief, Frame, pack_object, unpack_completed, unpack_object
-from django_pgbroker.worker.executor import Directory, tell_verdict
-from django_pgbroker.worker.handler_heartbeats import HandlerHeartbeats
-from django_pgbroker.worker.link import JobLink
+from django_pgbroker.registry import choose_retry_policy
+from django_pgbroker.runtime.quarantine_rule import deaths_before_quarantine
+from django_pgbroker.worker.children.child_frames import ChildBrief, Frame, pack_object, unpack_completed, unpack_object
+from django_pgbroker.worker.handlers.executor import Directory
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.handlers.verdict_log import tell_verdict
 from django_pgbroker.worker.pools.child_process import ChildProcess
 from django_pgbroker.worker.pools.nursery import Nursery
 from django_pgbroker.worker.pools.pool import Running
@@ -358,7 +361,14 @@ class ChildPool:
             return
         ran = int((time.monotonic() - begun_at) * 1_000_000)
         job_type = self._directory.job_types[claim.job_type_id]
-        verdict = judge_child_death(claim, child.describe_end(), ran, job_type.retry_policy)
-        if verdict.next_state is JobState.DEAD:
-            tell_verdict(job_type, claim, verdict)
+        verdict = judge_child_death(
+            claim,
+            child.describe_end(),
+            ran,
+            choose_retry_policy(job_type, claim.headers),
+            job_type=job_type.name,
+            quarantine_after=deaths_before_quarantine(job_type.name),
+        )
+        if verdict.next_state in (JobState.DEAD, JobState.PARKED):
+            tell_verdict(job_type, claim, verdict, queue=self._directory.queues.get(claim.queue_id))
         self._deliver(verdict)

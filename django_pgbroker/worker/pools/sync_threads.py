@@ -16,9 +16,9 @@ from typing import Any, NamedTuple
 from django.db import connections
 
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.worker.forks import end_fork
-from django_pgbroker.worker.hygiene import OpenTransaction, drop_dead_connections, settle_connections
-from django_pgbroker.worker.interruption import Interruptible
+from django_pgbroker.worker.handlers.forks import end_fork
+from django_pgbroker.worker.handlers.hygiene import OpenTransaction, drop_dead_connections, settle_connections
+from django_pgbroker.worker.handlers.interruption import Interruptible
 from django_pgbroker.worker.pools.statements import StatementCanceller
 
 #: The lease token of the job that this code belongs to; 0 is none.
@@ -40,6 +40,10 @@ class _Seat:
         self.region = Interruptible()
         self.token = 0
         self.is_touched = False
+
+    def is_in(self, token: int) -> bool:
+        """Whether the thread is in a call of this job."""
+        return self.token == token
 
 
 class _SyncThread:
@@ -196,18 +200,17 @@ class SyncThreads:
             self._throw(seat, token, _ENDED)
 
     def _threads_in(self, token: int) -> list[_SyncThread]:
-        return [each for each in (*self._homes, *self._others) if each.seat is not None and each.seat.token == token]
+        return [each for each in (*self._homes, *self._others) if each.seat is not None and each.seat.is_in(token)]
 
     def cancel_statements(self, token: int) -> None:
         """End the statements that this job waits for; may take some seconds."""
         for thread in self._threads_in(token):
             if (seat := thread.seat) is not None:
-                seat.region.run_inside(partial(self._cancel, seat, token))
+                seat.region.run_inside(partial(self._cancel, seat), partial(seat.is_in, token))
 
-    def _cancel(self, seat: _Seat, token: int, thread_id: int) -> None:
-        if seat.token == token:
-            seat.is_touched = True
-            self._statements.cancel(thread_id)
+    def _cancel(self, seat: _Seat, thread_id: int) -> None:
+        seat.is_touched = True
+        self._statements.cancel(thread_id)
 
     def throw(self, token: int, stop: Stop) -> None:
         """Raise ``JobStopped`` in what this job runs in threads."""
@@ -216,7 +219,7 @@ class SyncThreads:
 
     def _throw(self, seat: _Seat | None, token: int, stop: Stop) -> None:
         if seat is not None:
-            seat.region.throw(stop, is_due=lambda: seat.token == token)
+            seat.region.throw(stop, partial(seat.is_in, token))
 
     @property
     def hung_count(self) -> int:

@@ -3,15 +3,18 @@
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import batched, groupby
+from operator import attrgetter
 from queue import SimpleQueue
+from types import MappingProxyType
 
 from django.db import connections
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import Stop
-from django_pgbroker.worker.interruption import Interruptible
+from django_pgbroker.worker.handlers.interruption import Interruptible
 from django_pgbroker.worker.pools.pool import Running
 from django_pgbroker.worker.pools.statements import StatementCanceller
 
@@ -22,6 +25,12 @@ class _Slot:
     def __init__(self, number: int) -> None:
         self.number = number
         self.region = Interruptible()
+        #: Whether another thread has its number, because a handler hangs in this one.
+        self.is_left = False
+
+
+class _Bundle(list[ClaimedJob]):
+    """Claims for one call of a chunked handler."""
 
 
 class ThreadPool:
@@ -31,6 +40,8 @@ class ThreadPool:
         capacity: how many handlers run at once.
         execute: runs a claim, throwing into the region as long as its handler runs is allowed; must not raise.
         deliver: takes the verdict; called in the thread of the handler.
+        execute_chunk: runs several claims of one job type in one call, and answers a verdict for each.
+        chunks: by the ids of job types whose handlers take several jobs: how many at most.
     """
 
     kind = ExecutorKind.THREAD
@@ -40,11 +51,15 @@ class ThreadPool:
         capacity: int,
         execute: Callable[[ClaimedJob, Interruptible], Verdict],
         deliver: Callable[[Verdict], None],
+        execute_chunk: Callable[[Sequence[ClaimedJob], Interruptible], list[Verdict]] = lambda _claims, _region: [],
+        chunks: Mapping[int, int] = MappingProxyType({}),
     ) -> None:
         self.capacity = capacity
         self._execute = execute
         self._deliver = deliver
-        self._backlog: deque[ClaimedJob] = deque()
+        self._execute_chunk = execute_chunk
+        self._chunks = chunks
+        self._backlog: deque[ClaimedJob | _Bundle] = deque()
         self._bell: SimpleQueue[bool] = SimpleQueue()
         #: What runs, by token. Whoever takes an entry out has the say about this claim: its thread, or who abandons it.
         self._running: dict[int, tuple[ClaimedJob, float, _Slot]] = {}
@@ -93,24 +108,33 @@ class ThreadPool:
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
         """Add claims to the backlog."""
-        self._backlog.extend(claims)
+        items = list(self._bundle(claims)) if self._chunks else claims
+        self._backlog.extend(items)
         # A slot that is busy will find the backlog by itself; a bell too many only makes one look in vain.
-        for _ in range(min(len(claims), len(self._threads))):
+        for _ in range(min(len(items), len(self._threads))):
             self._bell.put(True)
+
+    def _bundle(self, claims: Sequence[ClaimedJob]) -> Iterator[ClaimedJob | _Bundle]:
+        for type_id, group in groupby(claims, key=attrgetter("job_type_id")):
+            if size := self._chunks.get(type_id):
+                yield from map(_Bundle, batched(group, size))
+            else:
+                yield from group
 
     def take_back(self) -> list[ClaimedJob]:
         """Empty the backlog: these claims have not begun and never will here."""
-        claims = []
+        claims: list[ClaimedJob] = []
         while self._backlog:
             try:
-                claims.append(self._backlog.pop())
+                item = self._backlog.pop()
             except IndexError:
                 break
+            claims += reversed(item) if isinstance(item, _Bundle) else [item]
         return claims
 
     @property
     def backlog_size(self) -> int:
-        """Claims that wait for a slot."""
+        """Claims that wait for a slot; those of one call count as one."""
         return len(self._backlog)
 
     @property
@@ -132,15 +156,24 @@ class ThreadPool:
         if (entry := self._running.get(lease_token)) is None:
             return
         region = entry[2].region
+
+        def is_due() -> bool:
+            # by now its slot may run the next job, whose statement is none of ours
+            return self._running.get(lease_token) is entry
+
         if is_last_call:
-            region.throw(stop)
-        self._statements.cancel_inside(region)
+            region.throw(stop, is_due)
+        self._statements.cancel_inside(region, is_due)
 
     def abandon(self, lease_token: int) -> bool:
         """Leave the handler to itself; its slot gets another thread."""
         if (entry := self._running.pop(lease_token, None)) is None:
             return False
-        number = entry[2].number
+        slot = entry[2]
+        if slot.is_left:
+            return True
+        slot.is_left = True
+        number = slot.number
         self._abandoned.append(self._threads[number])
         self._threads[number] = self._make_thread(number)
         self._threads[number].start()
@@ -165,6 +198,10 @@ class ThreadPool:
                 if self._bell.get():
                     continue
                 break
+            if isinstance(claim, _Bundle):
+                if not self._run_bundle(claim, slot):
+                    break
+                continue
             token = claim.lease_token
             running[token] = (claim, time.monotonic(), slot)
             verdict = self._execute(claim, region)
@@ -172,3 +209,28 @@ class ThreadPool:
                 break
             self._deliver(verdict)
         connections.close_all()
+
+    def _run_bundle(self, bundle: _Bundle, slot: _Slot) -> bool:
+        """Run one call of a chunked handler; whether the slot is still this thread's."""
+        self._fill(bundle)
+        began_at = time.monotonic()
+        self._running.update({claim.lease_token: (claim, began_at, slot) for claim in bundle})
+        verdicts = self._execute_chunk(bundle, slot.region)
+        own = [verdict for verdict in verdicts if self._running.pop(verdict.lease_token, None) is not None]
+        for verdict in own:
+            self._deliver(verdict)
+        return len(own) == len(verdicts)
+
+    def _fill(self, bundle: _Bundle) -> None:
+        """Take what stands behind it and fits into the same call."""
+        type_id = bundle[0].job_type_id
+        while len(bundle) < self._chunks[type_id]:
+            try:
+                following = self._backlog.popleft()
+            except IndexError:
+                return
+            room = self._chunks[type_id] - len(bundle)
+            if not isinstance(following, _Bundle) or following[0].job_type_id != type_id or len(following) > room:
+                self._backlog.appendleft(following)
+                return
+            bundle += following

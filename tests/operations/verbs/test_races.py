@@ -75,9 +75,12 @@ RACERS = {
     JobState.PARKED: [verb("release_jobs"), expire, verb("cancel_jobs", **WHO)],
     JobState.BLOCKED: [expire, verb("cancel_jobs", **WHO)],
     JobState.RUNNING: [complete, retry_later, die],
-    JobState.DEAD: [verb("discard_jobs", **WHO), verb("redrive_jobs", keep_attempts=False, timeout_seconds=60)],
-    JobState.CANCELLED: [verb("redrive_jobs", keep_attempts=True, timeout_seconds=60)],
-    JobState.EXPIRED: [verb("redrive_jobs", keep_attempts=True, timeout_seconds=60)],
+    JobState.DEAD: [
+        verb("discard_jobs", **WHO),
+        verb("redrive_jobs", keep_attempts=False, timeout_seconds=60, is_revival=False),
+    ],
+    JobState.CANCELLED: [verb("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
+    JobState.EXPIRED: [verb("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
 }
 
 #: Where a racer leaves the job.

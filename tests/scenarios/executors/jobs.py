@@ -10,7 +10,7 @@ from multiprocessing import get_context
 from asgiref.sync import sync_to_async
 from django.db import connection
 
-from django_pgbroker import Constant, current_job, job
+from django_pgbroker import CircuitBreaker, Constant, current_job, job
 from tests.scenarios.jobs import LIMIT_SECONDS, execute, tell
 
 
@@ -132,3 +132,16 @@ async def come_back_loop(ends):
         await sync_to_async(tell)("done")
     elif ends == "raises":
         raise RuntimeError("in the fork")
+
+
+@job("scenario.guarded", retry=Constant(0), max_attempts=20, breaker=CircuitBreaker(failures=2, open_for=1))
+def guarded():
+    """Fails until the gate ``healthy`` is open; with ``deadly`` open it kills the first process that runs it."""
+    tell("begun")
+    is_deadly = execute("select 1 from gate where name = 'deadly'")
+    if is_deadly and not execute("select 1 from effect where what = 'killed'"):
+        tell("killed")
+        os.kill(os.getpid(), signal.SIGKILL)
+    if not execute("select 1 from gate where name = 'healthy'"):
+        raise ConnectionError("refused")
+    tell("done")

@@ -12,6 +12,7 @@ from example_project.documents.database import DatabaseUnusable
 from example_project.documents.demonstration import Demonstration, Result
 from example_project.documents.ingest import STANDARD_LIBRARY, UnusableFolder
 from example_project.documents.management.numbers import at_least_one
+from example_project.documents.repair import Repair
 from example_project.documents.stopping import StopAsked, stop_on_signals
 from example_project.documents.web import PortTaken
 
@@ -41,9 +42,9 @@ class Command(BaseCommand):
                 demonstration = Demonstration(folder, limit, concurrency, self.say)
 
                 def stay(result: Result) -> None:
-                    self.summarise(result.report)
+                    self.summarise(result.report, result.repair)
                     if not once:
-                        self.say("The worker and the web server go on. Ctrl-C stops everything.")
+                        self.say("The worker, the web server and the schedules go on. Ctrl-C stops everything.")
                         demonstration.run_on()
 
                 result = demonstration.run(after=stay)
@@ -58,22 +59,23 @@ class Command(BaseCommand):
         self.stdout.write(line)
         self.stdout.flush()
 
-    def summarise(self, report: Report) -> None:
+    def summarise(self, report: Report, repair: Repair) -> None:
         self.say(f"{'':12}{'files':>10}{'lines':>12}{'tokens':>12}")
         for name, totals in (("jobs", report.by_jobs), ("plain loop", report.by_plain_loop)):
             self.say(f"{name:12}{totals.files:>10,}{totals.lines:>12,}{totals.tokens:>12,}")
         self.say(
             f"{report.retried} jobs succeeded on a retry; {report.dead} dead letters for {report.broken} broken files"
         )
-        for complaint in report.complaints[:COMPLAINTS_SHOWN]:
+        self.say(f"{repair.redriven} of them redriven by group after a fix: {repair.completed} completed")
+        complaints = [*report.complaints, *repair.complaints]
+        for complaint in complaints[:COMPLAINTS_SHOWN]:
             self.say(f"WRONG: {complaint}")
-        if len(report.complaints) > COMPLAINTS_SHOWN:
-            self.say(f"WRONG: and {len(report.complaints) - COMPLAINTS_SHOWN} more")
+        if len(complaints) > COMPLAINTS_SHOWN:
+            self.say(f"WRONG: and {len(complaints) - COMPLAINTS_SHOWN} more")
 
     def conclude(self, result: Result) -> None:
-        report = result.report
-        self.say(
-            f"demo: {report.completed} completed, {report.dead} dead, {report.lost} lost in {result.seconds:.1f} s"
-        )
-        if report.complaints or report.lost:
+        report, repair = result.report, result.repair
+        completed, dead = report.completed + repair.completed, report.dead - repair.completed
+        self.say(f"demo: {completed} completed, {dead} dead, {report.lost} lost in {result.seconds:.1f} s")
+        if report.complaints or repair.complaints or report.lost:
             sys.exit(1)

@@ -8,6 +8,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 from example_project.documents.ingest import UnusableFolder, find_sources, ingest
 from example_project.documents.management.numbers import at_least_one
 from example_project.documents.models import Batch
+from example_project.documents.summary import open_folders, seal_folders
 
 
 class Command(BaseCommand):
@@ -23,5 +24,9 @@ class Command(BaseCommand):
         except UnusableFolder as error:
             raise CommandError(str(error)) from error
         batch = Batch.objects.create(folder=str(folder))
-        jobs = sum(len(job_ids) for job_ids in ingest(batch, paths))
-        self.stdout.write(f"{batch}: {len(paths)} files, {jobs} jobs enqueued")
+        groups = open_folders(batch, paths)
+        jobs = sum(len(job_ids) for job_ids in ingest(batch, paths, groups))
+        summary = seal_folders(batch, groups)
+        self.stdout.write(
+            f"{batch}: {len(paths)} files, {jobs} jobs enqueued; job {summary.id} adds up {len(groups)} folders"
+        )

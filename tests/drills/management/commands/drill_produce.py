@@ -6,6 +6,7 @@ from django.core.management.base import BaseCommand
 from django.db import DatabaseError, InterfaceError, connection
 
 from tests.drills.jobs import work
+from tests.scenarios.jobs import execute
 
 
 class Command(BaseCommand):
@@ -16,12 +17,13 @@ class Command(BaseCommand):
     def add_arguments(self, parser):
         parser.add_argument("--count", type=int, required=True)
         parser.add_argument("--milliseconds", type=int, default=0, help="how long each job works")
+        parser.add_argument("--gate", help="go on after them until the test has opened this gate")
         parser.add_argument("--seconds", type=float, default=60, help="give up after this long")
 
-    def handle(self, *, count, milliseconds, seconds, **options):
+    def handle(self, *, count, milliseconds, gate, seconds, **options):
         until = time.monotonic() + seconds
         left = count
-        while left and time.monotonic() < until:
+        while time.monotonic() < until and (left > 0 or is_closed(gate)):
             try:
                 handle = work.enqueue(milliseconds=milliseconds)
             except (DatabaseError, InterfaceError):
@@ -30,4 +32,9 @@ class Command(BaseCommand):
                 continue
             self.stdout.write(f"job {handle.id}")
             left -= 1
-        self.stdout.write("produced everything" if not left else f"{left} jobs were not produced")
+        self.stdout.write("produced everything" if left <= 0 else f"{left} jobs were not produced")
+
+
+def is_closed(gate):
+    """Whether there is such a gate and the test has not opened it yet."""
+    return gate is not None and not execute("select 1 from gate where name = %s", gate)

@@ -1,0 +1,1 @@
+"""Screens of error groups, breakers and job types."""

@@ -1,0 +1,97 @@
+"""The filters beside the list of errors, and that of dead letters by their error."""
+
+from typing import Any
+
+from django.contrib.admin import ModelAdmin, SimpleListFilter
+from django.contrib.admin.options import IncorrectLookupParameters
+from django.db.models import OuterRef, Q, QuerySet, Subquery
+from django.http import HttpRequest
+
+from django_pgbroker.admin.display import is_key
+from django_pgbroker.admin.filters import JobTypeFilter, QueueFilter, SwitchFilter
+from django_pgbroker.admin.job_sections import shorten_error
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
+from django_pgbroker.models import ErrorGroup, ErrorGroupMember
+
+#: So many errors with dead letters are offered beside the list of these; others work in a link.
+_OFFERED = 20
+
+
+class DeadFilter(SwitchFilter):
+    """By whether there are dead letters."""
+
+    title = "dead letters"
+    parameter_name = "dead"
+    condition = Q(dead_count__gt=0)
+    words = ("some", "none")
+
+
+class MutedFilter(SwitchFilter):
+    """By whether it alarms nobody."""
+
+    title = parameter_name = "muted"
+    condition = Q(muted_at__isnull=False)
+    words = ("muted", "not muted")
+
+
+class QuarantinedFilter(SwitchFilter):
+    """By whether its jobs are kept apart."""
+
+    title = parameter_name = "quarantined"
+    condition = Q(quarantined_at__isnull=False)
+    words = ("in quarantine", "not in quarantine")
+
+
+class _MemberFilter(SimpleListFilter):
+    """By what some member of the group has; mixed in before a filter by name."""
+
+    column: str
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        """The groups with such a member."""
+        chosen = self.value()
+        if chosen is None:
+            return queryset
+        if not is_key(chosen):
+            raise IncorrectLookupParameters(f"{chosen!r} is no {self.title}")
+        members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("fingerprint"), **{self.column: int(chosen)})
+        # EXISTS would become a join, which reads the members of all groups; a value is looked up for each row
+        found: QuerySet[Any, Any] = queryset.alias(member=Subquery(members.values("pk")[:1]))
+        return found.filter(member__isnull=False)
+
+
+class MemberQueueFilter(_MemberFilter, QueueFilter):
+    """By the queue of a job that failed by it."""
+
+
+class MemberJobTypeFilter(_MemberFilter, JobTypeFilter):
+    """By the type of a job that failed by it."""
+
+
+class FingerprintFilter(SimpleListFilter):
+    """Dead letters by the error that they died of."""
+
+    title = "error"
+    parameter_name = "fingerprint"
+
+    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        """The latest errors with dead letters, and the chosen one."""
+        latest = ErrorGroup.objects.filter(dead_count__gt=0).order_by("-last_seen_at", "-fingerprint")[:_OFFERED]
+        offered = {
+            write_fingerprint(number): shorten_error(error_class, message, 40)
+            for number, error_class, message in latest.values_list("fingerprint", "error_class", "message")
+        }
+        if chosen := request.GET.get(self.parameter_name):
+            offered.setdefault(chosen, chosen)
+        return list(offered.items())
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        """The dead letters of the chosen error."""
+        chosen = self.value()
+        if chosen is None:
+            return queryset
+        try:
+            return queryset.filter(fingerprint=read_fingerprint(chosen))
+        except InvalidOption as error:
+            raise IncorrectLookupParameters(str(error)) from None

@@ -1,0 +1,234 @@
+"""The screen of errors: what is the same fault, how often it was seen, whose jobs it took."""
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from django.contrib import admin, messages
+from django.db.models import Q
+from django.db.models.functions import Left
+from django.http import HttpRequest
+from django.utils.html import format_html, format_html_join
+from django.utils.safestring import SafeString
+
+from django_pgbroker.admin.act import Act
+from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.audit_sections import audit_sections
+from django_pgbroker.admin.display import (
+    NOTHING,
+    badge,
+    breakable,
+    exact_moment,
+    link,
+    list_link,
+    moment,
+)
+from django_pgbroker.admin.failures import error_acts
+from django_pgbroker.admin.failures.error_filters import (
+    DeadFilter,
+    MemberJobTypeFilter,
+    MemberQueueFilter,
+    MutedFilter,
+    QuarantinedFilter,
+)
+from django_pgbroker.admin.job_sections import shorten_error
+from django_pgbroker.admin.keyset import Key, KeysetChangeList
+from django_pgbroker.admin.offers import offers
+from django_pgbroker.admin.screen import Rows
+from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
+from django_pgbroker.domain.instants import from_microseconds, to_microseconds
+from django_pgbroker.models import DeadLetter, ErrorGroup, Job, Queue
+from django_pgbroker.operations.audit_log import AuditQuery
+from django_pgbroker.operations.failures.error_groups import SHOWN_MEMBERS, find_error
+
+
+class ErrorGroupChangeList(KeysetChangeList):
+    """Paged by the time at which groups were seen last; a position has it in microseconds."""
+
+    def _key_of(self, row: Any) -> Key:
+        return (to_microseconds(row.last_seen_at), row.fingerprint)
+
+    def _beyond(self, key: Key, direction: str) -> Q:
+        when: Any = from_microseconds(key[0])
+        return super()._beyond((when, key[1]), direction)
+
+    def _link_older(self, key: Key) -> None:
+        super()._link_older(_in_microseconds(key))
+
+    def _link_newer(self, key: Key) -> None:
+        super()._link_newer(_in_microseconds(key))
+
+
+def _in_microseconds(key: tuple[Any, ...]) -> Key:
+    """The edge of a window is a time still."""
+    lead, *rest = key
+    return (to_microseconds(lead) if isinstance(lead, datetime) else lead, *rest)
+
+
+@admin.register(ErrorGroup)
+@offers(*error_acts.ALL)
+class ErrorGroupScreen(ActingScreen):
+    """Errors, the latest seen first."""
+
+    key = ("last_seen_at", "fingerprint")
+    search_column = "fingerprint"
+    search_fields = ("fingerprint",)
+    search_help_text = "Search takes a fingerprint of 16 hexadecimal digits."
+    list_display = ("number", "error", "seen", "dead", "last_seen", "flags")
+    list_filter = (DeadFilter, MutedFilter, QuarantinedFilter, MemberQueueFilter, MemberJobTypeFilter)
+    list_defer = ("message", "traceback")
+    note = "All that failed by one fault is one error. The latest seen first; counts are a few seconds old."
+    empty_note = "No error so far: every job came through at the first attempt."
+
+    def get_queryset(self, request: HttpRequest) -> Rows:
+        """With the start of the message for the list."""
+        rows: Rows = super().get_queryset(request).annotate(error_start=Left("message", 200))
+        return rows
+
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        """Page by time and fingerprint."""
+        return ErrorGroupChangeList
+
+    def index_serves(self, chosen: Mapping[str, str]) -> bool:
+        """Those with dead letters have an index of their own."""
+        return chosen == {"dead": "1"}
+
+    def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
+        """The error with this fingerprint."""
+        term = search_term.strip().removeprefix("#")
+        if not term:
+            return queryset, False
+        try:
+            return queryset.filter(fingerprint=read_fingerprint(term)), False
+        except InvalidOption:
+            self.message_user(request, str(self.search_help_text), messages.WARNING)
+            return queryset.none(), False
+
+    def phrase_of(self, row: ErrorGroup) -> str:
+        """With its class."""
+        return f"error {write_fingerprint(row.fingerprint)} ({row.error_class or 'unknown'})"
+
+    def short_phrase_of(self, row: ErrorGroup) -> str:
+        """The kind alone: fingerprints are long."""
+        return "this error"
+
+    def remark_on(self, act: Act, row: ErrorGroup) -> str:
+        """How many dead letters there are."""
+        if act not in {error_acts.REDRIVE, error_acts.DISCARD}:
+            return ""
+        return (
+            f"Dead letters when last counted, a few seconds ago: {row.dead_count:,}. More than 2,000 are left to a job "
+            "of the broker itself, which shows how far it is."
+        )
+
+    def heading_of(self, obj: ErrorGroup) -> str:
+        """Its class and message, in one line."""
+        return shorten_error(obj.error_class, obj.message) or f"Error {write_fingerprint(obj.fingerprint)}"
+
+    @admin.display(description="error")
+    def number(self, group: ErrorGroup) -> SafeString:
+        """Its fingerprint."""
+        return format_html("<code>{}</code>", write_fingerprint(group.fingerprint))
+
+    @admin.display(description="what")
+    def error(self, group: Any) -> str:
+        """Class and message, in one line."""
+        return shorten_error(group.error_class, group.error_start) or NOTHING
+
+    @admin.display(description="seen")
+    def seen(self, group: ErrorGroup) -> str:
+        """How often."""
+        return f"{group.seen_count:,}"
+
+    @admin.display(description="dead")
+    def dead(self, group: ErrorGroup) -> str:
+        """How many dead letters there are."""
+        return f"{group.dead_count:,}"
+
+    @admin.display(description="last seen")
+    def last_seen(self, group: Any) -> SafeString | str:
+        """How long ago."""
+        return moment(group.last_seen_at, group.read_at)
+
+    @admin.display(description="decided")
+    def flags(self, group: ErrorGroup) -> SafeString | str:
+        """What people have decided about it."""
+        decided = (("muted", group.muted_at), ("quarantined", group.quarantined_at), ("noted", group.note))
+        found = [(badge(word),) for word, value in decided if value]
+        return format_html_join(" ", "{}", found) if found else NOTHING
+
+    def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        """Counts, the note, whose jobs, a traceback, what was done."""
+        detail = find_error(obj.fingerprint)
+        sections = [Section("Error", self._facts(obj), text=obj.message, is_prose=True)]
+        if obj.note:
+            sections.append(Section("Note", [("Written by", obj.noted_by or NOTHING)], text=obj.note, is_prose=True))
+        sections += _decisions(obj)
+        sections.append(self._members(detail.members))
+        if obj.traceback:
+            facts = [("Of", exact_moment(obj.sampled_at, obj.read_at))]
+            sections.append(Section("A traceback", facts, text=obj.traceback))
+        if detail.dead_letters and request.user.has_perm("django_pgbroker.view_deadletter"):
+            sections.append(self._dead_letters(detail.dead_letters))
+        acts = audit_sections(self.admin_site, request, AuditQuery(error=obj.fingerprint), obj.read_at)
+        return [*sections, *acts]
+
+    def _facts(self, group: Any) -> list[tuple[str, Any]]:
+        fingerprint = write_fingerprint(group.fingerprint)
+        dead: Any = f"{group.dead_count:,}"
+        if group.dead_count:
+            dead = list_link(self.admin_site, DeadLetter, dead, fingerprint=fingerprint)
+        return [
+            ("Fingerprint", format_html("<code>{}</code>", fingerprint)),
+            ("Class", breakable(group.error_class or NOTHING)),
+            ("Seen", f"{group.seen_count:,} times"),
+            ("Dead letters", dead),
+            ("First seen", exact_moment(group.first_seen_at, group.read_at)),
+            ("Last seen", exact_moment(group.last_seen_at, group.read_at)),
+            ("Latest job", link(self.admin_site, Job, group.last_job_id, f"job {group.last_job_id}")),
+        ]
+
+    def _members(self, members: tuple[Any, ...]) -> Section:
+        rows = [
+            (
+                member.tenant.name,
+                link(self.admin_site, Queue, member.queue_id, member.queue.name),
+                breakable(member.job_type.name),
+                f"{member.seen_count:,}",
+                f"{member.dead_count:,}",
+            )
+            for member in members
+        ]
+        remark = f"The {SHOWN_MEMBERS} most seen." if len(rows) == SHOWN_MEMBERS else ""
+        return Section("Whose jobs", table=Table(("Tenant", "Queue", "Job type", "Seen", "Dead"), rows), remark=remark)
+
+    def _dead_letters(self, jobs: tuple[Any, ...]) -> Section:
+        rows = [
+            (
+                link(self.admin_site, DeadLetter, job.pk, f"job {job.pk}"),
+                breakable(job.job_type.name),
+                job.queue.name,
+                moment(job.finished_at, job.read_at),
+                shorten_error(job.error_class, job.error_message),
+            )
+            for job in jobs
+        ]
+        return Section("Newest dead letters", table=Table(("Job", "Job type", "Queue", "Finished", "Error"), rows))
+
+
+def _decisions(group: Any) -> list[Section]:
+    found = []
+    for title, when, actor, reason in (
+        ("Muted", group.muted_at, group.muted_by, group.mute_reason),
+        ("Quarantined", group.quarantined_at, group.quarantined_by, group.quarantine_reason),
+    ):
+        if when is not None:
+            facts = [
+                ("Since", exact_moment(when, group.read_at)),
+                ("By", actor or NOTHING),
+                ("Reason", reason or NOTHING),
+            ]
+            found.append(Section(title, facts))
+    return found

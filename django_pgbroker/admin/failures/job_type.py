@@ -1,0 +1,130 @@
+"""The screen of job types: which are in quarantine, by whom and why, and which breakers guard them."""
+
+from typing import Any, ClassVar
+
+from django.contrib import admin
+from django.db.models import F
+from django.http import HttpRequest
+from django.utils.html import format_html_join
+from django.utils.safestring import SafeString
+
+from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.audit_sections import audit_sections
+from django_pgbroker.admin.display import NOTHING, badge, breakable, exact_moment, link, list_link, moment
+from django_pgbroker.admin.failures import job_type_acts
+from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.offers import offers
+from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.admin.whole_list import WholeChangeList
+from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.states import ParkedReason
+from django_pgbroker.models import Breaker, ErrorGroup, Job, JobType
+from django_pgbroker.operations.audit_log import AuditQuery
+from django_pgbroker.registry import registry
+
+
+@admin.register(JobType)
+@offers(*job_type_acts.ALL)
+class JobTypeScreen(ActingScreen):
+    """Job types, those in quarantine first."""
+
+    whole_order: ClassVar[tuple[Any, ...]] = (F("quarantined_at").desc(nulls_last=True), "name")
+
+    list_display = ("title", "status", "since", "by", "why", "deaths")
+    list_per_page = 1_000
+    search_fields = ()
+    note = "Those in quarantine first. Their jobs wait until somebody releases them."
+    empty_note = "No job type yet: they appear when a worker starts, or with their first job."
+
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        """All on one page."""
+        return WholeChangeList
+
+    def target_of(self, row: JobType) -> str:
+        """Operations call a job type by its name."""
+        return row.name
+
+    def short_phrase_of(self, row: JobType) -> str:
+        """In few words."""
+        return "job type"
+
+    def heading_of(self, obj: JobType) -> str:
+        """Its name."""
+        return f"Job type {obj.name}"
+
+    @admin.display(description="job type")
+    def title(self, row: JobType) -> SafeString:
+        """Its name."""
+        return breakable(row.name)
+
+    @admin.display(description="status")
+    def status(self, row: JobType) -> SafeString:
+        """Whether claims take its jobs."""
+        return badge("quarantined" if row.is_quarantined else "active")
+
+    @admin.display(description="since")
+    def since(self, row: Any) -> SafeString | str:
+        """Since when it has been in quarantine."""
+        return moment(row.quarantined_at, row.read_at)
+
+    @admin.display(description="by")
+    def by(self, row: JobType) -> str:
+        """Who put it there."""
+        return row.quarantined_by or NOTHING
+
+    @admin.display(description="why")
+    def why(self, row: JobType) -> str:
+        """What for."""
+        return row.quarantine_reason or NOTHING
+
+    @admin.display(description="deaths")
+    def deaths(self, row: JobType) -> str:
+        """How often its handlers died with their process lately."""
+        return f"{row.death_count:,}" if row.death_count else NOTHING
+
+    def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        """Quarantine, deaths, breakers, and the way to its jobs."""
+        facts = [
+            ("Status", self.status(obj)),
+            ("Declared by this code", "yes" if registry.knows(obj.name) else "no"),
+            ("Deaths counted", self.deaths(obj)),
+            ("Counted since", exact_moment(obj.deaths_since, obj.read_at)),
+            ("Live jobs", list_link(self.admin_site, Job, "those that wait or run", job_type=obj.pk)),
+            ("Created", exact_moment(obj.created_at, obj.read_at)),
+        ]
+        sections = [Section("Job type", facts)]
+        if obj.is_quarantined:
+            quarantine = [
+                ("Since", exact_moment(obj.quarantined_at, obj.read_at)),
+                ("By", self.by(obj)),
+                ("Why", self.why(obj)),
+            ]
+            sections.append(Section("Quarantine", quarantine))
+        sections.append(self._breakers(obj))
+        return sections + audit_sections(self.admin_site, request, AuditQuery(job_type=obj.name), obj.read_at)
+
+    def _breakers(self, job_type: JobType) -> Section:
+        guarding = [each for each in Breaker.objects.order_by("name") if job_type.pk in each.job_type_ids]
+        rows = [
+            (link(self.admin_site, Breaker, each.pk, each.name), badge(BreakerState(each.state).label))
+            for each in guarding
+        ]
+        table = Table(("Breaker", "State"), rows)
+        return Section("Guarded by", table=table if rows else None, remark="" if rows else "No breaker.")
+
+
+def describe_bars(site: Any, job: Job) -> SafeString:
+    """Links to what a parked job waits for: a job type or an error in quarantine, or the breakers that hold it back."""
+    if job.parked_reason == ParkedReason.BREAKER:
+        links = [
+            (link(site, Breaker, each.pk, f"breaker {each.name}"),)
+            for each in Breaker.objects.filter(state__gt=0).order_by("name")
+            if job.job_type_id in each.job_type_ids or each.queue_id == job.queue_id
+        ]
+    elif job.parked_on == -job.job_type_id:
+        links = [(link(site, JobType, job.job_type_id, f"job type {job.job_type.name}"),)]
+    else:
+        fingerprint = -(job.parked_on or 0)
+        links = [(link(site, ErrorGroup, fingerprint, f"error {write_fingerprint(fingerprint)}"),)]
+    return format_html_join(", ", "{}", links)

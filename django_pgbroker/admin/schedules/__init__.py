@@ -1,0 +1,1 @@
+"""Screens of schedules and their occurrences."""

@@ -1,0 +1,168 @@
+"""The screen of schedules: what runs when, how it stands, what comes next, and buttons for all that can be done."""
+
+from typing import Any, ClassVar
+
+from django.contrib import admin, messages
+from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
+from django.http import HttpRequest, HttpResponse
+from django.utils.html import format_html, format_html_join
+from django.utils.safestring import SafeString
+
+from django_pgbroker.admin.act import Act
+from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.choice import choose_named, describe_gone
+from django_pgbroker.admin.confirmation import CONFIRMED, confirm_or_carry_out
+from django_pgbroker.admin.display import NOTHING, breakable, is_key, link, moment
+from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.offers import offers
+from django_pgbroker.admin.schedules import schedule_acts
+from django_pgbroker.admin.schedules.schedule_filters import (
+    OwnerFilter,
+    ScheduledTypeFilter,
+    ScheduleStateFilter,
+    TenantFilter,
+)
+from django_pgbroker.admin.schedules.schedule_pages import with_schedule_pages
+from django_pgbroker.admin.schedules.schedule_sections import (
+    is_active,
+    outcome_badge,
+    owner_words,
+    schedule_sections,
+    standing_badge,
+    wall_time,
+)
+from django_pgbroker.admin.screen import Rows
+from django_pgbroker.admin.section import Section
+from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.schedules.occurrence_states import Cause
+from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
+from django_pgbroker.models import Schedule
+from django_pgbroker.operations.schedules.schedule_overview import ScheduleOverview, overview_schedules
+
+
+class ScheduleChangeList(KeysetChangeList):
+    """With what the definitions say, and what became of the latest occurrences."""
+
+    def get_results(self, request: HttpRequest) -> None:
+        """Read the page, then the occurrences of all of it at once."""
+        super().get_results(request)
+        for overview in overview_schedules(self.result_list):
+            overview.schedule.overview = overview
+
+
+@admin.register(Schedule)
+@with_schedule_pages
+@offers(*schedule_acts.ALL)
+class ScheduleScreen(ActingScreen):
+    """Schedules, the newest first."""
+
+    search_fields: ClassVar[tuple[str, ...]] = ("name",)
+    search_help_text = "Search takes the beginning of a name, or a number."
+    list_display = ("title", "state", "due", "next_due", "last")
+    # the link is on the name alone
+    list_display_links = None
+    list_filter = (ScheduleStateFilter, OwnerFilter, TenantFilter, ScheduledTypeFilter)
+    note = "What runs again and again, the newest schedule first. Times of day are by the clock of each schedule."
+    empty_note = "No schedule so far: create one here, or see `@job(schedule=…)`."
+
+    def get_queryset(self, request: HttpRequest) -> Rows:
+        """With the tenant, read apart as screen.py says."""
+        return super().get_queryset(request).prefetch_related("tenant")
+
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        """With what came of them."""
+        return ScheduleChangeList
+
+    def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
+        """Those whose name begins so, or the one with this number."""
+        term = search_term.strip().replace("\x00", "")
+        if term.startswith("#") and is_key(term[1:]):
+            return queryset.filter(pk=int(term[1:])), False
+        return (queryset.filter(name__startswith=term) if term else queryset), False
+
+    def serves_search(self, term: str) -> bool:
+        """A number is found by an index; the beginning of a name among a bounded number of schedules."""
+        return term.strip().startswith("#")
+
+    def act_on_selection(self, request: HttpRequest, act: Act) -> HttpResponse | None:
+        """The action on the schedules with a tick."""
+        ids = sorted({int(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME) if is_key(each)})
+        ids = ids[: self.list_per_page]
+        rows = list(self.get_queryset(request).filter(pk__in=ids).order_by("pk"))
+        gone = len(ids) - len(rows)
+        if gone and (CONFIRMED in request.POST or not rows):
+            self.message_user(request, describe_gone(gone, "schedule"), messages.WARNING)
+        if not rows:
+            return None
+        choice = choose_named(rows, gone, "schedule", request.get_full_path(), act.name)
+        return confirm_or_carry_out(self, request, act, choice)
+
+    def place_of(self, row: Any) -> dict[str, str]:
+        """Its tenant."""
+        return {"tenant": row.tenant.name}
+
+    def short_phrase_of(self, row: Schedule) -> str:
+        """Names may be long."""
+        return "this schedule"
+
+    def heading_of(self, obj: Schedule) -> str:
+        """Its name."""
+        return f"Schedule {obj.name}"
+
+    @admin.display(description="name")
+    def title(self, schedule: Any) -> SafeString:
+        """What it is called, what runs, and whose it is where that is code."""
+        target = schedule.overview.target
+        under = [breakable(target) if schedule.job_type else target] if target != schedule.name else []
+        under += [owner_words(schedule.owner)] if schedule.owner else []
+        return format_html(
+            "{}{}",
+            link(self.admin_site, Schedule, schedule.pk, breakable(schedule.name)),
+            format_html_join("", '<span class="pgb-under">{}</span>', ((each,) for each in under)),
+        )
+
+    @admin.display(description="state")
+    def state(self, schedule: Any) -> SafeString:
+        """How it stands."""
+        return standing_badge(schedule.overview.standing)
+
+    @admin.display(description="when")
+    def due(self, schedule: Any) -> SafeString:
+        """In words, and as it is written."""
+        overview: ScheduleOverview = schedule.overview
+        if overview.spec is None:
+            return format_html('<span class="pgb-warning">{}</span>', overview.words)
+        written = overview.spec.recurrence.cron or overview.spec.recurrence.zone
+        return format_html('{} <span class="pgb-under">{}</span>', overview.words, written)
+
+    @admin.display(description="next")
+    def next_due(self, schedule: Any) -> SafeString | str:
+        """How far away, and by the clock of the schedule."""
+        spec = schedule.overview.spec
+        if schedule.next_run_at is None or not is_active(schedule) or spec is None:
+            return NOTHING
+        times = [f"{wall_time(schedule.next_run_at)} UTC"]
+        if spec.recurrence.zone != UTC_NAME:
+            times.insert(0, wall_time(schedule.next_run_at, find_zone(spec.recurrence.zone)))
+        return format_html(
+            "{} {}",
+            moment(schedule.next_run_at, schedule.read_at),
+            format_html_join("", '<span class="pgb-under">{}</span>', ((each,) for each in times)),
+        )
+
+    @admin.display(description="last")
+    def last(self, schedule: Any) -> SafeString | str:
+        """What became of the latest occurrence, and how late it was made."""
+        last = schedule.overview.last
+        if last is None:
+            return NOTHING
+        late = last.latency.total_seconds() if last.cause is Cause.DUE else 0
+        words = f"{describe_seconds(late)} late" if late >= 1 else ""
+        return format_html(
+            '{} <span class="pgb-under">{}</span><span class="pgb-under">{}</span>',
+            outcome_badge(last), moment(last.run.scheduled_for, schedule.read_at), words,
+        )  # fmt: skip
+
+    def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        """How it stands, what it does and when, what came of it."""
+        return schedule_sections(self.admin_site, request, obj)

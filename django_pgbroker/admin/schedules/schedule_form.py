@@ -1,0 +1,267 @@
+"""The form of a schedule: what runs, when, and by which policies. Every mistake is said at its field."""
+
+import json
+from collections.abc import Iterable, Mapping
+from datetime import datetime, timedelta
+from typing import Any
+
+from django import forms
+from django.utils import timezone
+
+from django_pgbroker.admin.act_forms import LONGEST_LIST, list_queues, offer_names
+from django_pgbroker.admin.schedules.schedule_fields import GROUPS, Group, ScheduleFields
+from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_span, write_time
+from django_pgbroker.admin.schedules.schedule_words import DAY_RULES
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import (
+    InvalidArguments,
+    InvalidOption,
+    InvalidPayload,
+    InvalidSchedule,
+    PgbrokerError,
+    ScheduleExists,
+    UnknownQueue,
+)
+from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.domain.options import read_required_text
+from django_pgbroker.domain.schedules.job_plan import JOB_WORDS
+from django_pgbroker.domain.schedules.misfire import (
+    DEFAULT_CATCH_UP_COUNT,
+    DEFAULT_CATCH_UP_WINDOW,
+    DEFAULT_GRACE,
+)
+from django_pgbroker.domain.schedules.schedule_spec import WHEN_WORDS, WORDS, ScheduleSpec, read_schedule
+from django_pgbroker.domain.schedules.time_zones import UTC_NAME, list_zones
+from django_pgbroker.models import Tenant
+from django_pgbroker.operations.enqueue_by_hand import is_for_hands
+from django_pgbroker.operations.enqueue_form import OTHER_ARGUMENTS, list_fields
+from django_pgbroker.operations.schedules.occurrences import check_target
+from django_pgbroker.registry import registry
+
+#: Stands for what runs while the rest is checked.
+_ANY_JOB = "pgbroker_any"
+
+_TIMES = ("at", "anchor", "start", "end")
+_SPANS = ("every", "jitter", "grace", "catch_up_window", "timeout", "expires", "deadline")
+_JSON = ("arguments", "run_group")
+
+#: What errors call the parts of an expression.
+_CRON_FIELDS = ("cron", "cron, every, at", "second", "minute", "hour", "day of month", "month", "day of week")
+
+
+class ScheduleForm(ScheduleFields):
+    """The definition of a schedule.
+
+    Args:
+        subject: the definition to begin with, as the table keeps it; ``None`` begins with the defaults.
+        name: of a schedule that there is; what is new asks for one, and for its tenant.
+        tenant: whose it is, with ``name``.
+    """
+
+    def __init__(self, *args: Any, name: str = "", tenant: str = "", **options: Any) -> None:
+        self.known_name, self.known_tenant = name, tenant
+        super().__init__(*args, **options)
+        if name:
+            for new in ("name", "tenant", "is_enabled"):
+                del self.fields[new]
+
+    def fill(self, subject: Any) -> None:
+        """Offer what there is, and begin with the definition."""
+        given = subject if isinstance(subject, dict) else {}
+        declared = get_settings().queues or {}
+        offer_names(self, "queue", sorted({*list_queues(), *declared}), empty="that of the job type")
+        tenants = Tenant.objects.order_by("name").values_list("name", flat=True)[:LONGEST_LIST]
+        offer_names(self, "tenant", sorted({*tenants, DEFAULT_TENANT}))
+        self.initial["tenant"] = DEFAULT_TENANT
+        known = {each.name for each in registry.all() if is_for_hands(each)}
+        stored = given.get("job")
+        offer_names(self, "job", sorted({*known, *([stored] if isinstance(stored, str) else [])}), empty="none")
+        here = timezone.get_current_timezone_name()
+        self.initial.update(
+            {
+                "tz": here if here in list_zones() else "",
+                "grace": write_span(DEFAULT_GRACE),
+                "catch_up_count": DEFAULT_CATCH_UP_COUNT,
+                "catch_up_window": write_span(DEFAULT_CATCH_UP_WINDOW),
+                **_write_all(given),
+            }
+        )
+        chosen = self.data.get("job") if self.is_bound else self.initial.get("job")
+        if chosen and registry.knows(chosen):
+            self.fields["arguments"].help_text = _describe_arguments(chosen)
+
+    @property
+    def zones(self) -> list[str]:
+        """The places that the field of the zone suggests."""
+        return sorted(list_zones())
+
+    def groups(self) -> list[Group]:
+        """Its fields under headings."""
+        groups = []
+        for title, names, hint, may_fold, has_columns in GROUPS:
+            fields = [self[name] for name in names if name in self.fields]
+            is_folded = may_fold and not any(self._is_touched(field) for field in fields)
+            if fields:
+                groups.append(Group(title, fields, hint, may_fold, is_folded, has_columns))
+        return groups
+
+    def clean(self) -> dict[str, Any]:
+        """The definition, checked as when it is stored."""
+        given: dict[str, Any] = super().clean() or {}
+        for name in _JSON:
+            self._read_field(name, _read_json)
+        zone = given.get("tz")
+        if zone in list_zones():
+            for name in _TIMES:
+                self._read_field(name, lambda text: read_time(text, zone))
+        self._check_when(has_zone=zone in list_zones())
+        self._check_what()
+        return self.cleaned_data
+
+    def clean_name(self) -> str:
+        """One that can be shown.
+
+        Raises:
+            ValidationError: it cannot be.
+        """
+        try:
+            return read_required_text("the name", self.cleaned_data["name"])
+        except InvalidOption as error:
+            raise forms.ValidationError(str(error)) from error
+
+    def definition(self) -> dict[str, Any]:
+        """What was given, in the words of ``read_schedule``."""
+        given = {name: value for name, value in self.cleaned_data.items() if name in WORDS}
+        given["priority"] = _read_priority(given.get("priority") or "")
+        return {name: value for name, value in given.items() if value not in (None, "")}
+
+    def blame(self, error: PgbrokerError) -> None:
+        """Show an error at the field that it is about."""
+        name, words = self._place(error)
+        # of a run group it begins with the name of a job
+        shown = words if name == "run_group" else words[:1].upper() + words[1:]
+        self.add_error(name if name in self.fields else None, shown)
+
+    def _place(self, error: PgbrokerError) -> tuple[str, str]:
+        if isinstance(error, InvalidSchedule):
+            return self._place_word(error)
+        if isinstance(error, InvalidArguments | InvalidPayload):
+            return ("arguments" if self.cleaned_data.get("job") else "run_group"), str(error)
+        if isinstance(error, ScheduleExists):
+            return "name", str(error)
+        if isinstance(error, UnknownQueue):
+            return "queue", str(error)
+        return ("run_group" if self.cleaned_data.get("run_group") else _find_word(str(error))), str(error)
+
+    def _place_word(self, error: InvalidSchedule) -> tuple[str, str]:
+        if error.field == "cron, every, at":
+            return "cron", "give an expression, an interval or a time, and only one of them"
+        if error.field == "cron":
+            return "cron", error.reason
+        if error.field in _CRON_FIELDS:
+            return "cron", str(error)
+        if error.field == "zone":
+            return "tz", error.reason
+        if error.field == "job" and not self.cleaned_data.get("job"):
+            return "job", "choose what runs, or write a run group"
+        if error.field == "job":
+            return _find_word(error.reason), error.reason
+        return (error.field, error.reason) if error.field in self.fields else ("", str(error))
+
+    def _check_when(self, *, has_zone: bool) -> None:
+        """All but what runs; where the zone is none, that is said, and the rest is checked in another one."""
+        if set(self.errors) & {*WHEN_WORDS} - {"tz"}:
+            return
+        given = {name: value for name, value in self.definition().items() if name in WHEN_WORDS}
+        if not has_zone and given.get("tz"):
+            self._attempt({"job": _ANY_JOB, "cron": "0 0 * * *", "tz": given["tz"]})
+        self._attempt({"job": _ANY_JOB, **given, **({} if has_zone else {"tz": UTC_NAME})})
+
+    def _check_what(self) -> None:
+        """What runs, as ``enqueue`` would check it."""
+        if set(self.errors) & {*JOB_WORDS, "run_group"}:
+            return
+        given = {name: value for name, value in self.definition().items() if name not in WHEN_WORDS}
+        spec = self._attempt({**given, "cron": "0 0 * * *", "tz": UTC_NAME})
+        if spec is None:
+            return
+        named = self.cleaned_data.get("name") or self.known_name or "new"
+        try:
+            check_target(spec, self.cleaned_data.get("tenant") or self.known_tenant or DEFAULT_TENANT, named)
+        except PgbrokerError as error:
+            self.blame(error)
+
+    def _attempt(self, definition: dict[str, Any]) -> ScheduleSpec | None:
+        try:
+            return read_schedule(definition)
+        except InvalidSchedule as error:
+            self.blame(error)
+            return None
+
+    def _read_field(self, name: str, read: Any) -> None:
+        text = self.cleaned_data.get(name)
+        if not text:
+            return
+        try:
+            self.cleaned_data[name] = read(text)
+        except forms.ValidationError as error:
+            self.add_error(name, error)
+
+    def _is_touched(self, field: forms.BoundField) -> bool:
+        if field.errors:
+            return True
+        begun = field.value()
+        return begun not in (None, "", False, str(next(iter(DAY_RULES))))
+
+
+def _find_word(reason: str) -> str:
+    """The error of a job begins with the word that is at fault, or is about its type."""
+    return next((word for word in JOB_WORDS if reason.startswith(word)), "job")
+
+
+def _read_priority(text: str) -> int | str | None:
+    """A number where it is one, else the name of a level."""
+    is_number = len(text) < 5 and text.removeprefix("-").isdecimal()
+    return int(text) if is_number else text or None
+
+
+def _read_json(text: str) -> dict[str, Any]:
+    try:
+        found = json.loads(text)
+    except (ValueError, RecursionError) as error:
+        raise forms.ValidationError(f"This is no JSON: {error}") from error
+    if not isinstance(found, dict):
+        raise forms.ValidationError('This is no JSON object: write one as in {"name": "value"}.')
+    return found
+
+
+def _write_all(definition: Mapping[str, Any]) -> dict[str, Any]:
+    """A stored definition as texts; one that cannot be read any more is shown as it is."""
+    zone = str(definition.get("tz", ""))
+    given = {word: value for word, value in definition.items() if word in WORDS and (word, value) != ("jitter", 0)}
+    return {word: _write(word, value, zone) for word, value in given.items()}
+
+
+def _write(word: str, value: Any, zone: str) -> Any:
+    if word in _JSON:
+        return json.dumps(value, indent=2, ensure_ascii=False)
+    if word in _SPANS and isinstance(value, int):
+        return write_span(timedelta(seconds=value))
+    if word in _TIMES:
+        try:
+            return write_time(datetime.fromisoformat(value), zone)
+        except (TypeError, ValueError):
+            return str(value)
+    return value
+
+
+def _describe_arguments(job_type: str) -> str:
+    """Which arguments a handler takes."""
+    fields = list_fields(registry.get(job_type))
+    named = [f"{each.name}{'' if each.is_required else ' (optional)'}" for each in _own(fields)]
+    takes = ", ".join(named) or ("arguments of any name" if fields else "no arguments")
+    return f"A JSON object. {job_type} takes {takes}."
+
+
+def _own(fields: Iterable[Any]) -> list[Any]:
+    return [each for each in fields if each.name != OTHER_ARGUMENTS]

@@ -1,0 +1,100 @@
+"""Spans and times as people write them in the forms of schedules: ``90 s``, ``1 h 30 min``, ``2026-05-05 12:00``."""
+
+import re
+from datetime import UTC, datetime, timedelta
+
+from django import forms
+
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.time_zones import find_zone
+from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR, MissingTime, RepeatedTime, resolve
+
+_UNITS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
+_MEANINGS = {"": 1, "m": 60, "w": 604_800, **_UNITS}
+_PART = re.compile(r"(\d{1,9})\s*([a-z]*)")
+_SPAN = re.compile(rf"(?:{_PART.pattern}\s*)+")
+
+SPAN_HINT = "as in 90 s, 15 min, 6 h, 1 d"
+
+
+class SpanField(forms.CharField):
+    """A span of whole seconds; ``None`` where nothing is written.
+
+    Args:
+        shortest, longest: bounds.
+    """
+
+    def __init__(self, shortest: timedelta, longest: timedelta, **options: object) -> None:
+        self.shortest, self.longest = shortest, longest
+        widget = forms.TextInput(attrs={"autocomplete": "off", "class": "pgb-short"})
+        super().__init__(required=False, widget=widget, max_length=60, **options)  # type: ignore[arg-type]
+
+    def clean(self, value: object) -> int | None:
+        """The seconds.
+
+        Raises:
+            ValidationError: it is no span, or out of its bounds.
+        """
+        text = super().clean(value)
+        if not text:
+            return None
+        seconds = read_span(text)
+        if not self.shortest <= timedelta(seconds=seconds) <= self.longest:
+            bounds = f"from {write_span(self.shortest)} to {write_span(self.longest)}"
+            raise forms.ValidationError(f"Write a span {bounds}.")
+        return seconds
+
+
+def read_span(text: str) -> int:
+    """The seconds of a span as it is written.
+
+    Raises:
+        ValidationError: it is none.
+    """
+    lowered = text.strip().lower()
+    parts = _PART.findall(lowered) if _SPAN.fullmatch(lowered) else []
+    if not parts or any(unit not in _MEANINGS for _, unit in parts):
+        raise forms.ValidationError(f"This is no span: write a number and a unit, {SPAN_HINT}.")
+    return sum(int(number) * _MEANINGS[unit] for number, unit in parts)
+
+
+def write_span(span: timedelta) -> str:
+    """A span, exactly, so that ``read_span`` reads the same: ``1 d 6 h``."""
+    words, seconds = [], int(span.total_seconds())
+    for unit, size in _UNITS.items():
+        number, seconds = divmod(seconds, size)
+        if number:
+            words.append(f"{number} {unit}")
+    return " ".join(words) or "0 s"
+
+
+def read_time(text: str, zone: str) -> datetime:
+    """The instant of a time as it is written: by the clock of the zone, or with an offset of its own.
+
+    Raises:
+        ValidationError: it is none, or the clock shows it never or twice.
+    """
+    try:
+        found = datetime.fromisoformat(text.strip())
+    except ValueError:
+        raise forms.ValidationError("This is no time: write one as in 2026-05-05 12:00.") from None
+    if not FIRST_YEAR <= found.year < LAST_YEAR:
+        raise forms.ValidationError(f"Write a year from {FIRST_YEAR} to {LAST_YEAR - 1}.")
+    if found.utcoffset() is not None:
+        return found.astimezone(UTC)
+    instants = resolve(found, zone, MissingTime.SKIP, RepeatedTime.BOTH)
+    if not instants:
+        raise forms.ValidationError(f"The clock of {zone} jumps over this time: write another one.")
+    if len(instants) > 1:
+        both = " or ".join(write_time(each, zone) for each in instants)
+        raise forms.ValidationError(f"The clock of {zone} shows this time twice: write {both}.")
+    return instants[0]
+
+
+def write_time(instant: datetime, zone: str) -> str:
+    """An instant by the clock of the zone, with its offset; in UTC where there is no such zone any more."""
+    try:
+        local = instant.astimezone(find_zone(zone))
+    except InvalidSchedule:
+        local = instant.astimezone(UTC)
+    return local.isoformat(sep=" ")

@@ -1,0 +1,138 @@
+"""The screen of occurrences: every due instant of a schedule, and what became of it."""
+
+from datetime import UTC, datetime, timedelta
+from typing import Any, ClassVar
+
+from django.contrib import admin
+from django.db.models import Q, QuerySet
+from django.http import HttpRequest
+from django.utils.safestring import SafeString
+
+from django_pgbroker.admin.display import NOTHING, breakable, exact_moment, link
+from django_pgbroker.admin.keyset import Key, KeysetChangeList
+from django_pgbroker.admin.schedules.schedule_filters import CauseFilter, OccurrenceStateFilter, ScheduleFilter
+from django_pgbroker.admin.schedules.schedule_sections import latency_words, made_link, missed_words, outcome_badge
+from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
+from django_pgbroker.admin.section import Section
+from django_pgbroker.models import Schedule, ScheduleRun
+from django_pgbroker.operations.schedules.schedule_history import overview_runs
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_TICK = timedelta(microseconds=1)
+
+#: Behind every instant that a schedule can have.
+_LAST_POSITION = (datetime(3000, 1, 1, tzinfo=UTC) - _EPOCH) // _TICK
+
+
+class OccurrenceChangeList(KeysetChangeList):
+    """All occurrences by their number; those of one schedule by their instants, as the index has them."""
+
+    def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
+        chosen = {name for name in ("schedule", "state", "cause") if request.GET.get(name)}
+        self.is_of_one = chosen == {"schedule"}
+        super().__init__(request, *args, **kwargs)
+
+    def get_ordering(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> list[Any]:
+        """That of the index which serves the filter."""
+        if not self.is_of_one:
+            return super().get_ordering(request, queryset)
+        self.order = ["schedule_id", "scheduled_for"]
+        return [f"-{name}" for name in self.order]
+
+    def get_results(self, request: HttpRequest) -> None:
+        """Read the page, then the jobs and groups of all of it at once."""
+        super().get_results(request)
+        for overview in overview_runs(self.result_list):
+            overview.run.overview = overview
+
+    def _beyond(self, key: Key, direction: str) -> Q:
+        if not self.is_of_one:
+            return super()._beyond(key, direction)
+        return Q(**{f"scheduled_for__{direction}": _EPOCH + min(key[0], _LAST_POSITION) * _TICK})
+
+    def _key_of(self, row: Any) -> Key:
+        return ((row.scheduled_for - _EPOCH) // _TICK,) if self.is_of_one else super()._key_of(row)
+
+
+@admin.register(ScheduleRun)
+class ScheduleRunScreen(ReadOnlyScreen):
+    """Occurrences, the newest first."""
+
+    search_fields: ClassVar[tuple[str, ...]] = ()
+    list_display = ("due", "schedule_link", "outcome", "why", "made", "lateness", "missed")
+    list_filter = (ScheduleFilter, OccurrenceStateFilter, CauseFilter)
+    note = "What schedules have made, missed and skipped, the newest first. The page of a schedule leads to its own."
+    empty_note = "No occurrence so far."
+
+    def get_queryset(self, request: HttpRequest) -> Rows:
+        """With the schedule, read apart as screen.py says."""
+        return super().get_queryset(request).prefetch_related("schedule")
+
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        """With what became of them."""
+        return OccurrenceChangeList
+
+    def index_serves(self, chosen: Any) -> bool:
+        """The occurrences of one schedule are found by an index."""
+        return set(chosen) == {"schedule"}
+
+    def heading_of(self, obj: Any) -> str:
+        """Of what, and when."""
+        schedule = _schedule_of(obj)
+        return f"Occurrence of {schedule.name if schedule else 'a deleted schedule'}, {obj}"
+
+    @admin.display(description="due (UTC)")
+    def due(self, run: ScheduleRun) -> str:
+        """The instant."""
+        return f"{run.scheduled_for:%Y-%m-%d %H:%M:%S}"
+
+    @admin.display(description="schedule")
+    def schedule_link(self, run: Any) -> SafeString | str:
+        """Whose occurrence it is; its schedule may be deleted."""
+        schedule = _schedule_of(run)
+        return link(self.admin_site, Schedule, schedule.pk, breakable(schedule.name)) if schedule else NOTHING
+
+    @admin.display(description="outcome")
+    def outcome(self, run: Any) -> SafeString | str:
+        """What became of it."""
+        return outcome_badge(run.overview)
+
+    @admin.display(description="why")
+    def why(self, run: Any) -> str:
+        """Its cause."""
+        return str(run.overview.cause.label)
+
+    @admin.display(description="made")
+    def made(self, run: Any) -> SafeString | str:
+        """Its job or run group."""
+        return made_link(self.admin_site, run.overview)
+
+    @admin.display(description="so late")
+    def lateness(self, run: Any) -> str:
+        """How long after its instant it was made."""
+        return latency_words(run.overview)
+
+    @admin.display(description="missed")
+    def missed(self, run: Any) -> str:
+        """Those that it stands for."""
+        return missed_words(run.overview)
+
+    def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        """All of it."""
+        [overview] = overview_runs([obj])
+        facts = [
+            ("Schedule", self.schedule_link(obj)),
+            ("Due", exact_moment(obj.scheduled_for, obj.read_at)),
+            ("Outcome", outcome_badge(overview)),
+            ("Why", overview.cause.label),
+            ("Made", made_link(self.admin_site, overview)),
+            ("Noted", exact_moment(obj.created_at, obj.read_at)),
+            ("So late", latency_words(overview)),
+            ("Missed", missed_words(overview)),
+        ]
+        return [Section("Occurrence", facts)]
+
+
+def _schedule_of(run: Any) -> Any:
+    """Its schedule; None where that is deleted, whose occurrences are pruned later."""
+    return getattr(run, "schedule", None)

@@ -1,0 +1,48 @@
+"""The last weeks of a schedule as a calendar: a cell a day, coloured by the worst that happened in it."""
+
+from django.utils.html import format_html, format_html_join
+from django.utils.safestring import SafeString
+
+from django_pgbroker.operations.schedules.schedule_history import HeatStrip, StripDay
+
+#: What a cell says without its colour, by the worst of its day.
+_SIGNS = {"made": "", "failed": "!", "missed": "?", "skipped": "\N{EN DASH}"}
+
+#: Shades of a day by how much of the busiest day it had.
+_SHADES = 3
+
+
+def draw_strip(strip: HeatStrip) -> SafeString:
+    """A column is a week, Monday on top; every cell says in words what its colour says."""
+    most = max((_count(day) for day in strip.days), default=0)
+    # the first cell says in which row it stands, and the others follow
+    first = f" pgb-from-{strip.days[0].day.isoweekday()}"
+    cells = [(_draw_day(day, most, "" if number else first),) for number, day in enumerate(strip.days)]
+    used = {day.worst for day in strip.days}
+    legend = format_html_join(
+        "",
+        '<li><span class="pgb-day pgb-day-{}" aria-hidden="true">{}</span> {}</li>',
+        ((word, sign, word) for word, sign in _SIGNS.items() if word in used),
+    )
+    return format_html(
+        '<ol class="pgb-strip" aria-label="By day, from {} to {}">{}</ol><ul class="pgb-legend">{}</ul>',
+        strip.days[0].day, strip.days[-1].day, format_html_join("", "{}", cells), legend,
+    )  # fmt: skip
+
+
+def _draw_day(day: StripDay, most: int, where: str) -> SafeString:
+    words = f"{day.day:%a} {day.sentence}"
+    if day.worst == "none":
+        return format_html(
+            '<li class="pgb-day{}" title="{}"><span class="pgb-unseen">{}</span></li>', where, words, words
+        )
+    shade = min(1 + _SHADES * _count(day) // (most + 1), _SHADES)
+    return format_html(
+        '<li class="pgb-day pgb-day-{} pgb-shade-{}{}" title="{}"><span aria-hidden="true">{}</span>'
+        '<span class="pgb-unseen">{}</span></li>',
+        day.worst, shade, where, words, _SIGNS[day.worst], words,
+    )  # fmt: skip
+
+
+def _count(day: StripDay) -> int:
+    return day.made + day.missed + day.skipped

@@ -1,0 +1,1 @@
+"""Screens of run groups, dependencies and signals."""

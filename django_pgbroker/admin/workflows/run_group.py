@@ -1,0 +1,171 @@
+"""The screen of run groups: how far each is, what failed it, what waits for it."""
+
+from typing import Any, ClassVar
+
+from django.contrib import admin
+from django.contrib.admin import SimpleListFilter
+from django.db.models import Q
+from django.http import HttpRequest
+from django.utils.html import format_html
+from django.utils.safestring import SafeString
+
+from django_pgbroker.admin.act import Act
+from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.display import NOTHING, is_key, link, moment
+from django_pgbroker.admin.filters import SwitchFilter
+from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.offers import offers
+from django_pgbroker.admin.screen import Rows
+from django_pgbroker.admin.section import Section
+from django_pgbroker.admin.workflows import group_acts
+from django_pgbroker.admin.workflows.edge_words import group_badge, group_bar, group_title, mark_badges
+from django_pgbroker.admin.workflows.group_sections import group_sections
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.models import Job, RunGroup
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.workflows.group_lookup import find_called
+from django_pgbroker.operations.workflows.group_overview import overview_groups
+
+
+class GroupStateFilter(SimpleListFilter):
+    """By state."""
+
+    title = parameter_name = "state"
+
+    def lookups(self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]") -> list[tuple[str, str]]:
+        """The states there are."""
+        return [(str(state.value), state.label) for state in GroupState]
+
+    def queryset(self, request: HttpRequest, queryset: Rows) -> Rows:
+        """The groups in the chosen state."""
+        chosen = self.value()
+        if chosen is None:
+            return queryset
+        return queryset.filter(state=int(chosen)) if is_key(chosen) else queryset.none()
+
+
+class UnsealedFilter(SwitchFilter):
+    """By whether it still takes members."""
+
+    title = "sealing"
+    parameter_name = "unsealed"
+    condition = Q(sealed_at__isnull=True)
+    words = ("unsealed", "sealed")
+
+
+class OverdueFilter(SwitchFilter):
+    """By whether it should have been sealed by now."""
+
+    title = "deadline"
+    parameter_name = "overdue"
+    condition = Q(sealed_at__isnull=True, seal_by__lt=Clock())
+    words = ("overdue", "in time")
+
+
+class TopLevelFilter(SwitchFilter):
+    """By whether it is within another group."""
+
+    title = "level"
+    parameter_name = "top"
+    condition = Q(parent_id__isnull=True)
+    words = ("top level only", "within others only")
+
+
+class RunGroupChangeList(KeysetChangeList):
+    """With the counters of the groups on the page."""
+
+    def get_results(self, request: HttpRequest) -> None:
+        """Read the page, then count for all of it at once."""
+        super().get_results(request)
+        for overview in overview_groups(self.result_list):
+            overview.group.overview = overview
+
+
+@admin.register(RunGroup)
+@offers(*group_acts.ALL)
+class RunGroupScreen(ActingScreen):
+    """Run groups, the newest first."""
+
+    search_fields: ClassVar[tuple[str, ...]] = ("name",)
+    search_help_text = "Search takes a part of the name of a group, in whatever case, or its number."
+    list_display = ("title", "state_badge", "progress_bar", "culprit", "counted", "created")
+    list_filter = (GroupStateFilter, TopLevelFilter, UnsealedFilter, OverdueFilter)
+    note = "Jobs with a common fate, the newest group first. Counts are those of the latest commit; states follow soon."
+    empty_note = "No run group so far: see `with run_group(…)`."
+
+    def get_queryset(self, request: HttpRequest) -> Rows:
+        """With tenant and outer group, read apart as screen.py says."""
+        return super().get_queryset(request).prefetch_related("tenant", "parent")
+
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        """With counters."""
+        return RunGroupChangeList
+
+    def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
+        """The groups with this in their name, or the one of this name or number."""
+        term = search_term.strip()
+        if not term:
+            return queryset, False
+        if not is_key(term.removeprefix("#")):
+            return queryset.filter(name__icontains=term.replace("\x00", "")), False
+        return queryset.filter(pk__in=find_called(term)), False
+
+    def serves_search(self, term: str) -> bool:
+        """A number is found by an index; a part of a name among a bounded number of groups."""
+        return is_key(term.strip().removeprefix("#"))
+
+    @admin.display(description="name")
+    def title(self, group: Any) -> SafeString:
+        """What it is called, short."""
+        return group_title(group)
+
+    def phrase_of(self, row: RunGroup) -> str:
+        """By its name."""
+        return f"run group {row.name}"
+
+    def short_phrase_of(self, row: RunGroup) -> str:
+        """Names may be long."""
+        return "this group"
+
+    def place_of(self, row: Any) -> dict[str, str]:
+        """Its tenant."""
+        return {"tenant": row.tenant.name}
+
+    def remark_on(self, act: Act, row: Any) -> str:
+        """How far it is."""
+        [overview] = overview_groups([row])
+        return f"Of its members: {overview.counts.sentence}, {overview.counts.open:,} open."
+
+    def heading_of(self, obj: RunGroup) -> str:
+        """Its name."""
+        return f"Run group {obj.name}"
+
+    @admin.display(description="state")
+    def state_badge(self, group: Any) -> SafeString:
+        """Its state as a word, and what is to be noticed."""
+        return format_html("{} {}", group_badge(GroupState(group.state)), mark_badges(group.overview))
+
+    @admin.display(description="ended")
+    def progress_bar(self, group: Any) -> SafeString | str:
+        """How much of it has ended."""
+        return group_bar(group.overview)
+
+    @admin.display(description="members")
+    def counted(self, group: Any) -> str:
+        """What they have come to, and what completes the group."""
+        return str(group.overview.sentence)
+
+    @admin.display(description="culprit")
+    def culprit(self, group: Any) -> SafeString | str:
+        """The job that failed it."""
+        job_id = group.overview.counts.culprit_id
+        return link(self.admin_site, Job, job_id, f"job {job_id}") if job_id else NOTHING
+
+    @admin.display(description="created")
+    def created(self, group: Any) -> SafeString | str:
+        """How long ago."""
+        return moment(group.created_at, group.read_at)
+
+    def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        """How far it is, its members, what waits for it, what was done to it."""
+        return group_sections(self.admin_site, request, obj)

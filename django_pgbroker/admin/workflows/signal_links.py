@@ -1,0 +1,39 @@
+"""Where a signal is sent, with its name filled in: for the list of those awaited and for the pages of jobs."""
+
+from urllib.parse import urlencode
+
+from django.contrib.admin import AdminSite
+from django.http import HttpRequest
+from django.urls import NoReverseMatch, reverse
+from django.utils.html import format_html
+from django.utils.safestring import SafeString
+
+from django_pgbroker.domain.verbs import SEND_SIGNAL
+from django_pgbroker.models import Signal
+from django_pgbroker.operations.permissions import may
+
+
+def send_url(site: AdminSite, request: HttpRequest, name: str, tenant: str) -> str:
+    """The address that asks and sends, to be posted to; empty for whom may not, or where the screen is missing."""
+    is_seen = request.user.has_perm("django_pgbroker.view_signal")
+    if not (is_seen and may(request.user, SEND_SIGNAL, tenant=tenant)):
+        return ""
+    try:
+        list_url = reverse(
+            f"admin:{Signal._meta.app_label}_{Signal._meta.model_name}_changelist", current_app=site.name
+        )
+    except NoReverseMatch:
+        return ""
+    return f"{list_url}send/?{urlencode({'name': name, 'tenant': tenant})}"
+
+
+def send_button(site: AdminSite, request: HttpRequest, name: str, tenant: str) -> SafeString:
+    """A button within a page, whose form carries the token."""
+    url = send_url(site, request, name, tenant)
+    if not url:
+        return SafeString("")
+    return format_html(
+        ' <button class="pgb-button" formaction="{}" formmethod="post" aria-label="Send {}">Send…</button>',
+        url,
+        name,
+    )

@@ -1,0 +1,193 @@
+"""What a tick of the scheduler costs beside its own statements; next instants of many schedules; an idle tick."""
+
+import json
+from collections.abc import Callable
+from dataclasses import dataclass
+from datetime import datetime
+from time import perf_counter
+
+from django.db import connections, transaction
+
+from django_pgbroker.bench.errors import BenchError
+from django_pgbroker.bench.handlers import ARGUMENTS
+from django_pgbroker.bench.report import Report, conditions, middle, milliseconds, rounded
+from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
+from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.schedules.occurrences import has_due_schedules
+
+_IDLE_TICKS = 200
+
+#: Places of all kinds: none, an hour, half an hour and two hours of daylight saving.
+_ZONES = ("UTC", "America/New_York", "Europe/Berlin", "Australia/Lord_Howe", "Antarctica/Troll", "Asia/Kathmandu")
+
+_ADD = """
+insert into pgbroker.schedule (tenant_id, name, definition, counts_from)
+select tenant.id, 'bench ' || number, %(definition)s::jsonb, pgbroker.clock()
+from generate_series(1, %(schedules)s::bigint) as number cross join pgbroker.tenant
+where tenant.name = 'default'
+"""
+
+_EMPTY = "truncate pgbroker.schedule_run, pgbroker.job, pgbroker.job_payload, pgbroker.job_name"
+
+#: The present five minutes are due, in each of the first so many schedules.
+_MAKE_DUE = """
+update pgbroker.schedule
+set counts_from = present.at - interval '1 microsecond', next_run_at = present.at, wake_at = pgbroker.clock()
+from (select date_bin('5 minutes', pgbroker.clock(), timestamptz '2000-01-01 00:00+00') as at) as present
+where id <= %(schedules)s::bigint
+"""
+
+_MAKE_IDLE = "update pgbroker.schedule set next_run_at = 'infinity', wake_at = pgbroker.clock() + interval '1 year'"
+
+
+@dataclass(frozen=True, kw_only=True)
+class ScheduleReport(Report):
+    """Milliseconds; ``ratio`` is the time of the bare statements over that of the tick, medians of interleaved pairs.
+
+    ``plan_seconds`` is the time for the next instant of each of ``planned`` schedules, in six zones.
+    """
+
+    schedules: int
+    tick_ms: float
+    floor_ms: float
+    ratio: float
+    planned: int
+    plan_seconds: float
+    idle_p50_ms: float
+    runs: list[dict[str, float]]
+
+    def summary(self) -> str:
+        """The figures in one line for people."""
+        return (
+            f"{self.schedules:,} due schedules made in {self.tick_ms:.0f} ms, their statements alone in "
+            f"{self.floor_ms:.0f}, ratio {self.ratio:.2f} (median of {len(self.runs)} interleaved pairs); next "
+            f"instants of {self.planned:,} in {self.plan_seconds:.2f} s; a tick where nothing is due "
+            f"p50 {self.idle_p50_ms:.2f} ms"
+        )
+
+
+def measure_schedules(
+    alias: str, *, schedules: int, planned: int, runs: int, tell: Callable[[str], None] = lambda _: None
+) -> ScheduleReport:
+    """Have one tick make an occurrence of each schedule, and send the statements that it sent once more, bare.
+
+    Args:
+        alias: its server is used, in a database of its own.
+        schedules: that are due at once, 1,000 at most.
+        planned: schedules whose next instant is worked out, which stand in the table too while nothing is due.
+        runs: pairs; the medians count.
+        tell: given a line after each part.
+
+    Raises:
+        BenchError: a tick made more or fewer jobs than schedules were due.
+    """
+    pairs: list[dict[str, float]] = []
+    with scratch_database(alias) as gateway:
+        _add_schedules(gateway, max(schedules, planned))
+        _tick(alias, gateway, schedules)  # plans, imports, names
+        for number in range(1, runs + 1):
+            statements = _record_tick(alias, gateway, schedules)
+            own, bare = _tick(alias, gateway, schedules), _send_bare(alias, gateway, schedules, statements)
+            pairs.append({"tick_ms": own * 1000, "floor_ms": bare * 1000, "ratio": bare / own})
+            tell(f"run {number}: {own * 1000:,.0f} ms, bare {bare * 1000:,.0f}, ratio {bare / own:.2f}")
+        plan_seconds = _plan(planned, _now(gateway))
+        tell(f"next instants of {planned:,} schedules: {plan_seconds:.2f} s")
+        idle = _time_idle_ticks(gateway)
+        about = conditions(gateway)
+    return ScheduleReport(
+        **about,
+        schedules=schedules,
+        tick_ms=round(middle(pairs, "tick_ms"), 1),
+        floor_ms=round(middle(pairs, "floor_ms"), 1),
+        ratio=round(middle(pairs, "ratio"), 3),
+        planned=planned,
+        plan_seconds=round(plan_seconds, 3),
+        idle_p50_ms=milliseconds(idle, 50),
+        runs=[rounded(pair) for pair in pairs],
+    )
+
+
+def _add_schedules(gateway: Gateway, count: int) -> None:
+    # so long a grace that a slow machine misses nothing
+    words = {"job": JOB_TYPE, "arguments": ARGUMENTS, "cron": "*/5 * * * *", "tz": "UTC", "grace": 86_400}
+    definition = json.dumps(read_schedule(words).as_json())
+    gateway.connection.execute(_ADD, {"definition": definition, "schedules": count}, prepare=False)
+    gateway.connection.execute("analyze pgbroker.schedule", prepare=False)
+
+
+def _make_due(gateway: Gateway, schedules: int) -> None:
+    for command in (_EMPTY, _MAKE_IDLE, "vacuum pgbroker.schedule"):
+        gateway.connection.execute(command, prepare=False)
+    gateway.connection.execute(_MAKE_DUE, {"schedules": schedules}, prepare=False)
+
+
+def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
+    """The seconds of one tick."""
+    _make_due(gateway, schedules)
+    began = perf_counter()
+    tick = make_due_occurrences(alias, MOST_TOGETHER)
+    seconds = perf_counter() - began
+    if tick is None or tick.failed or tick.made < schedules:
+        raise BenchError(f"a tick over {schedules:,} due schedules made {tick and tick.made} jobs; run it again")
+    return seconds
+
+
+def _record_tick(alias: str, gateway: Gateway, schedules: int) -> list[str]:
+    """The statements of one tick as they went to the server, their values in them."""
+    seen: list[str] = []
+
+    def note(execute, sql, params, many, context):  # type: ignore[no-untyped-def]
+        seen.append(context["cursor"].mogrify(sql, params))
+        return execute(sql, params, many, context)
+
+    with connections[alias].execute_wrapper(note):
+        _tick(alias, gateway, schedules)
+    return seen
+
+
+def _send_bare(alias: str, gateway: Gateway, schedules: int, statements: list[str]) -> float:
+    """The seconds of a tick's statements alone."""
+    _make_due(gateway, schedules)
+    began = perf_counter()
+    with transaction.atomic(alias), connections[alias].cursor() as cursor:
+        for text in statements:
+            cursor.execute(text)
+            if cursor.description:
+                cursor.fetchall()
+    return perf_counter() - began
+
+
+def _plan(planned: int, now: datetime) -> float:
+    """The seconds for the next instants of so many schedules, no two of which are alike if that can be helped."""
+    recurrences = [
+        read_schedule(
+            {"job": JOB_TYPE, "cron": f"{number % 60} {number // 60 % 24} * * *", "tz": _ZONES[number % len(_ZONES)]}
+        ).recurrence
+        for number in range(planned)
+    ]
+    began = perf_counter()
+    for recurrence in recurrences:
+        recurrence.next_after(now)
+    return perf_counter() - began
+
+
+def _now(gateway: Gateway) -> datetime:
+    [(now,)] = gateway.connection.execute("select pgbroker.clock()", prepare=False).fetchall()
+    found: datetime = now
+    return found
+
+
+def _time_idle_ticks(gateway: Gateway) -> list[float]:
+    gateway.connection.execute(_MAKE_IDLE, prepare=False)
+    gateway.connection.execute("vacuum (analyze) pgbroker.schedule", prepare=False)
+    samples = []
+    for _ in range(_IDLE_TICKS):
+        began = perf_counter()
+        is_due, _ = has_due_schedules(gateway, None)
+        if is_due:
+            raise BenchError("a schedule is due that the bench has not made due; something else works in this database")
+        samples.append(perf_counter() - began)
+    return samples

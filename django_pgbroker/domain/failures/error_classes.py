@@ -1,0 +1,97 @@
+"""Name classes of errors, as classes or as dotted names, and tell which name fits. For policies and classification."""
+
+import sys
+from collections.abc import Iterable
+from typing import Any
+
+from django_pgbroker.domain.errors import ConfigurationError, show_value
+
+type ErrorName = type[BaseException] | str
+
+MOST_NAMES = 100
+
+_LONGEST_NAME = 200
+_MRO = type.__dict__["__mro__"]
+
+
+def list_classes(error: BaseException) -> tuple[type, ...]:
+    """The class of an error and all above it, the most specific first, whatever its metaclass makes of it."""
+    return _MRO.__get__(type(error))  # type: ignore[no-any-return]
+
+
+def name_class(kind: type) -> str:
+    """Module and name of a class, as text that may hold anything; never raises."""
+    try:
+        return f"{kind.__module__}.{kind.__qualname__}"
+    except BaseException:
+        return "<a class without a name>"
+
+
+def is_named(kind: type, name: ErrorName) -> bool:
+    """Whether this name means exactly this class.
+
+    A dotted name is never imported. It is the class's own name, or what it is found under in a module that is loaded,
+    so that ``"requests.Timeout"`` means the class that is written in ``requests.exceptions``.
+    """
+    if not isinstance(name, str):
+        return name is kind
+    return name_class(kind) == name or _find_loaded(name) is kind
+
+
+def _find_loaded(name: str) -> object:
+    parts = name.split(".")
+    for length in range(len(parts) - 1, 0, -1):
+        found: Any = sys.modules.get(".".join(parts[:length]))
+        if found is not None:
+            return _walk(found, parts[length:])
+    return None
+
+
+def _walk(found: object, attributes: list[str]) -> object:
+    try:
+        for attribute in attributes:
+            # not getattr: a module that loads its parts on demand would be made to
+            found = vars(found)[attribute]
+    except (KeyError, TypeError):
+        return None
+    return found
+
+
+def read_error_name(place: str, value: object) -> ErrorName:
+    """A class of exceptions, or the dotted name of one.
+
+    Args:
+        place: where it was given, for the message.
+        value: what was given.
+
+    Raises:
+        ConfigurationError: it is neither.
+    """
+    if isinstance(value, type) and issubclass(value, BaseException):
+        return value
+    if isinstance(value, str) and len(value) <= _LONGEST_NAME:
+        parts = value.split(".")
+        if len(parts) > 1 and all(part.isidentifier() for part in parts):
+            return value
+    raise ConfigurationError(
+        f"{place} must name exception classes, as classes or as dotted names such as 'builtins.ValueError', "
+        f"not {show_value(value)}"
+    )
+
+
+def read_error_names(place: str, value: object) -> tuple[ErrorName, ...]:
+    """A list of such names; a single one may stand alone.
+
+    Raises:
+        ConfigurationError: an entry is neither a class of exceptions nor a dotted name, or there are too many.
+    """
+    given: Iterable[object] = value if isinstance(value, list | tuple | set | frozenset) else (value,)
+    names = tuple(read_error_name(place, each) for each in given)
+    if len(names) > MOST_NAMES:
+        raise ConfigurationError(f"{place} names {len(names):,} classes, {MOST_NAMES} are allowed: name a base class")
+    return names
+
+
+def spell_error_name(name: ErrorName) -> str:
+    """The dotted name of what was named."""
+    return name if isinstance(name, str) else name_class(name)

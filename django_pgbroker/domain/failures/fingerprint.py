@@ -1,0 +1,149 @@
+"""Group errors that are the same fault: a stable number of class, message, functions and causes of an exception."""
+
+import hashlib
+import sys
+from collections.abc import Iterable
+from types import CodeType, TracebackType
+
+from django_pgbroker.domain.errors import InvalidOption, show_value
+from django_pgbroker.domain.failures.message_shape import shape_message
+from django_pgbroker.domain.failures.stack_memory import StackMemory
+
+#: The innermost functions tell faults apart; further out is the frame of whoever called them.
+_FRAMES = 5
+
+#: Causes further away, and more parts of an exception group, do not count.
+_CAUSES = 10
+_LEAVES = 100
+
+#: Frames that say nothing about the fault: how a handler was called differs between threads, event loop and processes.
+_PLUMBING = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
+
+#: What calls handlers: whoever called it, such as a middleware of the project, has nothing to do with the fault.
+_CALLERS = (
+    "django_pgbroker.worker.handlers.executor",
+    "django_pgbroker.worker.handlers.async_executor",
+    "django_pgbroker.worker.handlers.middleware",
+    "django_pgbroker.worker.pools",
+)
+
+_LARGEST = 2**63 - 1
+
+
+def fingerprint_error(error: BaseException) -> int:
+    """A positive 63-bit number that is equal for errors of one fault, on every machine and in every Python.
+
+    It is made of the class, the shape of the message, the five innermost functions of the application, and the classes
+    of the causes with the message of the last one; of an exception group, of the fingerprints of its parts. Line
+    numbers, values, paths and addresses do not count: they change between deploys and calls. Whatever the exception's
+    class does, this raises nothing.
+    """
+    try:
+        return _digest(_describe_group(error) if isinstance(error, BaseExceptionGroup) else _describe(error))
+    except BaseException:
+        return _digest([type.__getattribute__(type(error), "__name__")])
+
+
+def fingerprint_absence(error_class: str, job_type: str) -> int:
+    """The number of a failure that left no exception, such as a lost worker: one a job type."""
+    return _digest([error_class, job_type])
+
+
+def write_fingerprint(fingerprint: int) -> str:
+    """A fingerprint as people see it: 16 hexadecimal digits."""
+    return f"{fingerprint:016x}"
+
+
+def read_fingerprint(value: object) -> int:
+    """A fingerprint from what people write: 16 hexadecimal digits, or the number itself.
+
+    Raises:
+        InvalidOption: nothing has such a fingerprint.
+    """
+    number = value if isinstance(value, int) and not isinstance(value, bool) else 0
+    if isinstance(value, str) and len(value) == 16 and set(value) <= set("0123456789abcdefABCDEF"):
+        number = int(value, 16)
+    if not 0 < number <= _LARGEST:
+        raise InvalidOption(f"a fingerprint is 16 hexadecimal digits, as lists of errors show, not {show_value(value)}")
+    return number
+
+
+def _digest(pieces: Iterable[str]) -> int:
+    digest = hashlib.blake2b("\n".join(pieces).encode("utf-8", "replace"), digest_size=8).digest()
+    return int.from_bytes(digest, "big") >> 1 or 1
+
+
+def _describe(error: BaseException) -> list[str]:
+    causes = _find_causes(error)
+    pieces = [_name_class(error), shape_message(_text_of(error)), *_function_names(error), *map(_name_class, causes)]
+    return [*pieces, shape_message(_text_of(causes[-1]))] if causes else pieces
+
+
+def _describe_group(group: BaseExceptionGroup[BaseException]) -> list[str]:
+    leaves, left = set(), [group]
+    seen = 0
+    while left and seen < _LEAVES:
+        for each in left.pop().exceptions[:_LEAVES]:
+            seen += 1
+            if isinstance(each, BaseExceptionGroup):
+                left.append(each)
+            else:
+                leaves.add(fingerprint_error(each))
+    return [_name_class(group), shape_message(str(group.message)), *map(str, sorted(leaves))]
+
+
+def _find_causes(error: BaseException) -> list[BaseException]:
+    """From the next to the furthest; a circle ends where it began."""
+    found: list[BaseException] = []
+    known, cause = {id(error)}, _cause_of(error)
+    while cause is not None and id(cause) not in known and len(found) < _CAUSES:
+        found.append(cause)
+        known.add(id(cause))
+        cause = _cause_of(cause)
+    return found
+
+
+def _cause_of(error: BaseException) -> BaseException | None:
+    if error.__cause__ is not None:
+        return error.__cause__
+    return None if error.__suppress_context__ else error.__context__
+
+
+def _name_class(error: BaseException) -> str:
+    """Its package, where that is Python's own: submodules move between versions."""
+    module = str(type(error).__module__)
+    package = module.partition(".")[0]
+    return f"{package if package in sys.stdlib_module_names else module}.{type(error).__qualname__}"
+
+
+def _text_of(error: BaseException) -> str:
+    try:
+        return str(error)
+    except BaseException:
+        return ""
+
+
+def _function_names(error: BaseException) -> list[str]:
+    """The innermost functions, each once: recursion is as deep as it happens to be."""
+    names = [] if error.__traceback__ is None else _stacks.recall(error.__traceback__)
+    # where too deep a recursion ends among the functions that call one another is chance
+    return sorted(names) if isinstance(error, RecursionError) else names
+
+
+def _application_functions(traceback: TracebackType) -> list[str]:
+    """The full names of the innermost functions of the application, the innermost last."""
+    step: TracebackType | None = traceback
+    found: dict[CodeType, str] = {}
+    while step is not None:
+        frame = step.tb_frame
+        module = str(frame.f_globals.get("__name__", "?"))
+        if module.startswith(_CALLERS):
+            found.clear()
+        elif module.partition(".")[0] not in _PLUMBING:
+            found.pop(frame.f_code, None)
+            found[frame.f_code] = module
+        step = step.tb_next
+    return [f"{module}.{code.co_qualname}" for code, module in list(found.items())[-_FRAMES:]]
+
+
+_stacks = StackMemory(_application_functions)

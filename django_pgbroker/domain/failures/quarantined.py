@@ -1,0 +1,25 @@
+"""Jobs that would be tried again after a quarantined error wait instead. For the worker and the duties."""
+
+from collections.abc import Collection
+
+from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.states import JobState, Outcome
+
+_WAITING = (JobState.SCHEDULED, JobState.PENDING)
+_FAULTS = (Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST)
+
+
+def park_quarantined(verdict: Verdict, quarantined: Collection[int]) -> Verdict:
+    """The verdict, with its job parked where it would be tried again after a quarantined error; else as it is.
+
+    Args:
+        verdict: on a claim that ended.
+        quarantined: fingerprints of errors.
+    """
+    error = verdict.error
+    if error is None or error.fingerprint not in quarantined:
+        return verdict
+    if verdict.next_state not in _WAITING or verdict.outcome not in _FAULTS:
+        return verdict
+    reason = f"its error {error.fingerprint:016x} is quarantined"
+    return verdict._replace(next_state=JobState.PARKED, delay_seconds=0.0, reason=reason)

@@ -1,0 +1,97 @@
+"""Find how long a server asked to be left alone, in the error that its client raised. Used by verdicts."""
+
+import math
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from email.utils import parsedate_to_datetime
+from typing import Any
+
+from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS
+
+_HEADER = "Retry-After"
+_LONGEST_TEXT = 100
+_LONGEST_CHAIN = 10
+
+#: The wait is at most this much longer than was asked, so that those who were asked together come apart.
+_JITTER = 0.1
+
+
+def lengthen_to_request(seconds: float, error: BaseException, choose: Callable[[], float]) -> float:
+    """The wait of the policy, made as long as a server asked for, and up to a tenth more; a year at most.
+
+    Args:
+        seconds: what the policy said.
+        error: of the attempt.
+        choose: draws a number in [0, 1).
+    """
+    asked = find_retry_after(error)
+    if asked is None or asked <= 0:
+        return seconds
+    return max(seconds, min(asked * (1 + _JITTER * choose()), LONGEST_DELAY_SECONDS))
+
+
+def find_retry_after(error: BaseException) -> float | None:
+    """Seconds that the error, or one that caused it, carries as a request to wait; None where there is none.
+
+    An attribute ``retry_after`` counts (a number, such a text, or a timedelta), and the header ``Retry-After`` of its
+    ``response``, or of the error itself, as the clients of HTTP have them: seconds or a date (RFC 9110, 10.2.3). What
+    makes no sense is passed over.
+    """
+    for each in _chain(error):
+        for read in (_read_attribute, _read_response, _read_headers):
+            with suppress(BaseException):  # attributes may be properties that raise anything
+                if (seconds := read(each)) is not None:
+                    return seconds
+    return None
+
+
+def _chain(error: BaseException | None) -> Iterator[BaseException]:
+    for _ in range(_LONGEST_CHAIN):
+        if not isinstance(error, BaseException):
+            return
+        yield error
+        error = error.__cause__
+
+
+def _read_attribute(error: BaseException) -> float | None:
+    return _read_seconds(getattr(error, "retry_after", None))
+
+
+def _read_response(error: BaseException) -> float | None:
+    return _read_headers(getattr(error, "response", None))
+
+
+def _read_headers(holder: object) -> float | None:
+    headers: Any = getattr(holder, "headers", None)
+    if not hasattr(headers, "get"):
+        return None
+    value = headers.get(_HEADER)
+    if value is None:  # an ordinary dict knows one spelling only
+        value = headers.get(_HEADER.lower())
+    seconds = _read_seconds(value)
+    return _read_date(value) if seconds is None else seconds
+
+
+def _read_seconds(value: object) -> float | None:
+    if isinstance(value, timedelta):
+        value = value.total_seconds()
+    if isinstance(value, str):
+        value = float(value) if len(value) <= _LONGEST_TEXT and _is_plain_number(value) else None
+    if not isinstance(value, int | float) or isinstance(value, bool):
+        return None
+    seconds = float(value)
+    return min(seconds, LONGEST_DELAY_SECONDS) if math.isfinite(seconds) and seconds >= 0 else None
+
+
+def _is_plain_number(text: str) -> bool:
+    return text.isascii() and text.strip().replace(".", "", 1).isdigit()
+
+
+def _read_date(value: object) -> float | None:
+    if not isinstance(value, str) or len(value) > _LONGEST_TEXT:
+        return None
+    moment = parsedate_to_datetime(value)
+    if moment.tzinfo is None:
+        moment = moment.replace(tzinfo=UTC)
+    return _read_seconds((moment - datetime.now(UTC)).total_seconds())

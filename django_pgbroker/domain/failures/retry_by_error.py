@@ -1,0 +1,221 @@
+"""Policies that look at the error: one for each class of errors, or a function. Used by job types and verdicts."""
+
+import inspect
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from datetime import timedelta
+from typing import Any, NamedTuple
+
+from django_pgbroker.domain.errors import ConfigurationError, show_value
+from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS, Exponential, RetryPolicy
+from django_pgbroker.domain.failures.error_classes import (
+    MOST_NAMES,
+    ErrorName,
+    is_named,
+    list_classes,
+    name_class,
+    read_error_name,
+    spell_error_name,
+)
+
+#: How a reason begins where a policy could not be asked.
+POLICY_FAILED = "the retry policy failed"
+
+_FALLBACK = Exponential()
+_DEEPEST = 5
+
+
+@dataclass(frozen=True)
+class ByError:
+    """One policy for each class of errors; subclasses are meant too, and the nearest class of an error's wins.
+
+    Args:
+        policies: class of exceptions, or its dotted name, to policy or function.
+        default: for all other errors, and for time-outs and losses.
+
+    Raises:
+        ConfigurationError: a name or a policy is impossible.
+    """
+
+    policies: Mapping[ErrorName, Any]
+    default: RetryPolicy = field(default_factory=Exponential)
+
+    def __post_init__(self) -> None:
+        if not isinstance(self.policies, Mapping) or not 1 <= len(self.policies) <= MOST_NAMES:
+            raise ConfigurationError(
+                f"ByError must be given a dict of 1 to {MOST_NAMES} exception classes to policies, "
+                f"not {show_value(self.policies)}"
+            )
+        read = {}
+        for name, policy in self.policies.items():
+            read[read_error_name("ByError", name)] = read_policy(policy, f"ByError, {spell_error_name(name)}")
+        object.__setattr__(self, "policies", read)
+        object.__setattr__(self, "default", read_policy(self.default, "ByError.default"))
+
+    def __hash__(self) -> int:
+        return hash((tuple(self.policies.items()), self.default))
+
+    def for_error(self, error: BaseException) -> RetryPolicy:
+        """The policy of the class that is nearest in the order of the error's classes."""
+        for kind in list_classes(error):
+            for name, policy in self.policies.items():
+                if is_named(kind, name):
+                    return policy  # type: ignore[no-any-return]
+        return self.default
+
+    def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
+        """Seconds to wait where there is no error."""
+        return self.default.delay_seconds(attempt, random)
+
+
+@dataclass(frozen=True)
+class Computed:
+    """A function as a policy: ``function(attempt)`` or ``function(attempt, error)`` answers seconds or a timedelta.
+
+    Raises:
+        ConfigurationError: it cannot be called so.
+    """
+
+    function: Callable[..., Any]
+    error: BaseException | None = field(default=None, compare=False)
+    takes_error: bool = field(init=False, compare=False)
+
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "takes_error", _takes_error(self.function))
+
+    def for_error(self, error: BaseException) -> "Computed":
+        """The same function, told of the error."""
+        return Computed(self.function, error) if self.takes_error else self
+
+    def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
+        """What the function answers; ``error`` is None after a time-out or a loss."""
+        answer = self.function(attempt, self.error) if self.takes_error else self.function(attempt)
+        return answer.total_seconds() if isinstance(answer, timedelta) else answer
+
+
+def _takes_error(function: Callable[..., Any]) -> bool:
+    try:
+        signature = inspect.signature(function)
+    except (TypeError, ValueError):
+        return False
+    for arguments in ((1, None), (1,)):
+        try:
+            signature.bind(*arguments)
+        except TypeError:
+            continue
+        return len(arguments) == 2
+    raise ConfigurationError(
+        f"retry={getattr(function, '__qualname__', function)!s} must take (attempt) or (attempt, error), "
+        f"not {signature}"
+    )
+
+
+def read_policy(value: Any, place: str = "retry") -> RetryPolicy:
+    """A retry policy; a function becomes one.
+
+    Args:
+        value: what was given.
+        place: where, for the message.
+
+    Raises:
+        ConfigurationError: it is neither.
+    """
+    method = getattr(value, "delay_seconds", None)
+    if not isinstance(value, type) and callable(method):
+        _check_method(method, place)
+        return value  # type: ignore[no-any-return]
+    if callable(value) and not isinstance(value, type):
+        if inspect.iscoroutinefunction(value):
+            raise ConfigurationError(f"{place}: an async function cannot be a retry policy; write an ordinary one")
+        return Computed(value)
+    raise ConfigurationError(
+        f"{place} must be a policy such as Exponential() or Delays([5, 30, 300]), a function of the attempt, or an "
+        f"object with delay_seconds(attempt, random), not {show_value(value)}"
+    )
+
+
+def _check_method(method: Callable[..., Any], place: str) -> None:
+    try:
+        inspect.signature(method).bind(1, lambda: 0.5)
+    except TypeError:
+        raise ConfigurationError(f"{place}: its delay_seconds must take (attempt, random)") from None
+    except ValueError:
+        return
+
+
+@dataclass(frozen=True)
+class Substitute:
+    """Takes the place of a policy that cannot be read.
+
+    Args:
+        policy: that is asked instead.
+        fault: what is wrong, for the reason of the failure.
+    """
+
+    policy: RetryPolicy
+    fault: str
+
+    def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
+        """As the policy says that is asked instead."""
+        return self.policy.delay_seconds(attempt, random)
+
+
+class Wait(NamedTuple):
+    """Seconds to wait, and what was wrong with the policy, if anything."""
+
+    seconds: float
+    fault: str | None = None
+
+
+def wait_after(
+    policy: RetryPolicy, attempt: int, choose: Callable[[], float], error: BaseException | None = None
+) -> Wait:
+    """Ask a policy; one that raises or answers nonsense is replaced by ``Exponential()``, so that no job is lost.
+
+    Args:
+        policy: of the job.
+        attempt: that failed, 1 is the first.
+        choose: draws a number in [0, 1).
+        error: of the attempt, if there is one.
+    """
+    if isinstance(policy, Substitute):
+        wait = wait_after(policy.policy, attempt, choose, error)
+        return Wait(wait.seconds, "; ".join(fault for fault in (policy.fault, wait.fault) if fault))
+    try:
+        seconds = _read_answer(_settle(policy, error).delay_seconds(attempt, choose))
+    except BaseException as broken:
+        return _fall_back(attempt, choose, name_class(type(broken)).removeprefix("builtins."))
+    if seconds is None:
+        return _fall_back(attempt, choose, "no number of seconds, 0 or more")
+    return Wait(seconds)
+
+
+def _settle(policy: RetryPolicy, error: BaseException | None) -> RetryPolicy:
+    """The policy that is meant for this error; one that chooses may have chosen one that chooses again.
+
+    A policy chooses when it has ``for_error``; without an error, as after a loss, it is asked as any other.
+    """
+    if error is None:
+        return policy
+    for _ in range(_DEEPEST):
+        for_error = getattr(policy, "for_error", None)
+        if for_error is None:
+            break
+        before, policy = policy, for_error(error)
+        if policy == before:
+            break
+    return policy
+
+
+def _read_answer(answer: object) -> float | None:
+    if isinstance(answer, timedelta):
+        answer = answer.total_seconds()
+    if not isinstance(answer, int | float) or isinstance(answer, bool):
+        return None
+    if not answer >= 0:  # NaN too
+        return None
+    return float(min(answer, LONGEST_DELAY_SECONDS))
+
+
+def _fall_back(attempt: int, choose: Callable[[], float], why: str) -> Wait:
+    return Wait(_FALLBACK.delay_seconds(attempt, choose), f"{POLICY_FAILED} ({why}); waits as by Exponential()")

@@ -1,0 +1,95 @@
+"""Retry policies as JSON, to be kept with a job among its headers. Used by enqueue, and by who judges the job."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import fields
+from typing import Any
+
+from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
+from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
+from django_pgbroker.domain.failures.error_classes import spell_error_name
+from django_pgbroker.domain.failures.retry_by_error import ByError, Computed, read_policy
+from django_pgbroker.domain.own_headers import RETRY_HEADER
+
+_KINDS: dict[str, type[Any]] = {
+    "exponential": Exponential,
+    "decorrelated": Decorrelated,
+    "constant": Constant,
+    "linear": Linear,
+    "delays": Delays,
+}
+_NAMES = {kind: name for name, kind in _KINDS.items()}
+_BY_ERROR = "by_error"
+_DEEPEST = 3
+
+
+def as_json(policy: object, *, depth: int = 0) -> dict[str, Any]:
+    """A declared policy as values that JSON has.
+
+    Raises:
+        InvalidOption: it is a function or a class of the project's own, which cannot be kept with a job.
+    """
+    if name := _NAMES.get(type(policy)):
+        return {"kind": name, **{each.name: _as_value(getattr(policy, each.name)) for each in fields(policy)}}  # type: ignore[arg-type]
+    if type(policy) is ByError and depth < _DEEPEST:
+        rules = [[spell_error_name(name), as_json(each, depth=depth + 1)] for name, each in policy.policies.items()]
+        return {"kind": _BY_ERROR, "rules": rules, "default": as_json(policy.default, depth=depth + 1)}
+    shown = show_value(policy.function if isinstance(policy, Computed) else policy)
+    raise InvalidOption(
+        f"retry of one job is kept in the database, and {shown} cannot be: give Exponential, Decorrelated, Constant, "
+        "Linear, Delays, or ByError of these, or give it to @job"
+    )
+
+
+def _as_value(value: object) -> object:
+    return list(value) if isinstance(value, tuple) else value
+
+
+def from_json(stored: object, *, depth: int = 0) -> RetryPolicy:
+    """The policy that was kept.
+
+    Raises:
+        ConfigurationError: it is no policy, or not any more.
+    """
+    if not isinstance(stored, Mapping) or depth > _DEEPEST:
+        raise ConfigurationError(f"a stored retry policy must be an object, not {show_value(stored)}")
+    values = dict(stored)
+    kind = values.pop("kind", None)
+    try:
+        if kind == _BY_ERROR:
+            rules = {str(name): from_json(each, depth=depth + 1) for name, each in values["rules"]}
+            return ByError(rules, from_json(values["default"], depth=depth + 1))  # type: ignore[arg-type]
+        return _KINDS[kind](**values)  # type: ignore[no-any-return]
+    except (KeyError, TypeError, ValueError) as error:
+        raise ConfigurationError(f"a stored retry policy cannot be read: {type(error).__name__}") from error
+
+
+def write_retry(policy: object) -> dict[str, Any]:
+    """What to keep of the option ``retry`` of one job.
+
+    Raises:
+        InvalidOption: it is no policy that can be kept.
+    """
+    try:
+        return as_json(read_policy(policy))
+    except ConfigurationError as error:
+        raise InvalidOption(str(error)) from None
+
+
+def find_stored_policy(headers: str | None) -> RetryPolicy | None:
+    """The policy that was given with one job; None where none was.
+
+    Args:
+        headers: of the job, JSON as text.
+
+    Raises:
+        ConfigurationError: there is one, and it cannot be read.
+    """
+    if headers is None or RETRY_HEADER not in headers:
+        return None
+    try:
+        loaded = json.loads(headers)
+    except (ValueError, RecursionError) as error:
+        raise ConfigurationError("the headers of the job are no JSON") from error
+    stored = loaded.get(RETRY_HEADER) if isinstance(loaded, dict) else None
+    return None if stored is None else from_json(stored)

@@ -1,0 +1,16 @@
+"""The headers that are the broker's own: kept with a job, refused to middleware, never shown to handlers."""
+
+from typing import Any
+
+#: The retry policy that was given with one job.
+RETRY_HEADER = "pgbroker.retry"
+
+#: The occurrence of a schedule that the job was made for.
+SCHEDULE_HEADER = "pgbroker.schedule"
+
+OWN_HEADERS = frozenset({RETRY_HEADER, SCHEDULE_HEADER})
+
+
+def hide_own(headers: dict[str, Any]) -> dict[str, Any]:
+    """The headers that are the project's own."""
+    return {name: value for name, value in headers.items() if name not in OWN_HEADERS}

@@ -1,0 +1,165 @@
+"""A run group that every occurrence of a schedule makes anew: jobs by name, and which of them wait for which."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from graphlib import CycleError, TopologicalSorter
+from typing import Any
+
+from django_pgbroker.domain.errors import InvalidSchedule, PgbrokerError, show_value
+from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.options import LONGEST_TEXT, read_required_text
+from django_pgbroker.domain.schedules.job_plan import JOB_WORDS, JobPlan, read_job
+from django_pgbroker.domain.workflows.completion import Completion, at_least, read_completion, share
+from django_pgbroker.domain.workflows.dependencies import read_policy
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
+
+#: Jobs of one template at most.
+MOST_JOBS = 200
+
+_FIELD = "run_group"
+_OWN_WORDS = ("jobs", "completion", "on_completed", "on_failed", "on_ended")
+_CALLBACKS = _OWN_WORDS[2:]
+_JOB_WORDS = (*JOB_WORDS, "depends_on", "on_failure")
+
+
+@dataclass(frozen=True)
+class TemplateJob:
+    """One member.
+
+    Args:
+        name: within the run group.
+        job: what runs.
+        depends_on: names of other members, which come before it in the template.
+        on_failure: what becomes of it when one of those ends otherwise: ``cancel``, ``release`` or ``hold``.
+    """
+
+    name: str
+    job: JobPlan
+    depends_on: tuple[str, ...] = ()
+    on_failure: str = "cancel"
+
+
+@dataclass(frozen=True)
+class GroupTemplate:
+    """The jobs of one occurrence. Edges lead from member to member, so that no occurrence waits for another one.
+
+    Args:
+        jobs: each after those that it waits for.
+        completion: when the group is completed.
+        callbacks: jobs that wait for an ending of the group, by ``on_completed``, ``on_failed`` and ``on_ended``.
+    """
+
+    jobs: tuple[TemplateJob, ...]
+    completion: Completion
+    callbacks: Mapping[str, JobPlan]
+
+    def as_json(self) -> dict[str, Any]:
+        """As values that JSON has; ``read_template`` reads them."""
+        written: dict[str, Any] = {"jobs": {each.name: _write_member(each) for each in self.jobs}}
+        if self.completion.policy is not CompletionPolicy.ALL:
+            written["completion"] = _write_completion(self.completion)
+        return written | {name: each.as_json() for name, each in self.callbacks.items()}
+
+
+def read_template(given: object) -> GroupTemplate:
+    """The template that a mapping describes.
+
+    Args:
+        given: ``jobs``, a mapping of names to what runs: the words of a job, and ``depends_on`` (names of others) and
+            ``on_failure``; ``completion``; ``on_completed``, ``on_failed``, ``on_ended`` with the words of a job.
+
+    Raises:
+        InvalidSchedule: something is missing, unknown or impossible, or jobs wait for each other in a circle.
+    """
+    words = _read_words("", given, _OWN_WORDS)
+    jobs = words.get("jobs")
+    if not isinstance(jobs, Mapping) or not jobs:
+        raise InvalidSchedule(_FIELD, "has no jobs; write jobs: a mapping of names to what runs")
+    if len(jobs) > MOST_JOBS:
+        raise InvalidSchedule(_FIELD, f"has {len(jobs):,} jobs; write {MOST_JOBS} at most; a job may enqueue more")
+    members = {each.name: each for each in (_read_member(name, value) for name, value in jobs.items())}
+    return GroupTemplate(
+        _put_in_order(members),
+        _read_completion(words.get("completion", "all")),
+        {name: _read_plan(name, words[name]) for name in _CALLBACKS if words.get(name) is not None},
+    )
+
+
+def _read_member(name: object, given: object) -> TemplateJob:
+    try:
+        named = read_required_text("the name of a job", name)
+    except PgbrokerError as error:
+        raise InvalidSchedule(_FIELD, str(error)) from None
+    words = _read_words(f"{named}: ", given, _JOB_WORDS)
+    depends_on = words.pop("depends_on", None) or ()
+    several = [depends_on] if isinstance(depends_on, str) else depends_on
+    if not isinstance(several, list | tuple) or not all(isinstance(each, str) for each in several):
+        raise InvalidSchedule(_FIELD, f"{named}: depends_on must be names of its jobs, not {show_value(depends_on)}")
+    try:
+        on_failure = read_policy(words.pop("on_failure", "cancel")).label
+    except PgbrokerError as error:
+        raise InvalidSchedule(_FIELD, f"{named}: {error}") from None
+    return TemplateJob(named, _read_plan(named, words), tuple(dict.fromkeys(several)), on_failure)
+
+
+def _read_plan(name: str, given: object) -> JobPlan:
+    words = _read_words(f"{name}: ", given, JOB_WORDS)
+    try:
+        return read_job(words)
+    except PgbrokerError as error:
+        raise InvalidSchedule(_FIELD, f"{name}: {error}") from None
+
+
+def _read_words(place: str, given: object, known: tuple[str, ...]) -> dict[str, Any]:
+    if not isinstance(given, Mapping):
+        raise InvalidSchedule(_FIELD, f"{place}must be a mapping, not {show_value(given)}")
+    for word in given:
+        if word not in known:
+            hint = suggest(show_value(word).strip("'"), known) or f"Known: {', '.join(known)}."
+            raise InvalidSchedule(_FIELD, f"{place}{show_value(word)} is unknown. {hint}")
+    return dict(given)
+
+
+def _put_in_order(members: Mapping[str, TemplateJob]) -> tuple[TemplateJob, ...]:
+    for each in members.values():
+        for other in each.depends_on:
+            if other not in members:
+                hint = suggest(other[:LONGEST_TEXT], members)
+                raise InvalidSchedule(
+                    _FIELD, f"{each.name}: waits for {show_value(other)}, which is none of its jobs. {hint}".rstrip()
+                )
+    try:
+        # by name: the table keeps no order of its own, and what is read back has to be the same
+        order = list(TopologicalSorter({name: members[name].depends_on for name in sorted(members)}).static_order())
+    except CycleError as error:
+        circle = " -> ".join(error.args[1])
+        raise InvalidSchedule(_FIELD, f"its jobs wait for each other in a circle: {circle}; take one out") from None
+    return tuple(members[name] for name in order)
+
+
+def _read_completion(given: object) -> Completion:
+    """Also as it is stored: ``{"at_least": 3}``, ``{"share": 0.8}``."""
+    try:
+        match given:
+            case {"at_least": count, **rest} if not rest:
+                return at_least(count)
+            case {"share": part, **rest} if not rest:
+                return share(part)
+        return read_completion(given)
+    except PgbrokerError as error:
+        raise InvalidSchedule(_FIELD, str(error)) from None
+
+
+def _write_completion(completion: Completion) -> object:
+    if completion.threshold is None:
+        return completion.policy.name.lower()
+    return {completion.policy.name.lower(): completion.threshold}
+
+
+def _write_member(member: TemplateJob) -> dict[str, Any]:
+    written = member.job.as_json()
+    if member.depends_on:
+        written["depends_on"] = list(member.depends_on)
+    if member.on_failure != "cancel":
+        written["on_failure"] = member.on_failure
+    return written

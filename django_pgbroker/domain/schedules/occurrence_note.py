@@ -1,0 +1,80 @@
+"""What a job knows of the occurrence that it was made for: kept among its headers, shown to its handler."""
+
+import json
+from dataclasses import dataclass
+from datetime import UTC, datetime
+from typing import Any
+
+from django_pgbroker.domain.own_headers import SCHEDULE_HEADER
+from django_pgbroker.domain.schedules.misfire import Missed
+from django_pgbroker.domain.schedules.occurrence_states import Cause
+
+
+@dataclass(frozen=True)
+class JobOccurrence:
+    """The occurrence of a schedule that a job was made for; ``ctx.occurrence``.
+
+    Args:
+        schedule: name of the schedule.
+        scheduled_for: the due instant, in UTC; of a run by hand the moment in which it was asked for.
+        cause: ``due``, ``misfire`` (it was missed and is made late), ``manual`` or ``backfill``.
+        missed: the occurrences that this run stands for; with the misfire policy ``run_once`` alone.
+    """
+
+    schedule: str
+    scheduled_for: datetime
+    cause: str
+    missed: Missed | None = None
+
+
+def name_occurrence(schedule_id: int, scheduled_for: datetime) -> str:
+    """The key of an occurrence's job, or the name of its run group: ``schedule:7:2026-11-30T06:00:00+00:00``."""
+    return f"schedule:{schedule_id}:{scheduled_for.astimezone(UTC).isoformat()}"
+
+
+def write_occurrence(schedule: str, scheduled_for: datetime, cause: Cause, missed: Missed | None) -> dict[str, Any]:
+    """What to keep among the headers of a job."""
+    written: dict[str, Any] = {
+        "name": schedule,
+        "scheduled_for": scheduled_for.astimezone(UTC).isoformat(),
+        "cause": cause.label,
+    }
+    if missed is not None:
+        written["missed"] = write_missed(missed)
+    return written
+
+
+def read_occurrence(headers: str | None) -> JobOccurrence | None:
+    """The occurrence that a job was made for; None for a job that no schedule has made.
+
+    Args:
+        headers: of the job, JSON as text.
+    """
+    if headers is None or SCHEDULE_HEADER not in headers:
+        return None
+    kept = json.loads(headers).get(SCHEDULE_HEADER)
+    if kept is None:
+        return None
+    missed = kept.get("missed")
+    return JobOccurrence(
+        kept["name"],
+        datetime.fromisoformat(kept["scheduled_for"]),
+        kept["cause"],
+        None if missed is None else read_missed(missed),
+    )
+
+
+def write_missed(missed: Missed) -> dict[str, Any]:
+    """Missed occurrences as values that JSON has."""
+    return {
+        "count": missed.count,
+        "is_exact": missed.is_exact,
+        "first": missed.first.astimezone(UTC).isoformat(),
+        "last": missed.last.astimezone(UTC).isoformat(),
+    }
+
+
+def read_missed(kept: dict[str, Any]) -> Missed:
+    """The missed occurrences that were kept."""
+    first, last = (datetime.fromisoformat(kept[name]) for name in ("first", "last"))
+    return Missed(kept["count"], kept["is_exact"], first, last)

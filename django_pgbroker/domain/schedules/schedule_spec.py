@@ -1,0 +1,203 @@
+"""All that a person says of a schedule, read in one way from code, settings, admin and table."""
+
+import json
+from collections.abc import Mapping
+from dataclasses import dataclass
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, InvalidSchedule, PgbrokerError, show_value
+from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.options import read_required_text
+from django_pgbroker.domain.schedules.group_template import GroupTemplate, read_template
+from django_pgbroker.domain.schedules.job_plan import JOB_WORDS, JobPlan, read_job
+from django_pgbroker.domain.schedules.misfire import MisfireRule
+from django_pgbroker.domain.schedules.overlap import Overlap
+from django_pgbroker.domain.schedules.recurrence import Recurrence
+
+_INSTANTS = ("at", "anchor", "start", "end")
+_SPANS = ("every", "jitter", "grace", "catch_up_window")
+
+#: The words of when, by what the recurrence calls them.
+_WHEN = {
+    "cron": "cron", "every": "every", "at": "at", "tz": "zone", "has_seconds": "has_seconds", "day_rule": "day_rule",
+    "missing": "missing", "repeated": "repeated", "anchor": "anchor", "start": "start", "end": "end",
+    "jitter": "jitter",
+}  # fmt: skip
+
+#: The words of misfires, by what their rule calls them.
+_MISFIRE = {"misfire": "policy", "grace": "grace", "catch_up_count": "count", "catch_up_window": "window"}
+
+_OURS = {theirs: ours for words in (_WHEN, _MISFIRE) for ours, theirs in words.items()}
+
+#: The words that describe when a schedule is due, and what becomes of what is late.
+WHEN_WORDS = (*_WHEN, *_MISFIRE, "overlap")
+
+#: All words of a definition.
+WORDS = (*JOB_WORDS, "run_group", *WHEN_WORDS)
+
+_ONE_SECOND = timedelta(seconds=1)
+
+
+@dataclass(frozen=True)
+class ScheduleSpec:
+    """One schedule, checked.
+
+    Args:
+        target: what every occurrence makes: a job, or a run group.
+        recurrence: when it is due.
+        misfire: what becomes of missed occurrences.
+        overlap: what becomes of an occurrence while the one before has not ended.
+    """
+
+    target: JobPlan | GroupTemplate
+    recurrence: Recurrence
+    misfire: MisfireRule
+    overlap: Overlap
+
+    def as_json(self) -> dict[str, Any]:
+        """As values that JSON has, the same for the same schedule; ``read_schedule`` reads them."""
+        written: dict[str, Any] = (
+            self.target.as_json() if isinstance(self.target, JobPlan) else {"run_group": self.target.as_json()}
+        )
+        written |= {ours: getattr(self.recurrence, theirs) for ours, theirs in _WHEN.items()}
+        written |= {ours: getattr(self.misfire, theirs) for ours, theirs in _MISFIRE.items()}
+        written["overlap"] = self.overlap
+        return {word: _write(value) for word, value in written.items() if value is not None}
+
+
+def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
+    """The schedule that a mapping describes.
+
+    Args:
+        given: by name. What runs: ``job`` with ``arguments``, ``queue``, ``priority``, ``max_attempts``, ``timeout``,
+            ``expires``, ``deadline``; or ``run_group``, a template. When: ``cron``, ``every`` or ``at``, and ``tz``;
+            and the other members of ``Recurrence``. ``misfire``, ``grace``, ``catch_up_count``, ``catch_up_window``,
+            ``overlap``. Spans are timedeltas or seconds, whole ones; instants aware datetimes or texts in ISO 8601.
+
+    Raises:
+        InvalidSchedule: a word is missing, unknown, or says what cannot be; the error names it.
+    """
+    if not isinstance(given, Mapping):
+        raise InvalidSchedule("definition", f"must be a mapping, not {show_value(given)}")
+    for word in given:
+        if word not in WORDS:
+            shown = show_value(word).strip("'")
+            hint = suggest(shown, WORDS) or "docs/reference/schedules.md lists what there is."
+            raise InvalidSchedule(shown, f"is no word of a schedule. {hint}")
+    values = {word: value for word, value in given.items() if value is not None}
+    for word in _INSTANTS:
+        if word in values:
+            values[word] = _read_instant(word, values[word])
+    for word in _SPANS:
+        if word in values:
+            values[word] = _read_span(word, values[word])
+    if "tz" not in values:
+        raise InvalidSchedule("tz", "is missing; write the place whose clock counts, as in 'Europe/Berlin', or 'UTC'")
+    try:
+        recurrence = Recurrence(**_pick(values, _WHEN))
+        misfire = MisfireRule(**_pick(values, _MISFIRE))
+    except InvalidSchedule as error:
+        raise InvalidSchedule(_OURS.get(error.field, error.field), error.reason) from None
+    target = _read_target(values)
+    _check_limits(target, recurrence.jitter)
+    return ScheduleSpec(target, recurrence, misfire, _read_overlap(values.get("overlap", Overlap.ALLOW)))
+
+
+def read_schedule_name(name: object) -> str:
+    """The name of a schedule: up to 200 printable characters, and no number sign at its begin, which is for ids.
+
+    Raises:
+        InvalidOption: no schedule can be called so.
+    """
+    named = read_required_text("the name of a schedule", name)
+    if named.startswith("#"):
+        raise InvalidOption(
+            f"the name of a schedule must not begin with '#', which is for ids, as {show_value(name)} does"
+        )
+    return named
+
+
+def read_stored(definition: str) -> ScheduleSpec:
+    """The schedule of a definition as the table has it.
+
+    Args:
+        definition: JSON as text.
+
+    Raises:
+        InvalidSchedule: it cannot be read any more, as when the zone database has lost a place.
+    """
+    try:
+        loaded = json.loads(definition)
+    except (ValueError, RecursionError) as error:
+        raise InvalidSchedule("definition", f"cannot be read: {type(error).__name__}") from None
+    return read_schedule(loaded)
+
+
+def _pick(values: Mapping[str, Any], names: Mapping[str, str]) -> dict[str, Any]:
+    return {theirs: values[ours] for ours, theirs in names.items() if ours in values}
+
+
+def _read_target(values: Mapping[str, Any]) -> JobPlan | GroupTemplate:
+    if "run_group" in values:
+        for word in JOB_WORDS:
+            if word in values:
+                raise InvalidSchedule(word, "belongs to a job, and there is a run_group; write it with one of its jobs")
+        return read_template(values["run_group"])
+    try:
+        return read_job({word: values[word] for word in JOB_WORDS if word in values})
+    except InvalidPayload as error:
+        raise InvalidSchedule("arguments", str(error)) from None
+    except PgbrokerError as error:
+        raise InvalidSchedule("job", str(error)) from None
+
+
+def _check_limits(target: JobPlan | GroupTemplate, jitter: timedelta) -> None:
+    """A job that may start no more when its jitter is over would now and then never run."""
+    for plan in [target] if isinstance(target, JobPlan) else [member.job for member in target.jobs]:
+        for word in ("expires", "deadline"):
+            seconds = getattr(plan, word)
+            if seconds is not None and seconds <= jitter.total_seconds():
+                raise InvalidSchedule(
+                    word, f"{seconds} s may be over before the jitter of {jitter.total_seconds():.0f} s is; write more"
+                )
+
+
+def _read_overlap(given: object) -> Overlap:
+    try:
+        return Overlap(given)  # type: ignore[arg-type]
+    except ValueError:
+        known = ", ".join(repr(each.value) for each in Overlap)
+        raise InvalidSchedule("overlap", f"{show_value(given)} is unknown; write one of {known}") from None
+
+
+def _read_instant(word: str, given: object) -> object:
+    if not isinstance(given, str):
+        return given
+    try:
+        return datetime.fromisoformat(given)
+    except ValueError:
+        raise InvalidSchedule(
+            word, f"{show_value(given)} is no time; write one with its offset, as in '2026-05-05T12:00:00+02:00'"
+        ) from None
+
+
+def _read_span(word: str, given: object) -> timedelta:
+    """Whole seconds: what is shown, kept and compared is the same."""
+    if isinstance(given, bool) or not isinstance(given, int | float | timedelta):
+        raise InvalidSchedule(word, f"{show_value(given)} is no span; write a timedelta, or a number of seconds")
+    try:
+        span = given if isinstance(given, timedelta) else timedelta(seconds=given)
+    except (OverflowError, ValueError):
+        raise InvalidSchedule(word, f"{show_value(given)} seconds are too many; write fewer") from None
+    if span % _ONE_SECOND:
+        raise InvalidSchedule(word, f"{show_value(given)} has a part of a second; write whole seconds")
+    return span
+
+
+def _write(value: Any) -> Any:
+    if isinstance(value, datetime):
+        return value.astimezone(UTC).isoformat()
+    if isinstance(value, timedelta):
+        return int(value.total_seconds())
+    return str(value) if isinstance(value, str) else value

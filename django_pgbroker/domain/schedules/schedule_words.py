@@ -1,0 +1,105 @@
+"""A schedule in plain English: when it is due, what it runs, and by which policies. For commands and screens."""
+
+from datetime import timedelta
+
+from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.schedules.cron import parse_cron
+from django_pgbroker.domain.schedules.cron_words import describe_cron
+from django_pgbroker.domain.schedules.group_template import GroupTemplate
+from django_pgbroker.domain.schedules.misfire import MisfirePolicy, MisfireRule
+from django_pgbroker.domain.schedules.occurrences import CronPattern
+from django_pgbroker.domain.schedules.overlap import Overlap
+from django_pgbroker.domain.schedules.recurrence import Recurrence
+from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
+from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
+
+_MISSING = {
+    MissingTime.NEXT_VALID: "runs at the first instant after the jump",
+    MissingTime.SKIP: "does not run",
+}
+_REPEATED = {
+    RepeatedTime.FIRST: "the first time",
+    RepeatedTime.SECOND: "the second time",
+    RepeatedTime.BOTH: "both times",
+}
+_OVERLAP = {
+    Overlap.ALLOW: "is made all the same",
+    Overlap.SKIP: "is skipped",
+    Overlap.QUEUE_BEHIND: "waits until that has ended",
+    Overlap.CANCEL_PREVIOUS: "has that cancelled, and waits until it has ended",
+}
+
+
+def describe_when(recurrence: Recurrence) -> str:
+    """When it is due, as a sentence without a full stop: ``At 07:00 on Monday to Friday, in Europe/Berlin``."""
+    if recurrence.cron is not None:
+        expression = parse_cron(recurrence.cron, has_seconds=recurrence.has_seconds, day_rule=recurrence.day_rule)
+        return f"{describe_cron(expression)}, in {recurrence.zone}"
+    if recurrence.every is not None:
+        anchor = recurrence.anchor or recurrence.start
+        since = f", counted from {anchor:%Y-%m-%d %H:%M:%S} UTC" if anchor else ""
+        return f"Every {describe_span(recurrence.every)}{since}"
+    assert recurrence.at is not None
+    return f"Once, at {recurrence.at:%Y-%m-%d %H:%M:%S} UTC"
+
+
+def describe_target(spec: ScheduleSpec) -> str:
+    """What an occurrence makes: the name of a job type, or ``a run group of 3 jobs``."""
+    if isinstance(spec.target, GroupTemplate):
+        count = len(spec.target.jobs)
+        return f"a run group of {count} job{'' if count == 1 else 's'}"
+    return spec.target.job
+
+
+def describe_policies(spec: ScheduleSpec) -> list[tuple[str, str]]:
+    """Its policies, as names and sentences; those that cannot matter are left out."""
+    recurrence = spec.recurrence
+    told = []
+    if recurrence.cron is not None:
+        told += _describe_clock(recurrence)
+    told.append(("missed occurrences", describe_misfire(spec.misfire)))
+    told.append(("while the one before runs", f"the next one {_OVERLAP[spec.overlap]}"))
+    if recurrence.jitter:
+        told.append(("jitter", f"jobs start up to {describe_span(recurrence.jitter)} later"))
+    if recurrence.start is not None:
+        told.append(("start", f"not before {recurrence.start:%Y-%m-%d %H:%M:%S} UTC"))
+    if recurrence.end is not None:
+        told.append(("end", f"before {recurrence.end:%Y-%m-%d %H:%M:%S} UTC"))
+    return told
+
+
+def describe_misfire(rule: MisfireRule) -> str:
+    """What becomes of missed occurrences, and when they are missed."""
+    late = f"when more than {describe_span(rule.grace)} late"
+    match rule.policy:
+        case MisfirePolicy.SKIP:
+            return f"{late}, none runs"
+        case MisfirePolicy.RUN_ONCE:
+            return f"{late}, one run stands for all"
+    if rule.count == 1:
+        return f"{late}, the last one runs if it is no older than {describe_span(rule.window)}"
+    return f"{late}, the last {rule.count:,} run that are no older than {describe_span(rule.window)}"
+
+
+def describe_span(span: timedelta) -> str:
+    """A span of whole seconds, exactly: ``6 h``, ``1 d 12 h``, ``90 s`` as ``1 min 30 s``."""
+    seconds = int(span.total_seconds())
+    parts = []
+    for size, unit in ((86_400, "d"), (3_600, "h"), (60, "min"), (1, "s")):
+        count, seconds = divmod(seconds, size)
+        if count:
+            parts.append(f"{count:,} {unit}")
+    return " ".join(parts) or describe_seconds(0)
+
+
+def _describe_clock(recurrence: Recurrence) -> list[tuple[str, str]]:
+    pattern = recurrence.pattern
+    assert isinstance(pattern, CronPattern)
+    if recurrence.zone == "UTC":
+        return []
+    if pattern.cron.runs_on_elapsed_time:
+        return [("when the clock changes", "goes on in elapsed time: every hour is an hour")]
+    return [
+        ("a time that the clock jumps over", _MISSING[recurrence.missing]),
+        ("a time that comes twice", f"runs {_REPEATED[recurrence.repeated]}"),
+    ]

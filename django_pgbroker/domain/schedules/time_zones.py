@@ -1,0 +1,60 @@
+"""Which time zones a schedule may have: places of the IANA database, and UTC. Used wherever one enters a schedule."""
+
+from difflib import get_close_matches
+from functools import cache, lru_cache
+from zoneinfo import ZoneInfo, available_timezones
+
+from django_pgbroker.domain.errors import InvalidSchedule, show_value
+
+UTC_NAME = "UTC"
+
+
+@lru_cache(maxsize=1024)
+def _find_zone(name: str) -> ZoneInfo:
+    if name == UTC_NAME:
+        return ZoneInfo(UTC_NAME)
+    if name in list_zones():
+        return ZoneInfo(name)
+    raise InvalidSchedule("zone", f"{show_value(name)} {_explain(name)}")
+
+
+def find_zone(name: object) -> ZoneInfo:
+    """The time zone of this IANA name.
+
+    Abbreviations (``EST``), fixed offsets (``Etc/GMT+5``) and names without a place (``Japan``) are refused: the first
+    two know no daylight saving, and all have a place that says the same.
+
+    Raises:
+        InvalidSchedule: it is no such name; the message names similar ones.
+    """
+    if type(name) is not str:
+        raise InvalidSchedule("zone", f"{show_value(name)} is no text; write a place, as in 'Europe/Berlin', or 'UTC'")
+    return _find_zone(name)
+
+
+@cache
+def list_zones() -> frozenset[str]:
+    """The names that ``find_zone`` takes, read once from the zone database of this machine."""
+    places = {name for name in available_timezones() if "/" in name and not name.startswith(("Etc/", "SystemV/"))}
+    return frozenset(places | {UTC_NAME})
+
+
+def _explain(name: str) -> str:
+    lowered = name.strip().lower()
+    if lowered.removeprefix("etc/") in {"utc", "uct", "gmt", "zulu", "z", "universal", "greenwich", "gmt0"}:
+        return "is not how this zone is written here; write 'UTC'"
+    similar = _find_similar(lowered)
+    if similar:
+        return f"is no time zone; did you mean {' or '.join(map(repr, similar))}?"
+    if name in available_timezones() or lowered.startswith(("etc/gmt", "gmt", "utc", "+", "-")):
+        return "is an abbreviation, an offset or a name without a place; write a place, such as 'America/New_York'"
+    return "is no time zone of the IANA database; write a place, such as 'Europe/Berlin', or 'UTC'"
+
+
+def _find_similar(lowered: str) -> list[str]:
+    by_lower = {zone.lower(): zone for zone in sorted(list_zones()) if zone != UTC_NAME}
+    found = get_close_matches(lowered.replace(" ", "_"), by_lower, n=3, cutoff=0.75)
+    if not found and len(lowered) > 3:
+        # a city alone, or an old name of a country
+        found = [each for each in by_lower if each.rpartition("/")[2] == lowered.replace(" ", "_")][:3]
+    return [by_lower[each] for each in found]

@@ -1,0 +1,69 @@
+"""When a run group is completed, as a caller says it. Read by ``run_group``."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from django_pgbroker.domain.errors import InvalidOption, show_value
+from django_pgbroker.domain.options import LARGEST_ID, read_whole
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
+
+#: The policies that need no number, by the word for them.
+_BARE = {
+    "all": CompletionPolicy.ALL,
+    "any": CompletionPolicy.ANY,
+    "all_finished": CompletionPolicy.ALL_FINISHED,
+}
+
+
+@dataclass(frozen=True)
+class Completion:
+    """When a sealed run group is completed.
+
+    Args:
+        policy: which rule.
+        threshold: of ``AT_LEAST`` how many members, of ``SHARE`` what part of them; else ``None``.
+    """
+
+    policy: CompletionPolicy
+    threshold: float | None = None
+
+
+def at_least(count: int) -> Completion:
+    """A group that is completed when so many of its members are.
+
+    Raises:
+        InvalidOption: it is no whole number from 1.
+    """
+    return Completion(CompletionPolicy.AT_LEAST, float(read_whole("at_least", count, 1, LARGEST_ID)))
+
+
+def share(part: float) -> Completion:
+    """A group that is completed when this part of its members is.
+
+    Args:
+        part: more than 0, and at most 1.
+
+    Raises:
+        InvalidOption: it is no such number.
+    """
+    is_number = isinstance(part, int | float) and not isinstance(part, bool)
+    if not is_number or not 0 < part <= 1:
+        raise InvalidOption(f"share must be a number more than 0 and at most 1, such as 0.8, not {show_value(part)}")
+    return Completion(CompletionPolicy.SHARE, float(part))
+
+
+def read_completion(given: Any) -> Completion:
+    """The policy of a group.
+
+    Args:
+        given: ``all``, ``any``, ``all_finished``, ``at_least(3)`` or ``share(0.8)``.
+
+    Raises:
+        InvalidOption: it is none of these.
+    """
+    if isinstance(given, Completion):
+        return given
+    if isinstance(given, str) and given in _BARE:
+        return Completion(_BARE[given])
+    words = ", ".join(map(repr, _BARE))
+    raise InvalidOption(f"completion must be {words}, at_least(3) or share(0.8), not {show_value(given)}")

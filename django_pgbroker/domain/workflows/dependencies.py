@@ -1,0 +1,299 @@
+"""What a job waits for, as a caller says it, read into edges without any SQL. Used by the options of enqueue."""
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+from django_pgbroker.domain.errors import InvalidOption, show_value
+from django_pgbroker.domain.options import (
+    LARGEST_ID,
+    NOT_GIVEN,
+    Instant,
+    JobOptions,
+    Moment,
+    read_moment,
+    read_required_text,
+)
+from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
+
+#: Edges of one job; beyond it one edge on a run group says the same.
+MOST_EDGES = 1_000
+
+
+class TargetKind(IntEnum):
+    """What an edge waits for, as it was given. MEMBER is a job by its name in a run group; TEXT is not known yet."""
+
+    JOB = 0
+    GROUP = 1
+    MEMBER = 2
+    KEY = 3
+    GROUP_NAME = 4
+    SIGNAL = 5
+    TEXT = 6
+
+
+_BY_ID = frozenset({TargetKind.JOB, TargetKind.GROUP})
+_MAY_BE_DEFERRED = frozenset({TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME})
+
+#: The members of a dict reference, by its ``kind`` and what else it has.
+_REFERENCES = (
+    '{"kind": "job", "id": 7}, {"kind": "job", "key": "k"}, {"kind": "job", "group": "g", "name": "n"}, '
+    '{"kind": "group", "name": "g"} or {"kind": "signal", "name": "s", "deadline": timedelta(days=1)}'
+)
+
+
+@dataclass(frozen=True)
+class Dependency:
+    """One thing that a job waits for, and what becomes of the job if that fails.
+
+    Args:
+        target: a handle of a job or a run group, the id of a job, a reference or a name.
+        on_failure: ``cancel`` the job, ``release`` it, or ``hold`` it blocked until somebody decides.
+        deadline: how long it waits at most, as a span from now or an aware time; later the dependency has failed.
+        deferred: what is named may be enqueued later; needs a deadline.
+    """
+
+    target: Any
+    on_failure: str | OnFailure = "cancel"
+    deadline: Moment | None = None
+    deferred: bool = False
+
+
+class Target(NamedTuple):
+    """What an edge waits for.
+
+    Args:
+        kind: says which of the others are given.
+        id: of a job or a group.
+        name: of a member, key, group or signal, or a text that may be any of the first three.
+        group: of a member: the name of its group, or ``None`` for the group of the new job.
+    """
+
+    kind: TargetKind
+    id: int | None = None
+    name: str | None = None
+    group: str | None = None
+
+    def __str__(self) -> str:
+        match self.kind:
+            case TargetKind.JOB:
+                return f"job {self.id}"
+            case TargetKind.GROUP:
+                return f"run group {self.id}"
+            case TargetKind.MEMBER:
+                return f"job {self.name!r} of {f'run group {self.group!r}' if self.group else 'its own run group'}"
+            case TargetKind.KEY:
+                return f"the job with the key {self.name!r}"
+            case TargetKind.GROUP_NAME:
+                return f"run group {self.name!r}"
+            case TargetKind.SIGNAL:
+                return f"signal {self.name!r}"
+            case TargetKind.TEXT:
+                return repr(self.name)
+
+
+class Edge(NamedTuple):
+    """One edge to be stored.
+
+    Args:
+        target: what it waits for.
+        on_failure: what becomes of the job when that fails.
+        deadline: when it has failed at the latest; open means never.
+        is_deferred: what is named may come later.
+        callback: of a callback, the ending of its group that it waits for.
+        using: alias of the database of a handle.
+    """
+
+    target: Target
+    on_failure: OnFailure = OnFailure.CANCEL
+    deadline: Instant = NOT_GIVEN
+    is_deferred: bool = False
+    callback: Callback | None = None
+    using: str | None = None
+
+
+class Links(NamedTuple):
+    """All that ties one job to others.
+
+    Args:
+        edges: what it waits for.
+        group_id: the run group that it is a member of.
+        tenant: of that group, where its handle knows it.
+        using: alias of the database of the group.
+        name: of the job within its group.
+        key: of the job within its tenant.
+    """
+
+    edges: tuple[Edge, ...] = ()
+    group_id: int | None = None
+    tenant: str | None = None
+    using: str | None = None
+    name: str | None = None
+    key: str | None = None
+
+
+NO_LINKS = Links()
+
+
+def read_links(options: JobOptions) -> Links | None:
+    """What the options of a job say of others; ``None`` where they say nothing.
+
+    Raises:
+        InvalidOption: something that is neither a handle, a reference nor a name, or more than 1,000 edges.
+    """
+    if options.depends_on is None and options.group is None and options.name is None and options.key is None:
+        return None
+    group = options.group
+    if group is None and options.name is not None:
+        raise InvalidOption("a name belongs to a run group: give group= too, or key= for a name within the tenant")
+    if group is not None and _kind_of_handle(group) is not TargetKind.GROUP:
+        raise InvalidOption(f"group must be the handle of a run group, not {show_value(group)}; see run_group(...)")
+    links = Links(
+        edges=read_dependencies(options.depends_on),
+        group_id=None if group is None else _read_id("the id of group", group.id),
+        tenant=getattr(group, "tenant", None),
+        using=getattr(group, "using", None),
+        name=None if options.name is None else read_required_text("name", options.name),
+        key=None if options.key is None else read_required_text("key", options.key),
+    )
+    if group is None:
+        for edge in links.edges:
+            if edge.target.kind is TargetKind.MEMBER and edge.target.group is None:
+                raise InvalidOption(f"depends_on: {edge.target} needs group=, or a reference that names its group")
+    return None if links == NO_LINKS else links
+
+
+def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
+    """The edges of a job, each target once.
+
+    Args:
+        depends_on: one item, or several; see ``Dependency``.
+
+    Raises:
+        InvalidOption: an item that is none, one target with two policies, or more than 1,000 edges.
+    """
+    if depends_on is None:
+        return ()
+    items: Iterable[object] = depends_on if isinstance(depends_on, list | tuple | set | frozenset) else [depends_on]
+    # handles of two databases stay two until it is known whether these are one
+    edges = tuple(dict.fromkeys(read_edge(item) for item in items))
+    unite_edges(edges)
+    if len(edges) > MOST_EDGES:
+        raise InvalidOption(
+            f"depends_on has {len(edges):,} items, and a job waits for {MOST_EDGES:,} at most. Put those jobs into a "
+            "run group (run_group(...)) and depend on the group"
+        )
+    return edges
+
+
+def unite_edges(edges: Iterable[Edge]) -> tuple[Edge, ...]:
+    """Each target once.
+
+    Raises:
+        InvalidOption: a target is there twice, with two policies, deadlines or the like.
+    """
+    known: dict[Target, Edge] = {}
+    for edge in edges:
+        if known.setdefault(edge.target, edge)._replace(using=edge.using) != edge:
+            raise InvalidOption(
+                f"depends_on names {edge.target} twice, with different policies or deadlines; keep one of them"
+            )
+    return tuple(known.values())
+
+
+def read_edge(item: object) -> Edge:
+    """One item of ``depends_on``.
+
+    Raises:
+        InvalidOption: it is no target, or lacks a deadline that it needs.
+    """
+    given = item if isinstance(item, Dependency) else Dependency(item)
+    target, own_deadline = _read_target(given.target)
+    if given.deadline is not None and own_deadline is not None:
+        raise InvalidOption(f"depends_on: the deadline of {target} is given twice; keep one of them")
+    edge = Edge(
+        target,
+        read_policy(given.on_failure),
+        read_moment("the deadline of a dependency", given.deadline if own_deadline is None else own_deadline),
+        _read_deferred(given.deferred, target),
+        using=getattr(given.target, "using", None) if target.kind in _BY_ID else None,
+    )
+    if edge.deadline == NOT_GIVEN and (edge.is_deferred or target.kind is TargetKind.SIGNAL):
+        why = "may never be enqueued" if edge.is_deferred else "may never be sent"
+        raise InvalidOption(
+            f"depends_on: {target} {why}, so it needs a deadline: Dependency(..., deadline=timedelta(days=1))"
+        )
+    return edge
+
+
+def _read_target(target: object) -> tuple[Target, Moment | None]:
+    if (kind := _kind_of_handle(target)) is not None:
+        return Target(kind, _read_id("the id of a handle in depends_on", target.id)), None  # type: ignore[attr-defined]
+    if isinstance(target, Mapping):
+        return _read_reference(target)
+    if isinstance(target, str):
+        return Target(TargetKind.TEXT, name=read_required_text("a name in depends_on", target)), None
+    if type(target) is int:
+        return Target(TargetKind.JOB, _read_id("the id of a job in depends_on", target)), None
+    raise InvalidOption(
+        f"depends_on takes handles of jobs and run groups, ids of jobs, names, {_REFERENCES}, or a Dependency around "
+        f"one of them, not {show_value(target)}"
+    )
+
+
+def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, Moment | None]:
+    match {str(name): value for name, value in reference.items()}:
+        case {"kind": "job", "id": job_id, **rest} if not rest:
+            return Target(TargetKind.JOB, _read_id("id in depends_on", job_id)), None
+        case {"kind": "job", "key": key, **rest} if not rest:
+            return Target(TargetKind.KEY, name=read_required_text("key in depends_on", key)), None
+        case {"kind": "job", "name": name, **rest} if rest.keys() <= {"group"}:
+            group = rest.get("group")
+            named = None if group is None else read_required_text("group in depends_on", group)
+            return Target(TargetKind.MEMBER, name=read_required_text("name in depends_on", name), group=named), None
+        case {"kind": "group", "name": name, **rest} if not rest:
+            return Target(TargetKind.GROUP_NAME, name=read_required_text("name in depends_on", name)), None
+        case {"kind": "signal", "name": name, **rest} if rest.keys() <= {"deadline"}:
+            signal = Target(TargetKind.SIGNAL, name=read_required_text("name in depends_on", name))
+            return signal, rest.get("deadline")
+    raise InvalidOption(f"depends_on: {show_value(dict(reference))} is no reference. Write {_REFERENCES}")
+
+
+def read_policy(given: object) -> OnFailure:
+    """What becomes of a job when what it waits for fails.
+
+    Raises:
+        InvalidOption: it is none of the words.
+    """
+    if isinstance(given, OnFailure):
+        return given
+    for policy in OnFailure:
+        if given == policy.label:
+            return policy
+    words = ", ".join(repr(policy.label) for policy in OnFailure)
+    raise InvalidOption(f"on_failure must be one of {words}, not {show_value(given)}")
+
+
+def _read_deferred(given: object, target: Target) -> bool:
+    if not isinstance(given, bool):
+        raise InvalidOption(f"deferred must be True or False, not {show_value(given)}")
+    if given and target.kind is TargetKind.TEXT:
+        raise InvalidOption(
+            f"depends_on: what comes later cannot be told from a plain {target}; name its kind: {_REFERENCES}"
+        )
+    if given and target.kind not in _MAY_BE_DEFERRED:
+        raise InvalidOption(f"depends_on: {target} needs no deferred=True; leave it out")
+    return given
+
+
+def _read_id(name: str, value: object) -> int:
+    if type(value) is int and 0 < value <= LARGEST_ID:
+        return value
+    raise InvalidOption(f"{name} must be a positive whole number, not {show_value(value)}")
+
+
+def _kind_of_handle(target: object) -> TargetKind | None:
+    """Handles are made higher up, so they say themselves what they stand for."""
+    kind = getattr(type(target), "dependency_kind", None)
+    return kind if isinstance(kind, TargetKind) else None

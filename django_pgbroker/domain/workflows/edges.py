@@ -1,0 +1,120 @@
+"""What a job waits for and how that stands, in words. For lists, pages and drawings of dependencies."""
+
+import json
+from collections.abc import Mapping
+from datetime import datetime
+from enum import StrEnum
+from typing import Any, NamedTuple
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
+
+
+class Standing(StrEnum):
+    """How an edge stands.
+
+    RELEASED is satisfied although what it waited for ended otherwise, or by hand before it ended. NOT_MET was open when
+    its job ended for another reason.
+    """
+
+    WAITING = "waiting"
+    SATISFIED = "satisfied"
+    RELEASED = "released"
+    HELD = "held"
+    FAILED = "failed"
+    NOT_MET = "not met"
+
+
+#: How the reason of an edge begins that an operator has satisfied.
+RELEASED_BY = "released by "
+
+
+class Edge(NamedTuple):
+    """One edge, as ``read_edges.sql`` reads it: ``job_id`` waits for one of the four.
+
+    ``sent_at`` is when its signal was sent, for whomever; ``is_over`` says that its job has ended.
+    """
+
+    id: int
+    job_id: int
+    depends_on_job_id: int | None
+    depends_on_group_id: int | None
+    signal: str | None
+    wanted: Mapping[str, Any] | None
+    is_deferred: bool
+    callback: Callback | None
+    satisfied: bool
+    on_failure: OnFailure
+    failed_at: datetime | None
+    reason: str | None
+    deadline_at: datetime | None
+    sent_at: datetime | None = None
+    is_over: bool = False
+
+    @property
+    def standing(self) -> Standing:
+        """How it stands."""
+        if self.satisfied:
+            is_released = self.failed_at is not None or (self.reason or "").startswith(RELEASED_BY)
+            return Standing.RELEASED if is_released else Standing.SATISFIED
+        if self.failed_at is None:
+            return Standing.NOT_MET if self.is_over else Standing.WAITING
+        return Standing.HELD if self.on_failure is OnFailure.HOLD and not self.is_over else Standing.FAILED
+
+    def beside(self, labels: Mapping[int, "JobLabel"]) -> "Edge":
+        """The edge with what the label of its job tells; a job without one is forgotten, and so over."""
+        label = labels.get(self.job_id)
+        return self._replace(is_over=label is None or label.state.is_finished)
+
+    @property
+    def parent(self) -> str:
+        """What it waits for, as a word that is the same for all edges on it: ``job:7``, ``group:3``."""
+        if self.depends_on_job_id is not None:
+            return job_key(self.depends_on_job_id)
+        if self.depends_on_group_id is not None:
+            return group_key(self.depends_on_group_id)
+        if self.signal is not None:
+            return f"signal:{self.signal}"
+        return f"deferred:{json.dumps(self.wanted, sort_keys=True)}"
+
+
+class JobLabel(NamedTuple):
+    """How a job stands and what it is called."""
+
+    id: int
+    state: JobState
+    job_type: str
+    name: str | None
+    key: str | None
+    run_group_id: int | None
+
+
+class GroupLabel(NamedTuple):
+    """How a run group stands, what it is called and which group it is within."""
+
+    id: int
+    name: str
+    state: GroupState
+    parent_id: int | None = None
+
+
+def job_key(job_id: int) -> str:
+    """A job among the nodes of a drawing."""
+    return f"job:{job_id}"
+
+
+def group_key(group_id: int) -> str:
+    """A run group among the nodes of a drawing."""
+    return f"group:{group_id}"
+
+
+def describe_wanted(wanted: Mapping[str, Any]) -> str:
+    """What a deferred reference names: ``job 'load' of group 'daily'``, ``group 'daily'``."""
+    name = wanted.get("name")
+    if wanted.get("kind") == "group":
+        return f"group {name!r}"
+    if wanted.get("key") is not None:
+        return f"job with key {wanted['key']!r}"
+    if wanted.get("id") is not None:
+        return f"job {wanted['id']}"
+    return f"job {name!r} of group {wanted.get('group')!r}" if name is not None else json.dumps(dict(wanted))

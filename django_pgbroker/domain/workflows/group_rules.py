@@ -1,0 +1,90 @@
+"""When a run group is decided, and what its parent counts of it. Rules alone; ``store.group_fold`` asks them."""
+
+from typing import NamedTuple
+
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
+
+_NEARLY_ONE = 1 - 1e-12
+
+
+class GroupCounts(NamedTuple):
+    """A run group with its counters. A nested group counts as one member of its parent."""
+
+    id: int
+    name: str
+    state: GroupState
+    policy: CompletionPolicy
+    threshold: float | None
+    is_sealed: bool
+    fails_when_empty: bool
+    has_ended: bool
+    parent_id: int | None
+    culprit_id: int | None
+    members: int
+    completed: int
+    failed: int
+    cancelled: int
+    expired: int
+
+    @property
+    def open(self) -> int:
+        """Members that have not ended."""
+        return self.members - self.completed - self.lost
+
+    @property
+    def lost(self) -> int:
+        """Members that ended otherwise than completed."""
+        return self.failed + self.cancelled + self.expired
+
+
+class GroupVerdict(NamedTuple):
+    """Where a group stands by its counters, and whether it is new: its parent and those who wait for it are told."""
+
+    state: GroupState
+    has_ended: bool
+    is_news: bool
+
+
+def decide_group(group: GroupCounts) -> GroupVerdict:
+    """Where a group stands. COMPLETED is final; a FAILED one is open again while a member is.
+
+    A group fails late, when no member is left: a dead one may be redriven before that.
+    """
+    if not group.is_sealed:
+        return GroupVerdict(GroupState.OPEN, False, is_news=False)
+    has_ended = group.open <= 0
+    if group.state is GroupState.COMPLETED or _is_met(group):
+        state = GroupState.COMPLETED
+    else:
+        state = GroupState.FAILED if has_ended else GroupState.OPEN
+    has_ended = has_ended or (state is GroupState.COMPLETED and group.has_ended)
+    return GroupVerdict(state, has_ended, is_news=(state, has_ended) != (group.state, group.has_ended))
+
+
+def _is_met(group: GroupCounts) -> bool:
+    if group.members == 0:
+        return not group.fails_when_empty
+    match group.policy:
+        case CompletionPolicy.ALL:
+            return group.open <= 0 and group.lost == 0
+        case CompletionPolicy.ANY:
+            return group.completed >= 1
+        case CompletionPolicy.AT_LEAST:
+            return group.completed >= (group.threshold or 0)
+        case CompletionPolicy.SHARE:
+            # 0.07 * 100 is a little more than 7
+            return group.completed >= (group.threshold or 0) * group.members * _NEARLY_ONE
+        case CompletionPolicy.ALL_FINISHED:
+            return group.open <= 0
+
+
+def describe_failure(group: GroupCounts) -> str:
+    """Why a group has failed, where no single member says it."""
+    if group.members == 0:
+        return "it is empty"
+    if group.policy is CompletionPolicy.SHARE:
+        return f"{group.completed} of {group.members} members completed, below a share of {group.threshold:g}"
+    wanted = {CompletionPolicy.AT_LEAST: f"{group.threshold or 0:g}", CompletionPolicy.ANY: "one"}
+    if group.policy in wanted:
+        return f"{group.completed} of {group.members} members completed, not {wanted[group.policy]}"
+    return f"{group.lost} of {group.members} members did not complete"

@@ -1,0 +1,97 @@
+"""What completed jobs answered, in order, by name and by id: ``ctx.results`` and ``RunGroupHandle.results()``."""
+
+import json
+from collections.abc import Mapping, Sequence
+from functools import cached_property
+from types import MappingProxyType
+from typing import Any, NamedTuple
+
+from django_pgbroker.domain.errors import ResultNotStored, TooManyResults
+from django_pgbroker.domain.payload import JsonList
+
+#: Who needs more reads them by itself, a page at a time.
+MOST_RESULTS = 10_000
+
+
+class ParentResult(NamedTuple):
+    """What one job answered.
+
+    Args:
+        job_id: of the job.
+        name: in its group, or its key.
+        result: JSON as text; None where none is kept.
+        reason: why a result was lost.
+        gone: ``job`` or ``run group``, whose id this is: it completed, and what it answered went with its history.
+    """
+
+    job_id: int
+    name: str | None
+    result: str | None
+    reason: str | None = None
+    gone: str | None = None
+
+
+class ParentResults(JsonList):
+    """The results of completed jobs, in the order of ``depends_on``; a group gives those of its members in theirs.
+
+    A list, which a handler may return as it is.
+
+    Args:
+        found: as they are stored, in this order.
+
+    Raises:
+        ResultNotStored: a job completed, but its result could not be stored.
+    """
+
+    def __init__(self, found: Sequence[ParentResult] = ()) -> None:
+        super().__init__(_decode(each) for each in found)
+        self._keys = tuple((each.job_id, each.name) for each in found)
+        self._kept = tuple(self)
+
+    def __repr__(self) -> str:
+        return f"ParentResults({super().__repr__()})"
+
+    @cached_property
+    def by_name(self) -> Mapping[str, Any]:
+        """The results of the jobs that have a name in their group, or a key."""
+        named = zip(self._keys, self._kept, strict=True)
+        return MappingProxyType({name: value for (_, name), value in named if name is not None})
+
+    @cached_property
+    def by_id(self) -> Mapping[int, Any]:
+        """The results by the ids of the jobs."""
+        return MappingProxyType({job_id: value for (job_id, _), value in zip(self._keys, self._kept, strict=True)})
+
+
+def collect_results(found: Sequence[ParentResult], most: int, whose: str) -> ParentResults:
+    """These results, if they are not too many.
+
+    Args:
+        found: one more than ``most`` where there are more.
+        most: results that are given.
+        whose: how an error begins, as ``job 7 waited for``.
+
+    Raises:
+        TooManyResults: there are more than ``most``.
+        ResultNotStored: a job completed, but its result could not be stored, or is no longer in the history.
+    """
+    gone = [each for each in found if each.gone]
+    if len(found) - len(gone) > most:
+        raise TooManyResults(
+            f"{whose} more than {most:,} jobs that completed: read their results a page at a time, from ArchivedJob by "
+            "run_group and id"
+        )
+    if gone:
+        raise ResultNotStored(
+            f"{gone[0].gone} {gone[0].job_id} completed, and what it answered is no longer in the history: "
+            "RETENTION_DAYS must be longer than jobs wait for one another"
+        )
+    return ParentResults(found)
+
+
+def _decode(each: ParentResult) -> Any:
+    if each.result is not None:
+        return json.loads(each.result)
+    if each.reason:
+        raise ResultNotStored(f"job {each.job_id} completed, {each.reason}")
+    return None

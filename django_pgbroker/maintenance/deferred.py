@@ -1,0 +1,69 @@
+"""Find what deferred dependencies name, when it has been enqueued, and have them wait for that."""
+
+from django_pgbroker.domain.workflows.dependencies import Target, TargetKind
+from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.workflows.deferred_edges import (
+    ResolvableEdge,
+    find_resolvable_edges,
+    hold_parents,
+    refuse_edge,
+    resolve_edge,
+    try_dependencies_of_tenant,
+)
+from django_pgbroker.store.workflows.linked_jobs import FoundParent, find_cycle, find_parents
+from django_pgbroker.store.workflows.signals import satisfy_edges
+
+#: Each costs a few statements, and all are in one transaction.
+_RESOLVED_AT_ONCE = 100
+
+
+class DeferredResolver(Duty):
+    """References to edges. What is busy is seen again on a later round; rounds go over all references in turn."""
+
+    name = "deferred"
+    interval_seconds = 1.0
+    is_routine = True
+
+    def __init__(self) -> None:
+        self._after = 0
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Look at up to ``batch`` references, and resolve up to a hundred."""
+        found = find_resolvable_edges(gateway, self._after, batch)
+        edges = found.edges[:_RESOLVED_AT_ONCE]
+        is_cut = len(edges) < len(found.edges)
+        self._after = edges[-1].id if is_cut else found.last or 0
+        tenants = {tenant for tenant in {edge.tenant for edge in edges} if try_dependencies_of_tenant(gateway, tenant)}
+        edges = [edge for edge in edges if edge.tenant in tenants]
+        parents = _find_settled_parents(gateway, {edge.target for edge in edges})
+        moved, doubled = 0, []
+        for edge in edges:
+            if (parent := parents.get(edge.target)) is None:
+                continue
+            is_double = _resolve(gateway, edge, parent)
+            moved += is_double is not None
+            if is_double:
+                doubled.append(edge.id)
+        woken = satisfy_edges(gateway, doubled).queues if doubled else frozenset()
+        return Swept(moved, has_more=is_cut, woken_queues=woken)
+
+
+def _find_settled_parents(gateway: Gateway, targets: set[Target]) -> dict[Target, FoundParent]:
+    """How those stand that cannot end before this transaction does, or have ended already."""
+    job_ids = sorted(each.id for each in targets if each.kind is TargetKind.JOB and each.id is not None)
+    group_ids = sorted(each.id for each in targets if each.kind is TargetKind.GROUP and each.id is not None)
+    held = hold_parents(gateway, job_ids, group_ids)
+    # a statement of its own: what ended while the first one ran is seen as it is
+    parents, _ = find_parents(gateway, job_ids, group_ids)
+    return {target: parent for target, parent in parents.items() if target in held or parent.has_ended}
+
+
+def _resolve(gateway: Gateway, edge: ResolvableEdge, parent: FoundParent) -> bool | None:
+    """Whether another edge stands for this one; None when it is busy."""
+    closing = find_cycle(gateway, [edge.target], job_id=edge.job_id, group_id=edge.group_id)
+    if closing is not None:
+        _, is_own = closing
+        what = "is the job itself, or a run group that it is in" if is_own else "waits for this job, or its run group"
+        return False if refuse_edge(gateway, edge.id, f"cyclic: {parent.shown} {what}") else None
+    return resolve_edge(gateway, edge.id, edge.target, has_ended=parent.has_ended)

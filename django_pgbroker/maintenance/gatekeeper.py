@@ -1,0 +1,135 @@
+"""Let probes through open breakers and judge them; set barred jobs aside, and bring them back in time."""
+
+import time
+from collections.abc import Callable, Iterable
+from functools import partial
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.runtime.declared_breakers import list_declared_breakers
+from django_pgbroker.store.failures.barred_jobs import find_open_keys, park_barred_jobs, wake_barred_jobs
+from django_pgbroker.store.failures.breakers import (
+    ProbeStanding,
+    TrippedBreaker,
+    change_breaker,
+    choose_probes,
+    declare_breakers,
+    find_tripped_breakers,
+    judge_probes,
+    remove_stale_breakers,
+    set_probes,
+)
+from django_pgbroker.store.gateway import Gateway
+
+#: A breaker that no process has declared for three hours guards nothing any more.
+_RENEWAL_SECONDS = 3600.0
+
+#: Breakers decided about in one tick; their rows are held so long.
+_BREAKERS = 10
+
+#: Where this share of a batch was parked there may be more: heads of queues also hold jobs that stay.
+_PLENTY = 0.1
+
+
+class Gatekeeper(Duty):
+    """Breakers and quarantine. Claims pass barred jobs over by themselves; this keeps them from wading through them."""
+
+    name = "gatekeeper"
+    is_routine = True
+
+    def __init__(self) -> None:
+        self._declared = list_declared_breakers()
+        self.interval_seconds = 1.0 if self._declared else 10.0
+        self._renewed_at = float("-inf")
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Park up to ``batch`` jobs, among which probes are found; judge a few breakers; wake up to ``batch`` jobs."""
+        self._renew(gateway)
+        parked = sum(each.jobs for each in park_barred_jobs(gateway, batch))
+        rounds = [_Round(gateway, breaker) for breaker in find_tripped_breakers(gateway, _BREAKERS)]
+        for each in rounds:
+            each.decide()
+        changed = sum(each.is_changed for each in rounds)
+        keys = find_open_keys(gateway)
+        woken = wake_barred_jobs(gateway, keys, batch) if keys else []
+        woken_count = sum(each.jobs for each in woken)
+        return Swept(
+            changed + parked + woken_count,
+            has_more=parked >= batch * _PLENTY or woken_count >= batch or (changed > 0 and len(rounds) == _BREAKERS),
+            woken_queues=frozenset([each.queue for each in woken]).union(*[each.queues for each in rounds]),
+            has_gate_news=changed > 0,
+            reports=tuple(report for each in rounds for report in each.reports),
+        )
+
+    def _renew(self, gateway: Gateway) -> None:
+        """Say now and then that the breakers of this code are in use, and forget those that are not."""
+        if time.monotonic() - self._renewed_at < _RENEWAL_SECONDS:
+            return
+        if self._declared:
+            declare_breakers(gateway, self._declared)
+        remove_stale_breakers(gateway)
+        self._renewed_at = time.monotonic()
+
+
+class _Round:
+    """What becomes of one tripped breaker in this tick.
+
+    Args:
+        gateway: in the duty's transaction.
+        breaker: whose row it holds.
+    """
+
+    def __init__(self, gateway: Gateway, breaker: TrippedBreaker) -> None:
+        self._gateway = gateway
+        self._breaker = breaker
+        self.is_changed = False
+        self.queues: set[str] = set()
+        self.reports: list[Callable[[], None]] = []
+
+    def decide(self) -> None:
+        """Close it, let probes through, or judge those that are under way."""
+        if self._breaker.is_forgotten:
+            self._change(BreakerState.CLOSED, "no code declares it any more")
+        elif self._breaker.state is BreakerState.HALF_OPEN:
+            self._judge()
+        elif self._breaker.is_due:
+            self._change(BreakerState.HALF_OPEN, "its time was over", self._choose(self._breaker.probe_count))
+
+    def _judge(self) -> None:
+        standings = judge_probes(self._gateway, self._breaker)
+        failed = [job_id for job_id, standing in standings.items() if standing is ProbeStanding.FAILED]
+        if failed:
+            set_probes(self._gateway, self._breaker.id, failed)
+            self._change(BreakerState.OPEN, f"job {failed[0]}, which was let through on trial, failed")
+            return
+        kept = [job_id for job_id, standing in standings.items() if standing is not ProbeStanding.GONE]
+        fresh = self._choose(self._breaker.probe_count - len(kept))
+        if kept and not fresh and all(standings[job_id] is ProbeStanding.PASSED for job_id in kept):
+            self._change(BreakerState.CLOSED, f"on trial {len(kept)} of {len(kept)} jobs completed")
+        elif fresh or len(kept) < len(standings):
+            set_probes(self._gateway, self._breaker.id, [*kept, *fresh])
+            self.is_changed = True
+
+    def _choose(self, count: int) -> list[int]:
+        probes = choose_probes(self._gateway, self._breaker, count) if count > 0 else []
+        self.queues |= {probe.queue for probe in probes}
+        return [probe.id for probe in probes]
+
+    def _change(self, target: BreakerState, reason: str, probe_ids: Iterable[int] = ()) -> None:
+        breaker = self._breaker
+        change_breaker(self._gateway, breaker.id, breaker.state, target, reason=reason, probe_ids=probe_ids)
+        self.is_changed = True
+        if target is BreakerState.CLOSED and breaker.name.startswith("queue:"):
+            self.queues.add(breaker.name.removeprefix("queue:"))
+        self.reports.append(partial(_tell, breaker, target, reason))
+
+
+def _tell(breaker: TrippedBreaker, target: BreakerState, reason: str) -> None:
+    match target:
+        case BreakerState.OPEN:
+            telemetry.warning("breaker.opened", reason, breaker=breaker.name)
+        case BreakerState.HALF_OPEN:
+            telemetry.info("breaker.half_opened", reason, breaker=breaker.name)
+        case BreakerState.CLOSED:
+            telemetry.info("breaker.closed", reason, breaker=breaker.name)

@@ -1,0 +1,73 @@
+"""Seal or cancel the run groups that nobody has sealed in time: their producers died, or forgot them."""
+
+from collections.abc import Callable
+from functools import partial
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.workflows.dependency_states import AtDeadline
+from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.workflows.group_reads import find_nested_groups
+from django_pgbroker.store.workflows.run_groups import (
+    OverdueGroup,
+    cancel_waiting_members,
+    hold_overdue_groups,
+    seal_run_groups,
+)
+
+#: Their rows are held until the end of the tick.
+_GROUPS = 20
+
+#: Groups within one that is cancelled, however deep; those beyond are cancelled by their own time.
+_MOST_NESTED = 10_000
+
+
+class GroupSealer(Duty):
+    """Groups past ``seal_by``. One that is to be cancelled is sealed when none of its members waits any more."""
+
+    name = "group_sealer"
+    interval_seconds = 5.0
+    is_routine = True
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Seal a few groups, and cancel up to ``batch`` members."""
+        groups = hold_overdue_groups(gateway, _GROUPS)
+        cancelled = 0
+        reports: list[Callable[[], None]] = []
+        for group in groups:
+            if group.at_deadline is AtDeadline.CANCEL:
+                reason = f"run group {group.name!r} was not sealed by {group.seal_by:%Y-%m-%d %H:%M:%S %Z}"
+                count, has_more = _cancel_within(gateway, group, reason, max(batch - cancelled, 1))
+                cancelled += count
+                if has_more:
+                    continue
+            reports.append(_seal(gateway, group))
+        return Swept(
+            len(reports) + cancelled,
+            has_more=cancelled >= batch or len(reports) == _GROUPS,
+            reports=tuple(reports),
+        )
+
+
+def _cancel_within(gateway: Gateway, group: OverdueGroup, reason: str, batch: int) -> tuple[int, bool]:
+    """Cancel up to ``batch`` waiting members of a group and of the groups within it, which are sealed too."""
+    cancelled = 0
+    for each in find_nested_groups(gateway, group.id, _MOST_NESTED):
+        if each != group.id:
+            seal_run_groups(gateway, [each], reason=reason)
+        count, has_more = cancel_waiting_members(gateway, each, reason, batch - cancelled)
+        cancelled += count
+        if has_more or cancelled >= batch:
+            return cancelled, True
+    return cancelled, False
+
+
+def _seal(gateway: Gateway, group: OverdueGroup) -> Callable[[], None]:
+    if group.at_deadline is AtDeadline.SEAL:
+        reason = f"sealed by pgbroker: nobody had sealed it by {group.seal_by:%Y-%m-%d %H:%M:%S %Z}"
+        seal_run_groups(gateway, [group.id], reason=reason)
+    else:
+        reason = f"cancelled by pgbroker: nobody had sealed it by {group.seal_by:%Y-%m-%d %H:%M:%S %Z}"
+        # it has come to nothing, although it may be empty
+        seal_run_groups(gateway, [group.id], reason=reason, fails_when_empty=True)
+    return partial(telemetry.warning, "group.overdue", reason, run_group=group.name)

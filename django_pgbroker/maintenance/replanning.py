@@ -1,0 +1,54 @@
+"""Work out anew when schedules are due: the rules of their zones may be others than when that was last done."""
+
+from datetime import datetime
+from functools import partial
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.schedule_plan import read_definition
+from django_pgbroker.maintenance.duty import Swept
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.schedules.schedule_plans import (
+    PlannedSchedule,
+    Replanned,
+    find_planned_schedules,
+    replan_schedules,
+)
+
+
+class Replanning:
+    """One way through all schedules, a page at a time, when a process begins: the rules come with the process."""
+
+    def __init__(self) -> None:
+        self._after = 0
+        self.is_done = False
+
+    def take_page(self, gateway: Gateway, batch: int) -> Swept:
+        """Look at the next ``batch`` schedules.
+
+        Raises:
+            psycopg.Error: as the server answered; the page is looked at again.
+        """
+        found = find_planned_schedules(gateway, self._after, batch)
+        changes = [(each, instant) for each in found if (instant := _plan(each)) != each.next_run_at]
+        replanned = replan_schedules(gateway, changes) if changes else []
+        self.is_done = len(found) < batch
+        self._after = found[-1].id if found else 0
+        return Swept(len(replanned), has_more=True, reports=tuple(partial(_tell, each) for each in replanned))
+
+
+def _plan(schedule: PlannedSchedule) -> datetime | None:
+    try:
+        return read_definition(schedule.definition).recurrence.next_after(schedule.counts_from)
+    except InvalidSchedule:
+        return schedule.next_run_at  # it says so when it is due
+
+
+def _tell(replanned: Replanned) -> None:
+    telemetry.warning(
+        "schedule.replanned",
+        "the rules of a time zone are others than before, and a schedule has another next instant",
+        schedule=replanned.name,
+        former=str(replanned.former),
+        next_run_at=str(replanned.next_run_at),
+    )

@@ -1,0 +1,117 @@
+"""Make the jobs and run groups of schedules that are due."""
+
+import time
+from datetime import datetime, timedelta
+from functools import partial
+
+from django.db import connections
+
+from django_pgbroker import telemetry
+from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.replanning import Replanning
+from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.schedules.occurrences import has_due_schedules
+from django_pgbroker.store.schedules.schedule_plans import rewind_schedules
+
+#: A schedule that was stored by a long transaction is seen this late at most.
+_LOOK_BACK_SECONDS = 10.0
+
+#: A clock that goes back by less is waited for.
+_STEP_BACK = timedelta(minutes=1)
+
+
+class Scheduler(Duty):
+    """Occurrences of schedules. Where nothing is due, a tick is one query.
+
+    The jobs are stored as those of any caller are, on Django's connection of this thread, in a transaction that holds
+    the scheduler's lock. What is missed while nobody looked is decided by each schedule's policy.
+    """
+
+    name = "scheduler"
+    interval_seconds = 0.5
+    is_routine = True
+    in_transaction = False
+
+    def __init__(self) -> None:
+        self._replanning = Replanning()
+        self._quiet_since: datetime | None = None
+        self._look_back_at = float("-inf")
+        self._seen: datetime | None = None
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Make the occurrences of up to ``batch`` schedules."""
+        if not self._replanning.is_done:
+            return self._begin(gateway, batch)
+        if not self._is_due(gateway):
+            return Swept(0)
+        connection = connections[gateway.alias]
+        if not connection.in_atomic_block and not connection.get_autocommit():
+            # DATABASES says AUTOCOMMIT: False, and nobody would commit here
+            connection.set_autocommit(True)
+        try:
+            tick = make_due_occurrences(gateway.alias, batch)
+        finally:
+            connection.close_if_unusable_or_obsolete()
+        if tick is None:
+            return Swept(0)
+        reports = [partial(_tell_failure, each) for each in tick.failed]
+        reports += [partial(_tell_missed, each) for each in tick.missed]
+        return Swept(tick.made, tick.has_more, frozenset(tick.woken_queues), reports=tuple(reports))
+
+    def _begin(self, gateway: Gateway, batch: int) -> Swept:
+        """Work out a page of the schedules anew; with the last one, set back what counts from a time to come."""
+        swept = self._replanning.take_page(gateway, batch)
+        if self._replanning.is_done:
+            self._rewind(gateway)
+        return swept
+
+    def _is_due(self, gateway: Gateway) -> bool:
+        """Whether there is something to do.
+
+        Beside a snapshot that is held for hours, what schedules were woken for before stays in the index. Most looks
+        begin where the last one that found nothing ended; a whole one finds what was committed late.
+        """
+        is_whole = self._quiet_since is None or time.monotonic() >= self._look_back_at
+        is_due, now = has_due_schedules(gateway, None if is_whole else self._quiet_since)
+        if self._seen is not None and now < self._seen - _STEP_BACK:
+            is_due = self._rewind(gateway) or is_due
+        if is_whole:
+            self._look_back_at = time.monotonic() + _LOOK_BACK_SECONDS
+        self._quiet_since = None if is_due else now
+        self._seen = now
+        return is_due
+
+    @staticmethod
+    def _rewind(gateway: Gateway) -> bool:
+        """What was counted while the database's clock was ahead is no reason to wait until it is as late again."""
+        rewound = rewind_schedules(gateway)
+        for name, counted_from in rewound:
+            telemetry.warning(
+                "schedule.rewound",
+                "the clock of the database has gone back, and a schedule counts from now again",
+                schedule=name,
+                counted_from=str(counted_from),
+            )
+        return bool(rewound)
+
+
+def _tell_failure(failed: FailedSchedule) -> None:
+    telemetry.warning(
+        "schedule.failed",
+        f"an occurrence of a schedule could not be made, and is tried again: {failed.reason}",
+        schedule=failed.name,
+        tenant=failed.tenant,
+        failures=failed.failures,
+    )
+
+
+def _tell_missed(missed: MissedOccurrences) -> None:
+    telemetry.info(
+        "schedule.missed",
+        f"{missed.missed}; {'a run stands for them' if missed.is_made_up_for else 'the policy runs none of them'}",
+        schedule=missed.name,
+        tenant=missed.tenant,
+        count=missed.missed.count,
+    )

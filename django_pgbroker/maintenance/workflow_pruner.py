@@ -1,0 +1,52 @@
+"""Forget the edges, names, signals, run groups and occurrences of jobs whose history is gone."""
+
+from collections.abc import Callable
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.workflows.workflow_pruning import (
+    Pruned,
+    prune_edges,
+    prune_job_names,
+    prune_run_groups,
+    prune_schedule_runs,
+    prune_signals,
+)
+
+#: Edges first: a group stays while one names it.
+_PRUNINGS: tuple[Callable[[Gateway, int, int, int], Pruned], ...] = (
+    prune_edges,
+    prune_job_names,
+    prune_signals,
+    prune_run_groups,
+    prune_schedule_runs,
+)
+
+
+class WorkflowPruner(Duty):
+    """A window of each table at a time, from the oldest row to the youngest that may go."""
+
+    name = "workflow_pruner"
+    interval_seconds = 600
+
+    def __init__(self) -> None:
+        self._reached = [0] * len(_PRUNINGS)
+        self._is_done = [False] * len(_PRUNINGS)
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Look at up to ``batch`` rows of each table that was not gone through in this round."""
+        days = get_settings().retention_days
+        if days is None:
+            return Swept(0)
+        rows = 0
+        for number, prune in enumerate(_PRUNINGS):
+            if not self._is_done[number]:
+                pruned = prune(gateway, self._reached[number], days, batch)
+                rows += pruned.rows
+                self._reached[number] = pruned.reached
+                self._is_done[number] = not pruned.reached
+        has_more = not all(self._is_done)
+        if not has_more:
+            self._is_done = [False] * len(_PRUNINGS)
+        return Swept(rows, has_more=has_more)

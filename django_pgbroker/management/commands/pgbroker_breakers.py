@@ -1,0 +1,147 @@
+"""``manage.py pgbroker_breakers``: list circuit breakers, show one with its history, open and close them by hand."""
+
+from argparse import Namespace
+from collections.abc import Callable
+from dataclasses import asdict
+
+from django.core.management.base import CommandParser
+
+from django_pgbroker.domain import verbs
+from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.management.listing import write_json, write_moment, write_rows
+from django_pgbroker.management.verb_command import VerbCommand
+from django_pgbroker.operations.failures.breaker_overview import (
+    BreakerOverview,
+    find_breaker,
+    list_breakers,
+    read_history,
+)
+from django_pgbroker.operations.failures.breakers import close_breaker, open_breaker
+
+_HEAD = ("breaker", "state", "failures", "successes", "since", "probes", "by", "reason")
+_HISTORY_HEAD = ("when", "from", "to", "by", "reason")
+
+
+class Command(VerbCommand):
+    """Lists breakers and changes them."""
+
+    help = (
+        "Lists circuit breakers, and opens and closes them by hand. The code declares them: "
+        "@job(breaker=CircuitBreaker(…)). See `pgbroker_breakers SUBCOMMAND --help`."
+    )
+    examples = """
+manage.py pgbroker_breakers list
+manage.py pgbroker_breakers show resource:stripe
+manage.py pgbroker_breakers open resource:stripe --reason 'their maintenance'
+manage.py pgbroker_breakers close resource:stripe
+"""
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        """Declare the subcommands."""
+        listing = self.add_subcommand(
+            parser,
+            "list",
+            self.list_all,
+            "List breakers, those that hold something back first, with what they have counted within their window.",
+            "manage.py pgbroker_breakers list\nmanage.py pgbroker_breakers list --json",
+        )
+        self.add_read_options(listing)
+        show = self._add(parser, "show", self.show, "Show one: its rules, what it guards, its latest changes.")
+        self.add_read_options(show)
+        opening = self._add(parser, "open", self.open, "Hold back what it guards until somebody closes it.")
+        self.add_verb_options(opening)
+        closing = self._add(parser, "close", self.close, "Let everything through; it has counted nothing then.")
+        self.add_verb_options(closing)
+
+    def _add(self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str) -> CommandParser:
+        example = f"manage.py pgbroker_breakers {name} resource:stripe"
+        own = self.add_subcommand(parser, name, run, purpose, example)
+        own.add_argument("breaker", metavar="BREAKER", help="type:JOB_TYPE, queue:QUEUE or resource:RESOURCE")
+        return own
+
+    def list_all(self, options: Namespace) -> None:
+        """Read all and print them."""
+        breakers = list_breakers(options.database)
+        if options.json:
+            write_json(self.stdout, {"breakers": [_as_json(each) for each in breakers]})
+        else:
+            write_rows(self.stdout, _HEAD, [_row(each) for each in breakers], empty="No breaker is declared.")
+
+    def show(self, options: Namespace) -> None:
+        """Read one and print it."""
+        breaker = find_breaker(options.breaker, options.database)
+        history = read_history(breaker.id, options.database)
+        if options.json:
+            write_json(self.stdout, _as_json(breaker) | {"history": [asdict(change) for change in history]})
+            return
+        write_rows(self.stdout, ("field", "value"), _facts(breaker), is_whole=True)
+        self.stdout.write("")
+        rows = [
+            (write_moment(each.occurred_at), each.from_state, each.to_state, each.actor or "", each.reason or "")
+            for each in history
+        ]
+        write_rows(self.stdout, _HISTORY_HEAD, rows, empty="It has never changed its state.")
+
+    def open(self, options: Namespace) -> None:
+        """Open one."""
+        self._steer(options, verbs.OPEN_BREAKER, open_breaker, "is held open by hand already")
+
+    def close(self, options: Namespace) -> None:
+        """Close one."""
+        self._steer(options, verbs.CLOSE_BREAKER, close_breaker, "is closed")
+
+    def _steer(self, options: Namespace, verb: Verb, act: Callable[..., bool], otherwise: str) -> None:
+        asking = self.read_asking(options)
+
+        def steer() -> VerbReport:
+            if not act(options.breaker, **asking):
+                raise VerbRefused(f"the breaker {options.breaker!r} {otherwise}: nothing was changed")
+            return VerbReport(verb.name, changed=1)
+
+        self.carry_out(options, steer, is_many=False, target=options.breaker)
+
+
+def _as_json(breaker: BreakerOverview) -> dict[str, object]:
+    return asdict(breaker) | {"is_tripped": breaker.is_tripped}
+
+
+def _row(breaker: BreakerOverview) -> tuple[str, ...]:
+    return (
+        breaker.name,
+        breaker.state,
+        str(breaker.failures),
+        str(breaker.successes),
+        write_moment(breaker.changed_at) if breaker.is_tripped else "",
+        _describe_probes(breaker),
+        breaker.changed_by or "",
+        breaker.change_reason or "",
+    )
+
+
+def _describe_probes(breaker: BreakerOverview) -> str:
+    if breaker.state == "open":
+        return f"from {write_moment(breaker.probes_at)}" if breaker.probes_at else "never: held open by hand"
+    return ", ".join(map(str, breaker.probe_ids))
+
+
+def _facts(breaker: BreakerOverview) -> list[tuple[str, str]]:
+    rules = (
+        f"{breaker.failure_count} failures that are at least {breaker.failure_share:.0%} of the calls within "
+        f"{describe_seconds(breaker.window_seconds)}; open for {describe_seconds(breaker.open_seconds)}; "
+        f"probes: {breaker.probe_count}"
+    )
+    return [
+        ("breaker", breaker.name),
+        ("state", breaker.state),
+        ("since", write_moment(breaker.changed_at)),
+        ("by", breaker.changed_by or ""),
+        ("reason", breaker.change_reason or ""),
+        ("probes", _describe_probes(breaker)),
+        ("counted", f"{breaker.failures} failures, {breaker.successes} successes"),
+        ("rules", rules),
+        ("job types", ", ".join(breaker.job_types)),
+        ("queue", breaker.queue or ""),
+    ]

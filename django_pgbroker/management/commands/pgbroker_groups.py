@@ -1,0 +1,215 @@
+"""``manage.py pgbroker_groups``: list run groups, show one, draw what waits for what, cancel, redrive and seal them."""
+
+from argparse import BooleanOptionalAction, Namespace
+from collections.abc import Callable
+from functools import partial
+
+from django.core.management.base import CommandError, CommandParser
+
+from django_pgbroker.domain import verbs
+from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.domain.workflows.group_filter import GroupFilter
+from django_pgbroker.management.graph_drawing import can_draw, draw_graph, encode_graph
+from django_pgbroker.management.group_page import encode_group_detail, write_group_detail
+from django_pgbroker.management.group_rows import GROUP_HEAD, encode_group, group_row
+from django_pgbroker.management.job_selection import add_foreground_option
+from django_pgbroker.management.listing import write_json, write_rows
+from django_pgbroker.management.paging import add_paging_options, read_id, tell_more
+from django_pgbroker.management.verb_command import VerbCommand
+from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.job_changes import Matches
+from django_pgbroker.operations.workflows.dependency_graph import MOST_NODES, read_group_graph, read_job_graph
+from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
+from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group, seal_group
+
+#: So many acts are shown with one group.
+_SHOWN_ACTS = 20
+
+
+class Command(VerbCommand):
+    """Lists run groups and changes them."""
+
+    help = (
+        "Lists run groups, shows one and draws what its jobs wait for, and cancels, redrives and seals it. "
+        "See `pgbroker_groups SUBCOMMAND --help`."
+    )
+    examples = """
+manage.py pgbroker_groups list --state failed
+manage.py pgbroker_groups show daily-2026-11-30
+manage.py pgbroker_groups graph daily-2026-11-30
+manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
+"""
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        """Declare the subcommands."""
+        self._add_listing(parser)
+        show = self._add(parser, "show", self.show, "Show one: how far it is, its members, what waits for it.")
+        self.add_read_options(show)
+        self._add_graph(parser)
+        cancel = self._add(
+            parser,
+            "cancel",
+            self.cancel,
+            "Seal it, cancel all members that wait and ask those that run to stop; in the groups within it too.",
+            " --reason 'wrong data' --yes",
+        )
+        add_foreground_option(cancel)
+        self.add_verb_options(cancel)
+        redrive = self._add(
+            parser,
+            "redrive",
+            self.redrive,
+            "Send its dead, cancelled and expired members back to their queues; of the groups within it too.",
+            " --reason 'the bank is back' --yes",
+        )
+        text = "grant one attempt more than were used, instead of all of them anew"
+        redrive.add_argument("--keep-attempts", action="store_true", help=text)
+        add_foreground_option(redrive)
+        self.add_verb_options(redrive)
+        seal = self._add(parser, "seal", self.seal, "Close it for new members, so that it can end.")
+        self.add_verb_options(seal)
+
+    def _add_listing(self, parser: CommandParser) -> None:
+        listing = self.add_subcommand(
+            parser,
+            "list",
+            self.list_matching,
+            "List run groups, the newest first.",
+            "manage.py pgbroker_groups list --state failed\n"
+            "manage.py pgbroker_groups list --overdue --json\n"
+            "manage.py pgbroker_groups list --text daily --limit 20",
+        )
+        states = [state.label for state in GroupState]
+        listing.add_argument("--state", choices=states, metavar="STATE", help=", ".join(states))
+        for name, words in (("unsealed", "that still take members"), ("overdue", "that should be sealed by now")):
+            text = f"only those {words}; --no-{name}: only the others"
+            listing.add_argument(f"--{name}", action=BooleanOptionalAction, help=text)
+        listing.add_argument("--tenant", metavar="NAME", help="of this tenant")
+        listing.add_argument("--text", metavar="TEXT", help="whose name contains this, in whatever case")
+        add_paging_options(listing)
+        self.add_read_options(listing)
+
+    def _add_graph(self, parser: CommandParser) -> None:
+        graph = self.add_subcommand(
+            parser,
+            "graph",
+            self.graph,
+            f"Draw what waits for what, in and around a group or a job; up to {MOST_NODES} jobs.",
+            "manage.py pgbroker_groups graph daily-2026-11-30\n"
+            "manage.py pgbroker_groups graph --job 4711\n"
+            "manage.py pgbroker_groups graph daily-2026-11-30 --ascii",
+        )
+        graph.add_argument("group", nargs="?", metavar="GROUP", help="its name, its id, or #id; or give --job")
+        graph.add_argument("--job", type=read_id, metavar="ID", help="draw what is around this job")
+        _add_tenant(graph)
+        graph.add_argument("--ascii", action="store_true", help="draw with ASCII alone")
+        self.add_read_options(graph)
+
+    def _add(
+        self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str, example: str = ""
+    ) -> CommandParser:
+        line = f"manage.py pgbroker_groups {name} daily-2026-11-30{example}"
+        own = self.add_subcommand(parser, name, run, purpose, line)
+        own.add_argument("group", metavar="GROUP", help="its name, its id, or #id")
+        _add_tenant(own)
+        return own
+
+    def list_matching(self, options: Namespace) -> None:
+        """Read one page and print it."""
+        chosen = GroupFilter(
+            state=options.state,
+            unsealed=options.unsealed,
+            overdue=options.overdue,
+            tenant=options.tenant,
+            text=options.text,
+        )
+        page = list_groups(chosen, before=options.after, limit=options.limit, using=options.database)
+        if options.json:
+            groups = [encode_group(each) for each in page.rows]
+            write_json(self.stdout, {"groups": groups, "next_after": page.next_before})
+        else:
+            write_rows(self.stdout, GROUP_HEAD, [group_row(each) for each in page.rows], empty="No run group matches.")
+        tell_more(self.stderr, page)
+
+    def show(self, options: Namespace) -> None:
+        """Read one and print it."""
+        detail = find_group(options.group, tenant=options.tenant, using=options.database)
+        query = AuditQuery(run_group=detail.overview.pk)
+        acts = read_audit(query, limit=_SHOWN_ACTS, using=options.database).rows
+        if options.json:
+            write_json(self.stdout, encode_group_detail(detail, acts))
+        else:
+            write_group_detail(self.stdout, detail, acts)
+
+    def graph(self, options: Namespace) -> None:
+        """Read a graph and draw it.
+
+        Raises:
+            CommandError: neither a group nor a job was given, or both.
+        """
+        if (options.group is None) == (options.job is None):
+            raise CommandError("the graph of what? Give a group, or --job ID")
+        home = None
+        if options.job is not None:
+            graph = read_job_graph(options.job, using=options.database)
+        else:
+            overview = find_group(options.group, tenant=options.tenant, using=options.database).overview
+            home = overview.pk
+            graph = read_group_graph(home, using=options.database)
+        if options.json:
+            write_json(self.stdout, encode_graph(graph))
+            return
+        paint = self._paint if self.stdout.isatty() else str
+        drawn = draw_graph(graph, is_plain=options.ascii or not can_draw(self.stdout), home=home, paint=paint)
+        self.stdout.write("\n".join(drawn or ["It has no member."]))
+
+    def cancel(self, options: Namespace) -> None:
+        """Cancel one."""
+        self._change(options, verbs.CANCEL_GROUP, partial(cancel_group, options.group, tenant=options.tenant))
+
+    def redrive(self, options: Namespace) -> None:
+        """Redrive one."""
+        keep_attempts = options.keep_attempts
+        act = partial(redrive_group, options.group, tenant=options.tenant, keep_attempts=keep_attempts)
+        self._change(options, verbs.REDRIVE_GROUP, act)
+
+    def seal(self, options: Namespace) -> None:
+        """Seal one."""
+        asking = self.read_asking(options)
+        act: Callable[..., bool] = partial(seal_group, options.group, tenant=options.tenant)
+
+        def seal() -> VerbReport:
+            if not act(**asking):
+                raise VerbRefused(f"the run group {options.group!r} is sealed already: nothing was changed")
+            return VerbReport(verbs.SEAL_GROUP.name, changed=1)
+
+        self.carry_out(options, seal, is_many=False, target=options.group, noun="run group")
+
+    def _change(self, options: Namespace, verb: Verb, act: Callable[..., VerbReport]) -> None:
+        """Members are counted; a group that was only sealed by it counts as itself."""
+        asking = self.read_asking(options)
+        counts = find_group(options.group, tenant=options.tenant, using=options.database).overview.counts
+        count = counts.open if verb is verbs.CANCEL_GROUP else counts.ended - counts.completed
+        self.carry_out(
+            options,
+            partial(act, **asking, in_background=False if options.foreground else None),
+            is_many=True,
+            target=options.group,
+            noun="job" if count else "run group",
+            trial=partial(act, **asking),
+            matches=lambda: Matches(count, counts.is_complete),
+        )
+
+    def _paint(self, state: str) -> str:
+        if state in {"completed", "sent"}:
+            return str(self.style.SUCCESS(state))
+        if state in {"dead", "failed", "gone"}:
+            return str(self.style.ERROR(state))
+        return str(self.style.WARNING(state)) if state in {"cancelled", "expired", "blocked", "awaited"} else state
+
+
+def _add_tenant(parser: CommandParser) -> None:
+    parser.add_argument("--tenant", metavar="NAME", help="whose, where several tenants have a group of this name")

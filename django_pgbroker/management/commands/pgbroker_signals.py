@@ -1,0 +1,150 @@
+"""``manage.py pgbroker_signals``: list the signals that jobs wait for and those that were sent, and send one."""
+
+import json
+import sys
+from argparse import ArgumentTypeError, Namespace
+from collections.abc import Callable
+from functools import partial
+from typing import Any, NoReturn
+
+from django.core.management.base import CommandParser
+
+from django_pgbroker.domain import verbs
+from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.management.listing import write_json, write_moment, write_rows
+from django_pgbroker.management.paging import add_paging_options, tell_more
+from django_pgbroker.management.verb_command import VerbCommand
+from django_pgbroker.operations.pages import Page
+from django_pgbroker.operations.workflows.send_signal import send_signal
+from django_pgbroker.operations.workflows.signal_overview import (
+    MOST_AWAITED,
+    Awaited,
+    AwaitedSignals,
+    check_tenant,
+    describe_sent,
+    list_awaited_signals,
+    list_sent_signals,
+)
+
+_HEAD = ("signal", "tenant", "state", "jobs", "nearest deadline", "sent", "by")
+
+_AWAITED, _SENT = "awaited", "sent"
+
+
+class Command(VerbCommand):
+    """Lists signals and sends one."""
+
+    help = (
+        "Lists the signals that jobs wait for and those that were sent, and sends one. "
+        "See `pgbroker_signals SUBCOMMAND --help`."
+    )
+    examples = """
+manage.py pgbroker_signals list
+manage.py pgbroker_signals list --state awaited
+manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
+"""
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        """Declare the subcommands."""
+        listing = self.add_subcommand(
+            parser,
+            "list",
+            self.list_all,
+            f"List the first {MOST_AWAITED} signals that jobs wait for, then those that were sent, the latest first.",
+            "manage.py pgbroker_signals list\nmanage.py pgbroker_signals list --state awaited --json",
+        )
+        text = f"only those that are {_AWAITED}, or {_SENT}"
+        listing.add_argument("--state", choices=(_AWAITED, _SENT), metavar="STATE", help=text)
+        add_paging_options(listing)
+        self.add_read_options(listing)
+        send = self.add_subcommand(
+            parser,
+            "send",
+            self.send,
+            "Send one: jobs that wait for it go on, and those to come do not wait. It is sent once, and kept.",
+            "manage.py pgbroker_signals send paid-order-7 --reason 'paid by cheque'\n"
+            'manage.py pgbroker_signals send paid-order-7 --payload \'{"by": "finance"}\'',
+        )
+        send.add_argument("name", metavar="NAME", help="of the signal")
+        text = "what handlers of the waiting jobs can read; - reads it from stdin"
+        send.add_argument("--payload", type=_read_payload, metavar="JSON", help=text)
+        send.add_argument("--tenant", default=DEFAULT_TENANT, metavar="NAME", help="whose jobs (default: %(default)s)")
+        self.add_verb_options(send)
+
+    def list_all(self, options: Namespace) -> None:
+        """Read both and print them."""
+        awaited, sent = AwaitedSignals((), has_more=False), Page((), None)
+        # a page after the first goes on with those that were sent
+        if options.state != _SENT and options.after is None:
+            awaited = list_awaited_signals(options.database)
+        if options.state != _AWAITED:
+            sent = list_sent_signals(before=options.after, limit=options.limit, using=options.database)
+        if options.json:
+            write_json(
+                self.stdout,
+                {
+                    "awaited": [_encode_awaited(each) for each in awaited.signals],
+                    "has_more_awaited": awaited.has_more,
+                    "sent": [_encode_sent(each) for each in sent.rows],
+                    "next_after": sent.next_before,
+                },
+            )
+        else:
+            rows = [*map(_awaited_row, awaited.signals), *map(_sent_row, sent.rows)]
+            write_rows(self.stdout, _HEAD, rows, empty="No job waits for a signal, and none was sent.")
+        if awaited.has_more:
+            self.stderr.write(f"More than {MOST_AWAITED} signals are awaited; those by tenant and name.", str)
+        tell_more(self.stderr, sent)
+
+    def send(self, options: Namespace) -> None:
+        """Send one.
+
+        Raises:
+            InvalidOption: there is no such tenant.
+        """
+        tenant = check_tenant(options.tenant, options.database)
+        act: Callable[..., bool] = partial(send_signal, options.name, options.payload, tenant=tenant)
+        asking = self.read_asking(options)
+
+        def send() -> VerbReport:
+            if not act(**asking):
+                raise VerbRefused(describe_sent(options.name, tenant=tenant, using=options.database))
+            return VerbReport(verbs.SEND_SIGNAL.name, changed=1)
+
+        self.carry_out(options, send, is_many=False, target=options.name)
+
+
+def _read_payload(text: str) -> Any:
+    try:
+        return json.loads(sys.stdin.read() if text == "-" else text, parse_constant=_refuse)
+    except (ValueError, RecursionError) as error:
+        raise ArgumentTypeError(f"no JSON: {error}. A text needs its quotes, as in '\"paid\"'") from None
+
+
+def _refuse(word: str) -> NoReturn:
+    raise ValueError(f"{word} is no JSON")
+
+
+def _awaited_row(each: Awaited) -> tuple[str, ...]:
+    return (each.name, each.tenant, _AWAITED, each.count, write_moment(each.deadline_at), "", "")
+
+
+def _sent_row(signal: Any) -> tuple[str, ...]:
+    return (signal.name, signal.tenant.name, _SENT, "", "", write_moment(signal.sent_at), signal.sent_by or "")
+
+
+def _encode_awaited(each: Awaited) -> dict[str, Any]:
+    return {"name": each.name, "tenant": each.tenant, "jobs": each.jobs, "deadline_at": each.deadline_at}
+
+
+def _encode_sent(signal: Any) -> dict[str, Any]:
+    return {
+        "id": signal.pk,
+        "name": signal.name,
+        "tenant": signal.tenant.name,
+        "payload": signal.payload,
+        "sent_at": signal.sent_at,
+        "sent_by": signal.sent_by,
+    }

@@ -1,0 +1,27 @@
+"""What a command says when the database refuses it."""
+
+import psycopg
+from django.db import Error
+
+from django_pgbroker.management.columns import make_printable
+
+#: What a statement meets where ``migrate`` has not been run, or only the one of an older release.
+_UNMIGRATED = (
+    psycopg.errors.InvalidSchemaName,
+    psycopg.errors.UndefinedTable,
+    psycopg.errors.UndefinedColumn,
+    psycopg.errors.UndefinedFunction,
+)
+
+
+def tell_refusal(alias: str, error: Error) -> str:
+    """Why, and what to do: run the migrations, or see whether the database is up."""
+    told, migrate = write_lines(error), f"manage.py migrate --database {alias}"
+    if isinstance(error.__cause__, _UNMIGRATED):
+        return f"the database {alias!r} lacks tables of the broker ({told.splitlines()[0]}). Run {migrate} first"
+    return f"the database {alias!r} did not answer ({told}). Is it up, and has `{migrate}` been run?"
+
+
+def write_lines(error: Exception) -> str:
+    """The message with its own lines, and nothing else that a terminal would obey."""
+    return "\n".join(make_printable(line) for line in str(error).strip().split("\n"))

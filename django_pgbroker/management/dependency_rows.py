@@ -1,0 +1,160 @@
+"""What a job waits for and what waits for it, as text or as JSON. Printed by ``pgbroker_jobs show``."""
+
+from shlex import quote
+from typing import Any
+
+from django.core.management.base import OutputWrapper
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.edges import Edge, Standing, describe_wanted
+from django_pgbroker.management.columns import make_printable
+from django_pgbroker.management.listing import write_moment, write_rows
+from django_pgbroker.operations.workflows.dependency_overview import SHOWN_EDGES, JobDependencies
+
+_WAITS_HEAD = ("waits for", "state", "stands", "else", "deadline", "reason")
+_WAITED_HEAD = ("job", "type", "state", "stands", "else", "reason")
+
+_FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
+
+#: A blocked job names so many of the things it waits for in one line.
+_NAMED = 3
+
+
+def encode_dependencies(found: JobDependencies) -> dict[str, Any]:
+    """Both directions, with the keys that the reference documents."""
+    return {
+        "waits_for": [
+            {**_encode(edge), **_encode_parent(edge, found), "next_step": next_step(edge, found)}
+            for edge in found.waits_for
+        ],
+        "waited_for_by": [{**_encode(edge), **_encode_child(edge, found)} for edge in found.waited_for_by],
+    }
+
+
+def write_dependencies(out: OutputWrapper, found: JobDependencies) -> None:
+    """Print both directions, as far as there are any, and what can be done about those that hold the job."""
+    if found.waits_for:
+        out.write(f"\nwaits for{_bound(found.waits_for)}")
+        rows = [
+            (
+                name_parent(edge, found),
+                _state_of_parent(edge, found),
+                edge.standing.value,
+                edge.on_failure.label,
+                write_moment(edge.deadline_at),
+                edge.reason or "",
+            )
+            for edge in found.waits_for
+        ]
+        write_rows(out, _WAITS_HEAD, rows)
+    if found.waited_for_by:
+        out.write(f"\nwaited for by{_bound(found.waited_for_by)}")
+        write_rows(out, _WAITED_HEAD, [_child_row(edge, found) for edge in found.waited_for_by])
+    steps = list(dict.fromkeys(filter(None, (next_step(edge, found) for edge in found.waits_for))))
+    if steps:
+        out.write("\nwhat to do next")
+        out.write("\n".join(f"  {make_printable(step)}" for step in steps))
+
+
+def describe_waiting(unmet: int, found: JobDependencies) -> str:
+    """Why a job is blocked, as ``2 of 3: job 11 (running), signal paid (not sent)``.
+
+    Args:
+        unmet: so many of its dependencies are open.
+        found: its dependencies.
+    """
+    open_edges = [edge for edge in found.waits_for if edge.standing in {Standing.WAITING, Standing.HELD}]
+    named = [f"{name_parent(edge, found)} ({_state_of_parent(edge, found)})" for edge in open_edges[:_NAMED]]
+    more = [f"{unmet - len(named):,} more"] if unmet > len(named) else []
+    total = f"{len(found.waits_for)}{'+' if len(found.waits_for) == SHOWN_EDGES else ''}"
+    return f"{unmet:,} of {total}: {', '.join([*named, *more])}"
+
+
+def name_parent(edge: Edge, found: JobDependencies) -> str:
+    """What an edge waits for: ``load (job 7)``, ``group daily (#3), failed``, ``signal paid``."""
+    if edge.depends_on_job_id is not None:
+        label = found.labels.get(edge.depends_on_job_id)
+        called = (label.name or label.key) if label else None
+        return f"{called} (job {edge.depends_on_job_id})" if called else f"job {edge.depends_on_job_id}"
+    if edge.depends_on_group_id is not None:
+        group = found.groups.get(edge.depends_on_group_id)
+        called = f"group {group.name} (#{group.id})" if group else f"group #{edge.depends_on_group_id}"
+        return called if edge.callback is None else f"{called}, {edge.callback.name.lower()}"
+    return f"signal {edge.signal}" if edge.signal is not None else describe_wanted(edge.wanted or {})
+
+
+def next_step(edge: Edge, found: JobDependencies) -> str | None:
+    """What an operator can do about one that keeps its job, or has had it cancelled."""
+    if edge.standing in {Standing.SATISFIED, Standing.RELEASED}:
+        return None
+    if edge.standing is Standing.WAITING and edge.signal is not None and edge.sent_at is None:
+        return f"manage.py pgbroker_signals send {quote(edge.signal)}"
+    if edge.depends_on_job_id is not None:
+        label = found.labels.get(edge.depends_on_job_id)
+        if label is not None and label.state in _FAILED:
+            return f"manage.py pgbroker_jobs retry {edge.depends_on_job_id}"
+        if label is not None and label.state is JobState.BLOCKED and edge.standing is Standing.WAITING:
+            return f"manage.py pgbroker_jobs show {edge.depends_on_job_id}"
+    if edge.depends_on_group_id is not None and edge.standing is not Standing.NOT_MET:
+        return f"manage.py pgbroker_groups show '#{edge.depends_on_group_id}'"
+    return f"manage.py pgbroker_jobs release {edge.job_id}" if edge.standing is Standing.HELD else None
+
+
+def _state_of_parent(edge: Edge, found: JobDependencies) -> str:
+    if edge.depends_on_job_id is not None:
+        label = found.labels.get(edge.depends_on_job_id)
+        return label.state.label if label else "gone"
+    if edge.depends_on_group_id is not None:
+        group = found.groups.get(edge.depends_on_group_id)
+        return group.state.label if group else "gone"
+    if edge.signal is not None:
+        return "sent" if edge.sent_at else "not sent"
+    return "not enqueued"
+
+
+def _child_row(edge: Edge, found: JobDependencies) -> tuple[str, ...]:
+    label = found.labels.get(edge.job_id)
+    called = (label.name or label.key) if label else None
+    return (
+        f"{called} (job {edge.job_id})" if called else f"job {edge.job_id}",
+        label.job_type if label else "",
+        label.state.label if label else "gone",
+        edge.standing.value,
+        edge.on_failure.label,
+        edge.reason or "",
+    )
+
+
+def _encode(edge: Edge) -> dict[str, Any]:
+    return {
+        "standing": edge.standing.value,
+        "on_failure": edge.on_failure.label,
+        "deadline_at": edge.deadline_at,
+        "reason": edge.reason,
+    }
+
+
+def _encode_parent(edge: Edge, found: JobDependencies) -> dict[str, Any]:
+    return {
+        "job": edge.depends_on_job_id,
+        "group": edge.depends_on_group_id,
+        "signal": edge.signal,
+        "reference": describe_wanted(edge.wanted) if edge.wanted is not None else None,
+        "name": name_parent(edge, found),
+        "state": _state_of_parent(edge, found),
+        "callback": edge.callback.name.lower() if edge.callback else None,
+    }
+
+
+def _encode_child(edge: Edge, found: JobDependencies) -> dict[str, Any]:
+    label = found.labels.get(edge.job_id)
+    return {
+        "job": edge.job_id,
+        "name": (label.name or label.key) if label else None,
+        "type": label.job_type if label else None,
+        "state": label.state.label if label else None,
+    }
+
+
+def _bound(edges: tuple[Edge, ...]) -> str:
+    return f", the first {SHOWN_EDGES}" if len(edges) == SHOWN_EDGES else ""

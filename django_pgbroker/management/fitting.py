@@ -1,0 +1,80 @@
+"""Tables made as narrow as a terminal: what is empty goes, moments are written shorter, long texts are cut."""
+
+import re
+from collections.abc import Sequence
+
+from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.management.columns import make_printable
+
+#: On a terminal a cell is cut here, or where the line would not fit; elsewhere, in JSON and by ``show`` it is whole.
+WIDEST_CELL = 60
+
+#: Narrower no column becomes for the sake of the line.
+_NARROWEST = 7
+
+_GAP = 2
+
+_MOMENT = re.compile(r"\d{4}-(\d\d-\d\d)T(\d\d:\d\d):\d\dZ")
+
+#: What is copied or compared says nothing when it is cut: fingerprints, and moments that are short already.
+_WHOLE = re.compile(r"[0-9a-f]{16}|\d\d-\d\d \d\d:\d\dZ|")
+
+
+def fit(
+    head: Sequence[str], rows: Sequence[Sequence[str]], width: int
+) -> tuple[Sequence[str], Sequence[Sequence[str]]]:
+    """The table with lines no wider than a terminal, where that can be.
+
+    Args:
+        head: the names of the columns, which stay whole.
+        rows: of texts.
+        width: of the terminal, in characters.
+    """
+    table = [[make_printable(cell) for cell in row] for row in rows]
+    if _measure(head, table) > width:
+        head, table = _leave_out_empty(head, table)
+    if _measure(head, table) > width:
+        table = [[_MOMENT.sub(r"\1 \2Z", cell) for cell in row] for row in table]
+    widths = _choose_widths(head, table, width)
+    return head, [[_shorten(cell, length) for cell, length in zip(row, widths, strict=True)] for row in table]
+
+
+def _measure(head: Sequence[str], table: Sequence[Sequence[str]]) -> int:
+    """How wide the lines would be."""
+    longest = [max(len(name), *lengths) for name, lengths in zip(head, _list_lengths(table), strict=True)]
+    return sum(min(length, WIDEST_CELL) for length in longest) + _GAP * (len(head) - 1)
+
+
+def _list_lengths(table: Sequence[Sequence[str]]) -> list[list[int]]:
+    return [[len(cell) for cell in column] for column in zip(*table, strict=True)]
+
+
+def _leave_out_empty(head: Sequence[str], table: Sequence[Sequence[str]]) -> tuple[list[str], list[list[str]]]:
+    """The tenant goes too, where nobody has given a name to one."""
+    says_nothing = {"tenant": {"", DEFAULT_TENANT}}
+    kept = [number for number, name in enumerate(head) if {row[number] for row in table} - says_nothing.get(name, {""})]
+    return [head[number] for number in kept], [[row[number] for number in kept] for row in table]
+
+
+def _choose_widths(head: Sequence[str], table: Sequence[Sequence[str]], width: int) -> list[int]:
+    """The widest give way first."""
+    widths = [min(max(lengths), WIDEST_CELL) for lengths in _list_lengths(table)]
+    floors = [
+        max(each, len(name)) if all(map(_WHOLE.fullmatch, column)) else max(_NARROWEST, len(name))
+        for name, each, column in zip(head, widths, zip(*table, strict=True), strict=True)
+    ]
+    room = width - _GAP * (len(head) - 1)
+    while sum(map(max, widths, map(len, head))) > room:
+        widest = max(range(len(head)), key=lambda number: widths[number] - floors[number])
+        if widths[widest] <= floors[widest]:
+            break
+        widths[widest] -= 1
+    return widths
+
+
+def _shorten(text: str, length: int) -> str:
+    """Both ends tell names apart."""
+    if len(text) <= length:
+        return text
+    tail = (length - 1) // 2
+    return f"{text[: length - 1 - tail]}…{text[len(text) - tail :]}"

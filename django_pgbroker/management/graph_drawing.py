@@ -1,0 +1,109 @@
+"""A graph of dependencies as text, what waits below what it waits for. Printed by ``pgbroker_groups graph``."""
+
+from collections.abc import Callable
+from typing import Any
+
+from django.core.management.base import OutputWrapper
+
+from django_pgbroker.domain.workflows.graph import Graph, Line, Link, Node, NodeKind, lay_out
+from django_pgbroker.management.columns import make_printable
+
+#: Branch, last branch, trunk, chain, reference.
+_GLYPHS = ("├─ ", "└─ ", "│  ", "↓ ", "↑ above")
+_PLAIN_GLYPHS = ("|- ", "`- ", "|  ", "v ", "^ above")
+
+type Paint = Callable[[str], str]
+
+
+def draw_graph(graph: Graph, *, is_plain: bool, home: int | None = None, paint: Paint = str) -> list[str]:
+    """The lines of the drawing.
+
+    Args:
+        graph: what was read.
+        is_plain: ASCII only.
+        home: id of the group whose graph it is; of jobs in other groups these are named.
+        paint: gives the word of a state its colour.
+    """
+    lines = [_write_line(line, _PLAIN_GLYPHS if is_plain else _GLYPHS, home, paint) for line in lay_out(graph)]
+    if graph.left_out:
+        lines.append(f"… and at least {graph.left_out:,} more".replace("…", "..." if is_plain else "…"))
+    return lines
+
+
+def can_draw(out: OutputWrapper) -> bool:
+    """Whether what this goes to takes the glyphs of boxes."""
+    try:
+        "".join(_GLYPHS).encode(getattr(out, "encoding", None) or "utf-8")
+    except (UnicodeEncodeError, LookupError):
+        return False
+    return True
+
+
+def encode_graph(graph: Graph) -> dict[str, Any]:
+    """The graph with the keys that the reference documents."""
+    return {
+        "nodes": [_encode_node(node) for node in graph.nodes],
+        "edges": [_encode_link(link) for link in graph.links],
+        "left_out": graph.left_out,
+    }
+
+
+def _write_line(line: Line, glyphs: tuple[str, ...], home: int | None, paint: Paint) -> str:
+    branch, last, trunk, chain, above = glyphs
+    columns = line.trunk if line.is_chained else line.trunk[:-1]
+    prefix = "".join(trunk if goes_on else " " * len(trunk) for goes_on in columns)
+    if line.is_chained:
+        prefix += chain
+    elif line.trunk:
+        prefix += branch if line.trunk[-1] else last
+    remark = f" [{make_printable(line.link.remark)}]" if line.link is not None and line.link.remark else ""
+    if line.is_reference:
+        return f"{prefix}{_call(line.node)} {above}{remark}"
+    return f"{prefix}{_call(line.node)}{_describe(line.node, home)} {paint(line.node.state)}{remark}"
+
+
+def _call(node: Node) -> str:
+    name = make_printable(node.name)
+    match node.kind:
+        case NodeKind.JOB:
+            return name or f"job {node.id}"
+        case NodeKind.GROUP:
+            return f"group {name or f'#{node.id}'}"
+        case NodeKind.SIGNAL:
+            return f"signal {name}"
+    return name
+
+
+def _describe(node: Node, home: int | None) -> str:
+    parts = [f"job {node.id}" if node.kind is NodeKind.JOB and node.name else "", make_printable(node.detail)]
+    if node.kind is NodeKind.GROUP:
+        parts = [f"#{node.id}" if node.name else "", make_printable(node.detail)]
+    elif node.kind is NodeKind.SIGNAL:
+        parts = []
+    if node.run_group_id is not None and node.run_group_id != home:
+        parts.append(f"group #{node.run_group_id}")
+    told = ", ".join(filter(None, parts))
+    return f" ({told})" if told else ""
+
+
+def _encode_node(node: Node) -> dict[str, Any]:
+    return {
+        "key": node.key,
+        "kind": node.kind.value,
+        "id": node.id,
+        "name": node.name or None,
+        "detail": node.detail,
+        "state": node.state,
+        "run_group": node.run_group_id,
+    }
+
+
+def _encode_link(link: Link) -> dict[str, Any]:
+    return {
+        "parent": link.parent,
+        "child": link.child,
+        "standing": link.standing.value if link.standing else "member",
+        "on_failure": link.on_failure.label if link.standing else None,
+        "callback": link.callback.name.lower() if link.callback else None,
+        "reason": link.reason,
+    }

@@ -1,0 +1,154 @@
+"""How schedules and their occurrences are printed: columns, and the keys of their JSON."""
+
+from collections.abc import Sequence
+from datetime import datetime
+from typing import Any
+
+from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
+from django_pgbroker.domain.schedules.recurrence import Occurrence
+from django_pgbroker.management.listing import write_moment
+from django_pgbroker.operations.schedules.schedule_history import HeatStrip, RunOverview
+from django_pgbroker.operations.schedules.schedule_overview import ScheduleOverview
+from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
+
+SCHEDULE_HEAD = ("id", "schedule", "tenant", "runs", "when", "next", "standing", "last", "owner")
+UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "standing")
+RUN_HEAD = ("due", "made after", "cause", "outcome", "of it", "missed")
+INSTANT_HEAD = ("local", "UTC", "note")
+
+
+def schedule_row(each: ScheduleOverview) -> tuple[str, ...]:
+    """One schedule as a line under ``SCHEDULE_HEAD``."""
+    row = each.schedule
+    return (
+        str(each.pk),
+        row.name,
+        row.tenant.name,
+        each.target,
+        each.words,
+        write_moment(row.next_run_at),
+        each.standing.value,
+        each.last.outcome if each.last else "",
+        row.owner or "",
+    )
+
+
+def upcoming_row(each: ScheduleOverview) -> tuple[str, ...]:
+    """One schedule that is due soon, or by now, as a line under ``UPCOMING_HEAD``."""
+    row = each.schedule
+    return (
+        write_moment(row.next_run_at),
+        tell_wait(row.next_run_at, row.read_at),
+        str(each.pk),
+        row.name,
+        row.tenant.name,
+        each.target,
+        each.words,
+        each.standing.value,
+    )
+
+
+def tell_wait(next_run_at: datetime, now: datetime) -> str:
+    """How long it is until an instant, or has been since: ``in 4 min``, ``due 3 s ago``."""
+    seconds = (next_run_at - now).total_seconds()
+    return describe_wait(seconds) if seconds > 0 else f"due {describe_age(-seconds)}"
+
+
+def encode_schedule(each: ScheduleOverview) -> dict[str, Any]:
+    """One schedule with the keys that the reference documents."""
+    row = each.schedule
+    return {
+        "id": each.pk,
+        "name": row.name,
+        "tenant": row.tenant.name,
+        "job_type": row.job_type,
+        "runs": each.target,
+        "words": each.words,
+        "time_zone": row.time_zone,
+        "standing": each.standing.value,
+        "next_run_at": row.next_run_at,
+        "last_run_at": row.last_run_at,
+        "last_lateness_seconds": None if row.last_lateness is None else row.last_lateness.total_seconds(),
+        "late_seconds": each.lateness.total_seconds(),
+        "last_outcome": each.last.outcome if each.last else None,
+        "failures": row.failures,
+        "failure": row.failure,
+        "made": row.made_count,
+        "missed": row.missed_count,
+        "skipped": row.skipped_count,
+        "conflicts": row.conflict_count,
+        "failed": row.failed_count,
+        "owner": row.owner,
+        "removed_at": row.removed_at,
+        "disabled_at": row.disabled_at,
+        "disabled_by": row.disabled_by,
+        "disabled_reason": row.disabled_reason,
+        "created_at": row.created_at,
+        "created_by": row.created_by,
+        "definition": row.definition,
+    }
+
+
+def run_row(each: RunOverview) -> tuple[str, ...]:
+    """One occurrence as a line under ``RUN_HEAD``."""
+    run = each.run
+    of_it = f"job {run.job_id}" if run.job_id else f"run group {run.run_group_id}" if run.run_group_id else ""
+    return (
+        write_moment(run.scheduled_for),
+        describe_seconds(each.latency.total_seconds()),
+        each.cause.label,
+        each.outcome,
+        of_it,
+        str(each.missed or ""),
+    )
+
+
+def encode_run(each: RunOverview) -> dict[str, Any]:
+    """One occurrence with the keys that the reference documents."""
+    run = each.run
+    return {
+        "scheduled_for": run.scheduled_for,
+        "state": each.state.label,
+        "cause": each.cause.label,
+        "outcome": each.outcome,
+        "job": run.job_id,
+        "run_group": run.run_group_id,
+        "made_at": run.created_at,
+        "latency_seconds": each.latency.total_seconds(),
+        "missed": (run.details or {}).get("missed"),
+    }
+
+
+def instant_rows(instants: Sequence[Occurrence]) -> list[tuple[str, ...]]:
+    """Instants as lines under ``INSTANT_HEAD``."""
+    return [(f"{each.local:%a %Y-%m-%d %H:%M:%S %Z}", write_moment(each.instant), each.note) for each in instants]
+
+
+def encode_preview(preview: SchedulePreview) -> dict[str, Any]:
+    """When a definition is due, with the keys that the reference documents."""
+    return {
+        "words": preview.words,
+        "policies": dict(preview.policies),
+        "past": [_encode_instant(each) for each in preview.past],
+        "to_come": [_encode_instant(each) for each in preview.to_come],
+    }
+
+
+def _encode_instant(each: Occurrence) -> dict[str, Any]:
+    return {"instant": each.instant, "local": each.local.isoformat(), "note": each.note}
+
+
+_GLYPHS = {"none": "·", "made": "▪", "skipped": "s", "missed": "m", "failed": "X"}
+_PLAIN_GLYPHS = {**_GLYPHS, "none": ".", "made": "o"}
+
+
+def draw_strip(strip: HeatStrip, *, is_plain: bool) -> list[str]:
+    """The days as lines of weeks, Monday first, each day by its worst: made, skipped, missed, failed."""
+    glyphs = _PLAIN_GLYPHS if is_plain else _GLYPHS
+    lines: list[str] = []
+    for number, day in enumerate(strip.days):
+        if number == 0 or day.day.weekday() == 0:
+            lines.append(f"{day.day:%Y-%m-%d}  {' ' * day.day.weekday()}")
+        lines[-1] += glyphs[day.worst]
+    key = ", ".join(f"{glyphs[word]} {word}" for word in ("none", "made", "skipped", "missed", "failed"))
+    return [*lines, key]

@@ -1,0 +1,34 @@
+"""What error groups are still to count."""
+
+from django.db import models
+
+from django_pgbroker.models.broker_manager import BrokerManager
+from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
+
+
+class ErrorDelta(models.Model):
+    """Errors of one acknowledge or verb, until a duty has added them to their group."""
+
+    id = models.BigAutoField(primary_key=True)
+    fingerprint = models.BigIntegerField()
+    tenant = link_to("Tenant")
+    queue = link_to("Queue")
+    job_type = link_to("JobType", verbose_name="job type")
+    seen = models.BigIntegerField()
+    died = models.BigIntegerField()
+    occurred_at = Moment()
+    job_id = models.BigIntegerField()
+    lease_token = models.BigIntegerField(null=True, blank=True)
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."error_delta"'
+        verbose_name = "uncounted error"
+        verbose_name_plural = "uncounted errors"
+
+    def __str__(self) -> str:
+        return f"{self.seen} of {self.fingerprint:016x}"

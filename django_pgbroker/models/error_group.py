@@ -1,0 +1,44 @@
+"""Errors that are the same fault: how many, since when, and what operators decided about them."""
+
+from django.db import models
+
+from django_pgbroker.domain.verbs import permissions_of
+from django_pgbroker.models.broker_manager import BrokerManager
+from django_pgbroker.models.moment import Moment
+
+
+class ErrorGroup(models.Model):
+    """One fingerprint. A duty adds what was seen every few seconds; ``dead_count`` are dead letters of this moment."""
+
+    fingerprint = models.BigIntegerField(primary_key=True)
+    error_class = models.TextField()
+    message = models.TextField(null=True, blank=True)
+    traceback = models.TextField(null=True, blank=True)
+    sampled_at = Moment(null=True, blank=True)
+    first_seen_at = Moment()
+    last_seen_at = Moment()
+    last_job_id = models.BigIntegerField()
+    seen_count = models.BigIntegerField(default=0)
+    dead_count = models.BigIntegerField(default=0)
+    muted_at = Moment(null=True, blank=True)
+    muted_by = models.TextField(null=True, blank=True)
+    mute_reason = models.TextField(null=True, blank=True)
+    quarantined_at = Moment(null=True, blank=True)
+    quarantined_by = models.TextField(null=True, blank=True)
+    quarantine_reason = models.TextField(null=True, blank=True)
+    note = models.TextField(null=True, blank=True)
+    noted_at = Moment(null=True, blank=True)
+    noted_by = models.TextField(null=True, blank=True)
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."error_group"'
+        permissions = permissions_of("error")
+        verbose_name = "error group"
+        verbose_name_plural = "error groups"
+
+    def __str__(self) -> str:
+        return f"{self.error_class} ({self.fingerprint:016x})"

@@ -1,0 +1,27 @@
+"""What ended and has dependants that are still to be told."""
+
+from django.db import models
+
+from django_pgbroker.models.broker_manager import BrokerManager
+from django_pgbroker.models.links import link_to
+
+
+class ParentEnding(models.Model):
+    """One job or run group that ended, until a duty has settled the edges of those that wait for it."""
+
+    id = models.BigAutoField(primary_key=True)
+    job_id = models.BigIntegerField(null=True, blank=True)
+    run_group = link_to("RunGroup", verbose_name="run group", null=True, blank=True)
+    told_to = models.BigIntegerField(default=0)
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."parent_ending"'
+        verbose_name = "ending to be told"
+        verbose_name_plural = "endings to be told"
+
+    def __str__(self) -> str:
+        return f"group {self.run_group_id}" if self.run_group_id else f"job {self.job_id}"

@@ -1,0 +1,33 @@
+"""What jobs wait for from outside."""
+
+from django.db import models
+
+from django_pgbroker.domain.verbs import permissions_of
+from django_pgbroker.models.broker_manager import BrokerManager
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
+
+
+class Signal(models.Model):
+    """A signal that was sent; it is kept for jobs that come to wait for it later."""
+
+    id = models.BigAutoField(primary_key=True)
+    tenant = link_to("Tenant")
+    name = models.TextField()
+    payload = models.JSONField(null=True, blank=True)
+    sent_at = Moment(db_default=Clock())
+    sent_by = models.TextField(null=True, blank=True)
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."signal"'
+        permissions = permissions_of("signal")
+        verbose_name = "signal"
+        verbose_name_plural = "signals"
+
+    def __str__(self) -> str:
+        return self.name

@@ -1,0 +1,185 @@
+"""Examine where the jobs of schedules would wait, before they do. Listed in ``examination``."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
+from typing import Any, NamedTuple
+
+from django.db.models import BooleanField, ExpressionWrapper, Q
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.presence import Presence
+from django_pgbroker.models import JobType, Queue, Schedule, Worker
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
+from django_pgbroker.operations.enqueue import decide
+from django_pgbroker.operations.overview import presence_of
+from django_pgbroker.registry import registry
+
+#: Schedules that the figures name, of each obstacle.
+_MOST_NAMED = 100
+
+#: Schedules whose jobs are looked at, those first that are due next.
+_MOST_EXAMINED = 10_000
+
+#: Workers of a queue may be started for the night: who serves it counts for what is due within this.
+_SOON = timedelta(days=1)
+
+_CALLBACKS = ("on_completed", "on_failed", "on_ended")
+
+_REMEDY = (
+    "Deploy or start a worker that takes the type and serves the queue (pgbroker_worker --queues); resume the queue "
+    "(pgbroker_queues resume); give the schedule a queue that is served (pgbroker_schedules edit --queue), or disable "
+    "it for as long."
+)
+
+
+class _Aim(NamedTuple):
+    """Jobs of a schedule: their type, their queue as far as it can be told, and whether they are due soon."""
+
+    schedule: str
+    job_type: str
+    queue: str | None
+    is_soon: bool
+
+
+class _Service(NamedTuple):
+    """What one live worker does: names of queues, and of job types."""
+
+    queues: frozenset[str]
+    job_types: frozenset[str]
+
+
+class _Obstacles(NamedTuple):
+    """Names of schedules by what their jobs would wait for."""
+
+    unknown_types: dict[str, list[str]]
+    paused_queues: dict[str, list[str]]
+    unserved_queues: dict[str, list[str]]
+    untaken: dict[tuple[str, str], list[str]]
+
+
+def examine_schedule_targets(subject: Subject) -> Finding:
+    """Whether the jobs that schedules make wait for nobody."""
+    aims = list(dict.fromkeys(_list_aims(subject.database)))
+    services = _read_services(subject.database, {each.job_type for each in aims})
+    found = _find_obstacles(aims, services, _find_paused(subject.database, aims))
+    told = list(_tell(found))
+    figures = _write_figures(found)
+    if not told:
+        return Finding(Level.OK, "The jobs of all enabled schedules are taken by a live worker.", figures=figures)
+    more = f"; and {len(told) - 3:,} more" if len(told) > 3 else ""
+    return Finding(Level.WARNING, f"Jobs of schedules will wait: {'; '.join(told[:3])}{more}.", _REMEDY, figures)
+
+
+def _list_aims(database: str) -> Iterator[_Aim]:
+    is_soon = ExpressionWrapper(Q(next_run_at__lte=Clock() + _SOON), output_field=BooleanField())
+    due = Schedule.objects.using(database).active().filter(wake_at__isnull=False).annotate(is_soon=is_soon)
+    rows = due.order_by("wake_at", "pk").values_list("name", "definition", "is_soon")[:_MOST_EXAMINED]
+    for name, definition, soon in rows:
+        for each in _list_jobs(definition):
+            yield _Aim(name, _canonical(each["job"]), _queue_of(each), soon)
+
+
+def _list_jobs(definition: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    """The jobs of a definition as it is stored, which is not read anew: that would walk every calendar."""
+    group = definition.get("run_group")
+    jobs = [definition] if group is None else [*group["jobs"].values(), *(group.get(each) for each in _CALLBACKS)]
+    return (each for each in jobs if each is not None and "job" in each)
+
+
+def _canonical(job_type: str) -> str:
+    known = registry.find(job_type)
+    return job_type if known is None else known.name
+
+
+def _queue_of(job: Mapping[str, Any]) -> str | None:
+    """As far as this process can tell."""
+    known = registry.find(job["job"])
+    if known is None:
+        return job.get("queue")
+    try:
+        return decide(known, JobOptions(queue=job.get("queue")), get_settings()).queue
+    except PgbrokerError:
+        return None  # the scheduler will say so
+
+
+def _read_services(database: str, wanted: Iterable[str]) -> list[_Service]:
+    """Of all live workers, as far as these job types go."""
+    names = dict(JobType.objects.using(database).filter(name__in=list(wanted)).values_list("pk", "name"))
+    running = Worker.objects.using(database).running().annotate(read_at=Clock())
+    return [
+        _Service(
+            frozenset(each.queues) - frozenset(each.paused_queues),
+            frozenset(names[type_id] for type_id in each.job_type_ids if type_id in names),
+        )
+        for each in running
+        if presence_of(each, each.read_at) is not Presence.LOST
+    ]
+
+
+def _find_paused(database: str, aims: Iterable[_Aim]) -> frozenset[str]:
+    queues = {each.queue for each in aims if each.queue is not None}
+    paused = Queue.objects.using(database).filter(paused_at__isnull=False, name__in=queues)
+    return frozenset(paused.values_list("name", flat=True))
+
+
+def _find_obstacles(aims: Iterable[_Aim], services: Sequence[_Service], paused: frozenset[str]) -> _Obstacles:
+    """While no worker lives, none of what workers do not do: ``workers`` tells that."""
+    found = _Obstacles(defaultdict(list), defaultdict(list), defaultdict(list), defaultdict(list))
+    taken = {name for each in services for name in each.job_types}
+    served = {name for each in services for name in each.queues}
+    for each in aims:
+        if services and each.job_type not in taken:
+            _add(found.unknown_types, each.job_type, each)
+        if each.queue is None:
+            continue
+        if each.queue in paused:
+            _add(found.paused_queues, each.queue, each)
+        elif services and each.is_soon and each.queue not in served:
+            _add(found.unserved_queues, each.queue, each)
+        elif services and each.is_soon and each.job_type in taken and not _is_taken(each, services):
+            _add(found.untaken, (each.queue, each.job_type), each)
+    return found
+
+
+def _is_taken(aim: _Aim, services: Iterable[_Service]) -> bool:
+    return any(aim.queue in each.queues and aim.job_type in each.job_types for each in services)
+
+
+def _add[Key](obstacle: dict[Key, list[str]], key: Key, aim: _Aim) -> None:
+    if aim.schedule not in obstacle[key][-1:]:
+        obstacle[key].append(aim.schedule)
+
+
+def _tell(found: _Obstacles) -> Iterator[str]:
+    for name, names in sorted(found.unknown_types.items()):
+        yield f"no live worker takes {name} ({_name_some(names)})"
+    for name, names in sorted(found.unserved_queues.items()):
+        yield f"no live worker serves the queue {name} ({_name_some(names)})"
+    for (queue, job_type), names in sorted(found.untaken.items()):
+        yield f"no live worker takes {job_type} in the queue {queue} ({_name_some(names)})"
+    for name, names in sorted(found.paused_queues.items()):
+        yield f"the queue {name} is paused ({_name_some(names)})"
+
+
+def _write_figures(found: _Obstacles) -> dict[str, Any]:
+    return {
+        "unknown_types": _cut(found.unknown_types),
+        "paused_queues": _cut(found.paused_queues),
+        "unserved_queues": _cut(found.unserved_queues),
+        "untaken": [
+            {"queue": queue, "job_type": job_type, "schedules": names[:_MOST_NAMED]}
+            for (queue, job_type), names in sorted(found.untaken.items())
+        ],
+    }
+
+
+def _cut(names: Mapping[str, list[str]]) -> dict[str, list[str]]:
+    return {key: names[key][:_MOST_NAMED] for key in sorted(names)}
+
+
+def _name_some(names: Sequence[str]) -> str:
+    return f"schedule {names[0]!r}" + (f" and {len(names) - 1:,} more" if len(names) > 1 else "")

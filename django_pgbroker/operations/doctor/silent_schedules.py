@@ -1,0 +1,82 @@
+"""Examine the schedules that wait for a future in which the clock once was. Listed in ``examination``."""
+
+from collections.abc import Iterator
+from datetime import timedelta
+from itertools import islice
+from typing import Any
+
+from django.db.models import Q, QuerySet
+
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.models import Schedule
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
+
+#: A clock that was ahead by less is set right by and by, and nobody notices.
+_AHEAD = timedelta(minutes=1)
+
+#: Schedules that the figures name.
+_MOST_NAMED = 100
+
+#: Schedules that are looked at, those first that were furthest ahead.
+_MOST_EXAMINED = 10_000
+
+
+def examine_silent_schedules(subject: Subject) -> Finding:
+    """Whether some count from the future, so that nothing of theirs is due before it comes."""
+    silent = list(islice(_list_silent(subject.database), _MOST_NAMED))
+    figures = {
+        "silent": [
+            {
+                "id": each.pk,
+                "name": each.name,
+                "tenant": each.tenant.name,
+                "counts_from": each.counts_from,
+                "failed_at": each.failed_at,
+                "wakes_at": each.wake_at,
+            }
+            for each in silent
+        ]
+    }
+    if not silent:
+        return Finding(Level.OK, "No schedule counts from the future.", figures=figures)
+    first = silent[0]
+    more = "" if len(silent) < _MOST_NAMED else " or more"
+    return Finding(
+        Level.WARNING,
+        f"{len(silent):,}{more} ran while the clock of the database was ahead, and wait for that future, as "
+        f"{first.name!r}, which is {_tell_until(first)}.",
+        "Disable and enable them (pgbroker_schedules disable, then enable): they count from now then. Backfill what is "
+        "wanted of the time between.",
+        figures,
+    )
+
+
+def _list_silent(database: str) -> Iterator[Any]:
+    return (each for each in _list_ahead(database)[:_MOST_EXAMINED] if not _is_over(each))
+
+
+def _list_ahead(database: str) -> QuerySet[Any, Any]:
+    """``last_run_at`` is not asked: it stays in that future when the schedule is enabled anew."""
+    ahead = Clock() + _AHEAD
+    noted = Q(counts_from__gt=ahead) | Q(failures__gt=0, failed_at__gt=ahead)
+    schedules = Schedule.objects.using(database).active().filter(noted)
+    listed: QuerySet[Any, Any] = schedules.select_related("tenant").annotate(read_at=Clock())
+    return listed.order_by("-counts_from", "pk")
+
+
+def _is_over(schedule: Any) -> bool:
+    """Whether nothing would be due any more, if it counted from now."""
+    if schedule.next_run_at is not None:
+        return False
+    try:
+        return read_schedule(schedule.definition).recurrence.next_after(schedule.read_at) is None
+    except InvalidSchedule:
+        return False
+
+
+def _tell_until(schedule: Any) -> str:
+    if schedule.wake_at is None:
+        return "never looked at again"
+    return f"not looked at before {schedule.wake_at:%Y-%m-%d %H:%M:%S} UTC"

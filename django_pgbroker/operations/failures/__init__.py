@@ -1,0 +1,1 @@
+"""Verbs and reads of error groups, breakers and quarantine."""

@@ -1,0 +1,141 @@
+"""Circuit breakers as operators see them: rules, state, what was counted lately, history. For commands and screens."""
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import UnknownBreaker
+from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.models import Breaker, BreakerChange, JobType
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.failures.breakers import refuse_breaker
+
+#: Changes that are shown of one breaker.
+HISTORY_LIMIT = 20
+
+
+@dataclass(frozen=True, slots=True)
+class BreakerOverview:
+    """One breaker: its rules, what it has counted lately, and since when it is in its state and why."""
+
+    id: int
+    name: str
+    state: str
+    queue: str | None
+    job_types: tuple[str, ...]
+    failure_count: int
+    failure_share: float
+    window_seconds: float
+    open_seconds: float
+    probe_count: int
+    failures: int
+    successes: int
+    changed_at: datetime
+    changed_by: str | None
+    change_reason: str | None
+    probes_at: datetime | None
+    probe_ids: tuple[int, ...]
+
+    @property
+    def is_tripped(self) -> bool:
+        """Whether it holds anything back."""
+        return self.state != BreakerState.CLOSED.label
+
+
+@dataclass(frozen=True, slots=True)
+class Change:
+    """One change of a breaker's state."""
+
+    occurred_at: datetime
+    from_state: str
+    to_state: str
+    actor: str | None
+    reason: str | None
+
+
+def list_breakers(using: str | None = None) -> list[BreakerOverview]:
+    """All breakers, those that hold something back first, then by name.
+
+    Raises:
+        django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
+    """
+    database = using or get_settings().database
+    breakers = list(Breaker.objects.using(database).select_related("queue").annotate(read_at=Clock()))
+    names = dict(
+        JobType.objects.using(database)
+        .filter(pk__in={type_id for breaker in breakers for type_id in breaker.job_type_ids})
+        .values_list("id", "name")
+    )
+    found = [_describe(breaker, names) for breaker in breakers]
+    return sorted(found, key=lambda each: (not each.is_tripped, each.name))
+
+
+def find_breaker(name: str, using: str | None = None) -> BreakerOverview:
+    """The breaker of this name.
+
+    Raises:
+        UnknownBreaker: there is none; the message names similar ones.
+        django.db.DatabaseError: as for ``list_breakers``.
+    """
+    breakers = {breaker.name: breaker for breaker in list_breakers(using)}
+    if name not in breakers:
+        raise UnknownBreaker(refuse_breaker(name, breakers))
+    return breakers[name]
+
+
+def read_history(breaker_id: int, using: str | None = None, limit: int = HISTORY_LIMIT) -> list[Change]:
+    """What a breaker has gone through, the latest first.
+
+    Raises:
+        django.db.DatabaseError: as for ``list_breakers``.
+    """
+    changes = BreakerChange.objects.using(using or get_settings().database).filter(breaker_id=breaker_id)
+    return [
+        Change(
+            change.occurred_at,
+            BreakerState(change.from_state).label,
+            BreakerState(change.to_state).label,
+            change.actor,
+            change.reason,
+        )
+        for change in changes.order_by("-id")[:limit]
+    ]
+
+
+def _describe(breaker: Breaker, names: dict[int, str]) -> BreakerOverview:
+    failures, successes = count_lately(breaker)
+    return BreakerOverview(
+        id=breaker.pk,
+        name=breaker.name,
+        state=BreakerState(breaker.state).label,
+        queue=breaker.queue.name if breaker.queue else None,
+        job_types=tuple(sorted(names.get(type_id, f"#{type_id}") for type_id in breaker.job_type_ids)),
+        failure_count=breaker.failure_count,
+        failure_share=breaker.failure_share,
+        window_seconds=breaker.window_seconds,
+        open_seconds=breaker.open_seconds,
+        probe_count=breaker.probe_count,
+        failures=failures,
+        successes=successes,
+        changed_at=breaker.changed_at,
+        changed_by=breaker.changed_by,
+        change_reason=breaker.change_reason,
+        probes_at=breaker.probes_at,
+        probe_ids=tuple(breaker.probe_ids),
+    )
+
+
+def count_lately(breaker: Breaker) -> tuple[int, int]:
+    """Failures and successes within the window at this moment; while it holds something back, those that opened it.
+
+    Args:
+        breaker: with ``read_at``, the time of the database's clock.
+    """
+    age = (breaker.read_at - breaker.window_began_at).total_seconds()  # type: ignore[attr-defined]
+    now = breaker.window_failures, breaker.window_successes
+    before = breaker.before_failures, breaker.before_successes
+    if breaker.state == BreakerState.CLOSED and age >= breaker.window_seconds:
+        return 0, 0
+    if breaker.state == BreakerState.CLOSED and age >= breaker.window_seconds / 2:
+        return now
+    return now[0] + before[0], now[1] + before[1]

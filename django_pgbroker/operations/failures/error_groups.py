@@ -1,0 +1,301 @@
+"""Read the groups of errors, mute them and write down what is known. For user code, commands and the admin."""
+
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from django.apps import apps
+from django.db import DatabaseError, InterfaceError
+from django.db.models import Exists, Func, OuterRef, Q, QuerySet
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain import verbs
+from django_pgbroker.domain.errors import ErrorGroupNotFound, InvalidOption, show_value
+from django_pgbroker.domain.failures.error_filter import EVERY_ERROR, ErrorFilter
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
+from django_pgbroker.domain.instants import from_microseconds, to_microseconds
+from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.operations.actors import Acting, Actor, read_actor
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.job_changes import check_names
+from django_pgbroker.operations.pages import WINDOW_ROWS, Page
+from django_pgbroker.operations.permissions import require
+from django_pgbroker.runtime.gates_news import announce_gates_on_commit
+from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.failures import error_groups
+from django_pgbroker.store.gateway import CallerGateway
+
+#: Of one group so many members and dead letters are read.
+SHOWN_MEMBERS = 50
+SHOWN_DEAD_LETTERS = 10
+
+#: Tenants and job types of a group are counted among so many of its members, whatever number it has.
+COUNTED_MEMBERS = 1_000
+
+LONGEST_NOTE = 2_000
+
+
+@dataclass(frozen=True, slots=True)
+class ErrorDetail:
+    """Everything about one group of errors.
+
+    Args:
+        group: the ``ErrorGroup``; ``read_at`` is the database's clock.
+        members: its ``ErrorGroupMember`` rows with the names of tenant, queue and job type, the most seen first.
+        dead_letters: its newest ``DeadLetter`` rows, with their names.
+    """
+
+    group: Any
+    members: tuple[Any, ...]
+    dead_letters: tuple[Any, ...]
+
+
+def list_errors(
+    chosen: ErrorFilter = EVERY_ERROR, *, before: str | None = None, limit: int = 100, using: str | None = None
+) -> Page:
+    """One page of the groups of errors, the latest seen first.
+
+    Args:
+        chosen: which groups.
+        before: only groups seen earlier, as ``next_before`` of the page before.
+        limit: groups on a page.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Returns:
+        ``ErrorGroup`` rows without tracebacks, with ``tenant_count`` and ``job_type_count``; of a group with more than
+        1,000 members (tenant, queue and job type) these are the least that there can be. Filters beside
+        ``dead=True`` and ``since`` have no index: a page looks at a bounded number of groups, and may be short although
+        the list goes on. A group that is seen again while somebody turns pages is on the first page then.
+
+    Raises:
+        UnknownQueue, UnknownJobType, InvalidOption: no such name in this database, or no such position.
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    check_names(open_caller_gateway(database), chosen.as_job_filter())
+    everything = _groups(database)
+    if chosen.dead:
+        everything = everything.filter(dead_count__gt=0)
+    if before is not None:
+        everything = everything.filter(_behind(before))
+    wanted = _narrow(everything, chosen, database)
+    edge = None
+    if chosen.is_narrow:
+        looked_at = everything.values_list("last_seen_at", flat=True)[WINDOW_ROWS - 1 : WINDOW_ROWS]
+        edge = next(iter(looked_at), None)
+        wanted = wanted if edge is None else wanted.filter(last_seen_at__gte=edge)
+    rows = list(wanted[: limit + 1])
+    _count_members(rows[:limit], database)
+    if len(rows) > limit:
+        return Page(tuple(rows[:limit]), _write_position(rows[limit - 1].last_seen_at, rows[limit - 1].fingerprint))
+    return Page(tuple(rows), None if edge is None else _write_position(edge, 0))
+
+
+def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDetail:
+    """Everything about one group of errors.
+
+    Args:
+        fingerprint: 16 hexadecimal digits, or the number.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        InvalidOption: nothing has such a fingerprint.
+        ErrorGroupNotFound: there is no such group.
+        django.db.DatabaseError: as the server answered.
+    """
+    number = read_fingerprint(fingerprint)
+    database = using or get_settings().database
+    group = _groups(database, deferred=()).filter(pk=number).first()
+    if group is None:
+        raise ErrorGroupNotFound(_describe_missing(number, database))
+    _count_members([group], database)
+    members = _rows("ErrorGroupMember", database).filter(fingerprint=number)
+    dead = _rows("DeadLetter", database).filter(fingerprint=number).defer("arguments", "headers", "result", "progress")
+    names = ("tenant", "queue", "job_type")
+    return ErrorDetail(
+        group,
+        tuple(members.select_related(*names).order_by("-seen_count", "pk")[:SHOWN_MEMBERS]),
+        tuple(dead.select_related(*names).annotate(read_at=_clock()).order_by("-pk")[:SHOWN_DEAD_LETTERS]),
+    )
+
+
+def mute_error(
+    fingerprint: int | str,
+    *,
+    actor: Acting,
+    reason: str | None = None,
+    source: str = "code",
+    using: str | None = None,
+) -> bool:
+    """Have deaths by this error logged below the level that alarms; they are counted, kept and shown as before.
+
+    Workers know within a heartbeat of the commit. A mute that is there gets the new reason.
+
+    Args:
+        fingerprint: 16 hexadecimal digits, or the number.
+        actor: a user, whose permissions are checked, or a trusted name for the audit.
+        reason: shown beside the group, up to 200 characters.
+        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Returns:
+        Whether anything changed; False when it was muted for this reason already, and then nothing is audited.
+
+    Raises:
+        ErrorGroupNotFound: there is no such group.
+        InvalidOption: no fingerprint, or an actor, reason or source that cannot be shown.
+        NotPermitted: the user may not do this.
+        BrokerDatabaseError: the database refused; nothing has changed.
+    """
+
+    def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
+        is_changed = error_groups.mute_error(gateway, number, acting.name, acting.source, acting.reason)
+        announce_gates_on_commit(gateway.alias, gateway.connection)
+        return is_changed
+
+    return _change(verbs.MUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
+
+
+def unmute_error(
+    fingerprint: int | str,
+    *,
+    actor: Acting,
+    reason: str | None = None,
+    source: str = "code",
+    using: str | None = None,
+) -> bool:
+    """Have deaths by this error alarm again. Arguments, answer and errors are those of ``mute_error``."""
+
+    def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
+        is_changed = error_groups.unmute_error(gateway, number, acting.name, acting.source, acting.reason)
+        announce_gates_on_commit(gateway.alias, gateway.connection)
+        return is_changed
+
+    return _change(verbs.UNMUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
+
+
+def note_error(
+    fingerprint: int | str,
+    note: str,
+    *,
+    actor: Acting,
+    reason: str | None = None,
+    source: str = "code",
+    using: str | None = None,
+) -> bool:
+    """Write down what is known about an error, in place of the former note; a group with a note is never forgotten.
+
+    Args:
+        fingerprint: 16 hexadecimal digits, or the number.
+        note: up to 2,000 printable characters, in lines; an empty one takes the note away.
+        actor, reason, source, using: as for ``mute_error``, and so are answer and errors.
+    """
+    text = read_note(note)
+
+    def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
+        return error_groups.note_error(gateway, number, text, acting.name, acting.source, acting.reason)
+
+    return _change(verbs.NOTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
+
+
+def read_note(note: object) -> str | None:
+    """The checked note; None for an empty one.
+
+    Raises:
+        InvalidOption: it is no text, too long, or has characters that cannot be shown.
+    """
+    text = "\n".join(line.rstrip() for line in note.strip().splitlines()) if isinstance(note, str) else None
+    if text is None or len(text) > LONGEST_NOTE or not text.replace("\n", "").replace("\t", "").isprintable():
+        raise InvalidOption(f"a note is up to {LONGEST_NOTE:,} printable characters, not {show_value(note)}")
+    return text or None
+
+
+def _change(
+    verb: Verb,
+    change: Callable[[CallerGateway, int, Actor], bool],
+    fingerprint: int | str,
+    acting: Actor,
+    using: str | None,
+) -> bool:
+    number = read_fingerprint(fingerprint)
+    require(acting, verb)
+    database = using or get_settings().database
+    gateway = open_caller_gateway(database)
+    try:
+        is_changed = change(gateway, number, acting)
+        is_known = is_changed or _rows("ErrorGroup", database).filter(pk=number).exists()
+    except (DatabaseError, InterfaceError) as error:
+        raise wrap_database_error(error, f"change the error {write_fingerprint(number)}") from error
+    if not is_known:
+        raise ErrorGroupNotFound(_describe_missing(number, database))
+    return is_changed
+
+
+def _describe_missing(number: int, database: str) -> str:
+    return (
+        f"there is no error {write_fingerprint(number)} in database {database!r}: it was not seen, is forgotten, or a "
+        "duty has not counted it yet (every five seconds)"
+    )
+
+
+def _rows(model: str, database: str) -> QuerySet[Any, Any]:
+    """By name: the public face of the package imports this module, and no model."""
+    rows: QuerySet[Any, Any] = apps.get_model("django_pgbroker", model)._default_manager.using(database)
+    return rows
+
+
+def _clock() -> Func:
+    instant = apps.get_model("django_pgbroker", "ErrorGroup")._meta.get_field("last_seen_at")
+    return Func(function="pgbroker.clock", output_field=instant)
+
+
+def _groups(database: str, deferred: Iterable[str] = ("traceback",)) -> QuerySet[Any, Any]:
+    newest_first = _rows("ErrorGroup", database).order_by("-last_seen_at", "-fingerprint")
+    rows: QuerySet[Any, Any] = newest_first.annotate(read_at=_clock()).defer(*deferred)
+    return rows
+
+
+def _narrow(groups: QuerySet[Any, Any], chosen: ErrorFilter, database: str) -> QuerySet[Any, Any]:
+    for name, column in (("muted", "muted_at"), ("quarantined", "quarantined_at")):
+        if getattr(chosen, name) is not None:
+            groups = groups.filter(**{f"{column}__isnull": not getattr(chosen, name)})
+    if chosen.dead is False:
+        groups = groups.filter(dead_count=0)
+    if chosen.text is not None:
+        groups = groups.filter(message__icontains=chosen.text)
+    if chosen.since is not None:
+        groups = groups.filter(last_seen_at__gte=chosen.since)
+    names = {f"{name}__name": getattr(chosen, name) for name in ("queue", "job_type", "tenant")}
+    given = {name: value for name, value in names.items() if value is not None}
+    if given:
+        members = _rows("ErrorGroupMember", database).filter(fingerprint=OuterRef("fingerprint"), **given)
+        return groups.filter(Exists(members))
+    return groups
+
+
+def _count_members(groups: Iterable[Any], database: str) -> None:
+    """Give each group the number of its tenants and job types."""
+    numbers = [group.fingerprint for group in groups]
+    counts = error_groups.count_members(open_caller_gateway(database), numbers, COUNTED_MEMBERS)
+    for group in groups:
+        group.tenant_count, group.job_type_count = counts[group.fingerprint]
+
+
+def _write_position(last_seen_at: datetime, fingerprint: int) -> str:
+    return f"{to_microseconds(last_seen_at)}-{write_fingerprint(fingerprint)}"
+
+
+def _behind(position: str) -> Q:
+    """The groups behind a position, as ``next_before`` tells it.
+
+    Raises:
+        InvalidOption: it is none.
+    """
+    micros, _, digits = position.partition("-")
+    try:
+        last_seen_at, fingerprint = from_microseconds(int(micros)), int(digits, 16)
+    except ValueError:
+        raise InvalidOption(f"{show_value(position)} is no position in the list of errors: copy it whole") from None
+    nearer = Q(last_seen_at__lt=last_seen_at) | Q(fingerprint__lt=min(fingerprint, 2**63 - 1))
+    return Q(last_seen_at__lte=last_seen_at) & nearer

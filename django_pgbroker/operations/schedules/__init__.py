@@ -1,0 +1,1 @@
+"""Verbs and reads of schedules, and the tick that makes their occurrences."""

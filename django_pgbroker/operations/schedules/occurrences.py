@@ -1,0 +1,342 @@
+"""Turn planned occurrences into jobs and run groups. For the scheduler, for runs by hand and for backfills."""
+
+import json
+from collections.abc import Sequence
+from contextlib import suppress
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from django_pgbroker.conf import Settings, get_settings
+from django_pgbroker.domain.errors import GroupNotFound, JobFinished, JobNotFound, PgbrokerError, VerbRefused
+from django_pgbroker.domain.job_spec import JobSpec
+from django_pgbroker.domain.options import LONGEST_TEXT, Instant, JobOptions
+from django_pgbroker.domain.own_headers import SCHEDULE_HEADER
+from django_pgbroker.domain.payload import encode_arguments
+from django_pgbroker.domain.schedules.group_template import GroupTemplate
+from django_pgbroker.domain.schedules.job_plan import JobPlan
+from django_pgbroker.domain.schedules.occurrence_note import name_occurrence, write_missed, write_occurrence
+from django_pgbroker.domain.schedules.occurrence_states import Cause
+from django_pgbroker.domain.schedules.overlap import Overlap
+from django_pgbroker.domain.schedules.schedule_plan import DueSchedule, Planned
+from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
+from django_pgbroker.domain.workflows.dependencies import Dependency
+from django_pgbroker.operations.cancel import cancel_job
+from django_pgbroker.operations.enqueue import collect_headers, decide, store_job
+from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.signatures import Signature
+from django_pgbroker.operations.workflows.group_verbs import cancel_group
+from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
+from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group, store_callback
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.new_names import ageing_of
+from django_pgbroker.signals import job_enqueued
+from django_pgbroker.store.errors import EnqueueConflict
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.names import Names, add_names
+from django_pgbroker.store.schedules.occurrences import (
+    NewOccurrence,
+    NotedOccurrence,
+    keep_live_runs,
+    make_occurrences,
+    note_occurrences,
+    tie_occurrence,
+)
+
+_LATER = frozenset({Overlap.QUEUE_BEHIND, Overlap.CANCEL_PREVIOUS})
+
+#: Somebody has asked for these, and wants them now.
+_BY_HAND = frozenset({Cause.MANUAL, Cause.BACKFILL})
+
+
+class MadeJob(NamedTuple):
+    """A job that an occurrence has got.
+
+    Args:
+        id: of the job.
+        schedule_id: whose occurrence it is.
+        scheduled_for: the instant of the occurrence.
+        spec: of the job.
+    """
+
+    id: int
+    schedule_id: int
+    scheduled_for: datetime
+    spec: JobSpec
+
+
+def is_plain(spec: ScheduleSpec) -> bool:
+    """Whether its occurrences are jobs without ties, which many schedules can store by one statement."""
+    return isinstance(spec.target, JobPlan) and spec.overlap not in _LATER
+
+
+def count_jobs(spec: ScheduleSpec) -> int:
+    """How many jobs one of its occurrences has."""
+    return 1 if isinstance(spec.target, JobPlan) else len(spec.target.jobs) + len(spec.target.callbacks)
+
+
+def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
+    """Refuse what could never be made, and answer the queues of the jobs.
+
+    Args:
+        spec: of the schedule.
+        tenant: whose it is.
+        name: of the schedule.
+
+    Raises:
+        UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption: as ``enqueue``.
+    """
+    settings = get_settings()
+    return frozenset(_decide(plan, tenant, name, settings)[0].queue for plan in _plans_of(spec))
+
+
+def find_queues(spec: ScheduleSpec) -> frozenset[str]:
+    """The queues of the jobs, as far as they can be told: one that has become impossible can still be disabled."""
+    settings = get_settings()
+    queues = set()
+    for plan in _plans_of(spec):
+        with suppress(PgbrokerError):
+            queues.add(decide(registry.get(plan.job), plan.options(), settings).queue)
+    return frozenset(queues)
+
+
+def _plans_of(spec: ScheduleSpec) -> list[JobPlan]:
+    if isinstance(spec.target, JobPlan):
+        return [spec.target]
+    return [*(member.job for member in spec.target.jobs), *spec.target.callbacks.values()]
+
+
+def describe_new(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> NewOccurrence:
+    """A plain occurrence, ready to be stored.
+
+    Raises:
+        UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption: as ``enqueue``.
+    """
+    assert isinstance(spec.target, JobPlan)
+    settings = get_settings()
+    decided, arguments = _decide(spec.target, schedule.tenant, schedule.name, settings)
+    decided = decided._replace(available=Instant(at=_start_of(schedule, spec, planned)))
+    return NewOccurrence(
+        schedule.id,
+        planned.scheduled_for,
+        planned.cause,
+        _describe(planned),
+        decided,
+        name_occurrence(schedule.id, planned.scheduled_for),
+        arguments,
+        collect_headers(settings, None, _own_headers(schedule, planned)) or "{}",
+    )
+
+
+def make_named(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> tuple[list[MadeJob], list[NewOccurrence]]:
+    """Store plain occurrences in the transaction that is open; those that are there already get no job.
+
+    Answers those too whose queue, job type or tenant has no row yet: nothing has been stored of them.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    stored = make_occurrences(gateway, new)
+    made = [
+        MadeJob(job_id, new[position].schedule_id, new[position].scheduled_for, new[position].spec)
+        for position, job_id in sorted(stored.items())
+        if job_id is not None
+    ]
+    return made, [each for position, each in enumerate(new) if position not in stored]
+
+
+def make_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]:
+    """As ``make_named``, and the names that are missing are stored before.
+
+    Raises:
+        EnqueueConflict: a name that has just been created is not seen.
+        django.db.DatabaseError: as the server answered.
+    """
+    made, nameless = make_named(gateway, new)
+    if nameless:
+        _add_names(gateway, [each.spec for each in nameless])
+        more, nameless = make_named(gateway, nameless)
+        made += more
+    if nameless:
+        raise EnqueueConflict("a name has just been created, after the snapshot of this transaction")
+    return made
+
+
+def signal_enqueued(alias: str, made: Sequence[MadeJob]) -> None:
+    """Send ``job_enqueued`` for plain occurrences."""
+    if not job_enqueued.receivers:
+        return
+    for each in made:
+        job_enqueued.send_robust(
+            registry.find(each.spec.job_type), job_id=each.id, job_type=each.spec.job_type, queue=each.spec.queue,
+            tenant=each.spec.tenant, attempt=0, using=alias,
+        )  # fmt: skip
+
+
+def make_tied(
+    gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned
+) -> JobHandle | RunGroupHandle | None:
+    """Store an occurrence that is a run group, or waits for the one before; None when it is there already.
+
+    Raises:
+        PgbrokerError: as ``enqueue`` and ``run_group`` do.
+        django.db.DatabaseError: as the server answered.
+    """
+    if not note(gateway, schedule.id, planned):
+        return None
+    after = _wait_for_earlier(gateway, schedule, spec.overlap) if spec.overlap in _LATER else ()
+    handle: JobHandle | RunGroupHandle
+    if isinstance(spec.target, JobPlan):
+        handle = _store_job(gateway, schedule, spec, planned, after)
+    else:
+        handle = _store_group(gateway, schedule, spec, planned, after)
+    is_job = isinstance(handle, JobHandle)
+    tie_occurrence(
+        gateway,
+        schedule.id,
+        planned.scheduled_for,
+        job_id=handle.id if is_job else None,
+        group_id=None if is_job else handle.id,
+    )
+    return handle
+
+
+def note(gateway: CallerGateway, schedule_id: int, planned: Planned) -> bool:
+    """Keep an occurrence in the history, without a job; False when it is there already.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    return bool(note_occurrences(gateway, [describe_noted(schedule_id, planned)]))
+
+
+def describe_noted(schedule_id: int, planned: Planned) -> NotedOccurrence:
+    """An occurrence without a job, ready to be stored."""
+    return NotedOccurrence(schedule_id, planned.scheduled_for, planned.state, planned.cause, _describe(planned))
+
+
+def _describe(planned: Planned) -> str | None:
+    return None if planned.missed is None else json.dumps({"missed": write_missed(planned.missed)})
+
+
+def _own_headers(schedule: DueSchedule, planned: Planned) -> dict[str, Any]:
+    return {SCHEDULE_HEADER: write_occurrence(schedule.name, planned.scheduled_for, planned.cause, planned.missed)}
+
+
+def _decide(plan: JobPlan, tenant: str, name: str, settings: Settings) -> tuple[JobSpec, str]:
+    """The job, and its arguments as JSON text."""
+    job_type = registry.get(plan.job)
+    arguments = encode_arguments(job_type.bind((), plan.arguments), settings.payload_limit_bytes)
+    return decide(job_type, _options(plan, tenant, name), settings), arguments
+
+
+def _options(plan: JobPlan, tenant: str, schedule: str, /, **more: Any) -> JobOptions:
+    return plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:LONGEST_TEXT], **more)
+
+
+def _add_names(gateway: CallerGateway, specs: Sequence[JobSpec]) -> None:
+    settings = get_settings()
+    add_names(
+        gateway,
+        Names(
+            queues={each.queue: ageing_of(each.queue, settings) for each in specs},
+            job_types={each.job_type for each in specs},
+            tenants={each.tenant for each in specs},
+        ),
+    )
+
+
+def _wait_for_earlier(gateway: CallerGateway, schedule: DueSchedule, overlap: Overlap) -> tuple[Dependency, ...]:
+    """Edges to what has not ended, after it was asked to."""
+    earlier = _find_earlier(gateway, schedule)
+    if earlier and overlap is Overlap.CANCEL_PREVIOUS:
+        for each in earlier:
+            _cancel(each, schedule)
+        earlier = _find_earlier(gateway, schedule)
+    return tuple(Dependency(each, "release") for each in earlier)
+
+
+def _find_earlier(gateway: CallerGateway, schedule: DueSchedule) -> list[JobHandle | RunGroupHandle]:
+    found: list[JobHandle | RunGroupHandle] = []
+    for job_id, group_id in keep_live_runs(gateway, schedule.id):
+        if job_id is not None:
+            found.append(JobHandle(job_id, gateway.alias))
+        elif group_id is not None:
+            found.append(RunGroupHandle(group_id, "", schedule.tenant, gateway.alias))
+    return found
+
+
+def _cancel(earlier: JobHandle | RunGroupHandle, schedule: DueSchedule) -> None:
+    """What has ended meanwhile, or cannot be cancelled now, is waited for."""
+    told: dict[str, Any] = {
+        "actor": f"schedule {schedule.name}"[:LONGEST_TEXT],
+        "reason": "the next occurrence is due",
+        "source": "duty",
+        "using": earlier.using,
+    }
+    with suppress(JobFinished, JobNotFound, GroupNotFound, VerbRefused):
+        if isinstance(earlier, JobHandle):
+            cancel_job(earlier.id, **told)
+        else:
+            cancel_group(f"#{earlier.id}", **told)
+
+
+def _start_of(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> datetime:
+    """When the jobs of an occurrence may start: the jitter is of the timetable alone."""
+    if planned.cause in _BY_HAND:
+        return schedule.now
+    key = f"{schedule.tenant}:{schedule.name}"
+    return planned.scheduled_for + spec.recurrence.delay_of(planned.scheduled_for, key)
+
+
+def _store_job(
+    gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
+) -> JobHandle:
+    assert isinstance(spec.target, JobPlan)
+    more = {
+        "run_at": _start_of(schedule, spec, planned),
+        "key": name_occurrence(schedule.id, planned.scheduled_for),
+        "depends_on": after or None,
+    }
+    return _store(gateway, spec.target, schedule, planned, more)
+
+
+def _store(
+    gateway: CallerGateway, plan: JobPlan, schedule: DueSchedule, planned: Planned, more: dict[str, Any]
+) -> JobHandle:
+    job_type = registry.get(plan.job)
+    return store_job(
+        job_type,
+        job_type.bind((), plan.arguments),
+        _options(plan, schedule.tenant, schedule.name, **more),
+        gateway.alias,
+        own_headers=_own_headers(schedule, planned),
+    )
+
+
+def _store_group(
+    gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
+) -> RunGroupHandle:
+    """Members that wait for none of the template wait for the occurrence before, where they are to."""
+    template = spec.target
+    assert isinstance(template, GroupTemplate)
+    read = read_group(
+        name_occurrence(schedule.id, planned.scheduled_for),
+        template.completion,
+        tenant=schedule.tenant,
+        created_by=f"schedule {schedule.name}"[:LONGEST_TEXT],
+    )
+    callbacks = read_callbacks(**{name: _sign(plan, schedule) for name, plan in template.callbacks.items()})
+    run_at = _start_of(schedule, spec, planned)
+    with fill_group(read, {}, gateway.alias, None) as group:
+        for ending, signature in callbacks.items():
+            store_callback(group, ending, signature, _own_headers(schedule, planned))
+        for member in template.jobs:
+            within = tuple(Dependency({"kind": "job", "name": name}, member.on_failure) for name in member.depends_on)
+            more = {"run_at": run_at, "group": group, "name": member.name, "depends_on": within or after or None}
+            _store(gateway, member.job, schedule, planned, more)
+    return group
+
+
+def _sign(plan: JobPlan, schedule: DueSchedule) -> Signature:
+    job_type = registry.get(plan.job)
+    return Signature(job_type, job_type.bind((), plan.arguments), _options(plan, schedule.tenant, schedule.name))

@@ -1,0 +1,240 @@
+"""What became of the occurrences of schedules: a list, the last of each, a strip of days. For commands and screens."""
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import dataclass
+from datetime import date, datetime, timedelta
+from typing import Any
+from zoneinfo import ZoneInfo
+
+from django.db.models import QuerySet
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.schedules.misfire import Missed
+from django_pgbroker.domain.schedules.occurrence_note import read_missed
+from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
+from django_pgbroker.domain.schedules.time_zones import find_zone
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.domain.workflows.edges import GroupLabel, JobLabel
+from django_pgbroker.models import ScheduleRun
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.pages import Page
+from django_pgbroker.store.schedules.schedule_reads import find_last_runs
+from django_pgbroker.store.workflows import group_reads
+
+#: Occurrences that a strip of days looks at.
+MOST_IN_STRIP = 5_000
+
+#: Days of a strip: thirteen weeks.
+STRIP_DAYS = 91
+
+_FAILED_JOBS = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
+
+
+@dataclass(frozen=True)
+class RunOverview:
+    """One occurrence, and what became of it.
+
+    Args:
+        run: its ``ScheduleRun`` row.
+        job: of its job, as far as history has it.
+        group: of its run group, as far as history has it.
+    """
+
+    run: Any
+    job: JobLabel | None = None
+    group: GroupLabel | None = None
+
+    @property
+    def pk(self) -> int:
+        """Its id."""
+        return int(self.run.pk)
+
+    @property
+    def state(self) -> OccurrenceState:
+        """What became of it."""
+        return OccurrenceState(self.run.state)
+
+    @property
+    def cause(self) -> Cause:
+        """Why it was made."""
+        return Cause(self.run.cause)
+
+    @property
+    def outcome(self) -> str:
+        """In a word: how its job or run group stands, or why there is none."""
+        if self.state is not OccurrenceState.MADE:
+            return self.state.label
+        if self.job is not None:
+            return self.job.state.label
+        return self.group.state.label if self.group is not None else "gone"
+
+    @property
+    def has_failed(self) -> bool:
+        """Whether its job or run group ended otherwise than completed."""
+        if self.job is not None:
+            return self.job.state in _FAILED_JOBS
+        return self.group is not None and self.group.state is GroupState.FAILED
+
+    @property
+    def latency(self) -> timedelta:
+        """From its instant to the moment in which it was made."""
+        late: timedelta = self.run.created_at - self.run.scheduled_for
+        return max(late, timedelta(0))
+
+    @property
+    def missed(self) -> Missed | None:
+        """Those that it stands for, or that nothing stands for."""
+        kept = (self.run.details or {}).get("missed")
+        return None if kept is None else read_missed(kept)
+
+
+@dataclass(frozen=True)
+class StripDay:
+    """One day of a strip, by the wall clock of the schedule.
+
+    Args:
+        day: the date.
+        made: occurrences that got a job or run group.
+        failed: those of them whose job or run group failed.
+        missed: occurrences that nobody made.
+        skipped: occurrences that came while the one before had not ended.
+    """
+
+    day: date
+    made: int = 0
+    failed: int = 0
+    missed: int = 0
+    skipped: int = 0
+
+    @property
+    def worst(self) -> str:
+        """In a word, the worst of the day: ``failed``, ``missed``, ``skipped``, ``made`` or ``none``."""
+        return next((word for word in ("failed", "missed", "skipped", "made") if getattr(self, word)), "none")
+
+    @property
+    def sentence(self) -> str:
+        """As ``2026-11-30: 24 made, 1 failed``."""
+        counts = [(self.made, "made"), (self.failed, "failed"), (self.missed, "missed"), (self.skipped, "skipped")]
+        told = ", ".join(f"{count:,} {word}" for count, word in counts if count)
+        return f"{self.day:%Y-%m-%d}: {told or 'nothing'}"
+
+
+@dataclass(frozen=True)
+class HeatStrip:
+    """The last days of a schedule.
+
+    Args:
+        days: in order, days without an occurrence too; the last one is today.
+        is_cut: whether there were more occurrences than are counted; then the first days are left out, and today is
+            counted in part where even it had more.
+    """
+
+    days: tuple[StripDay, ...]
+    is_cut: bool
+
+
+def list_runs(schedule_id: int, *, before: int | None = None, limit: int = 20, using: str | None = None) -> Page:
+    """One page of the occurrences of a schedule, the latest instant first.
+
+    Args:
+        schedule_id: whose.
+        before: id of the last one of the page before.
+        limit: occurrences on a page.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Returns:
+        ``RunOverview`` rows.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    runs: QuerySet[Any, Any] = ScheduleRun.objects.using(database).filter(schedule_id=schedule_id)
+    if before is not None:
+        last = ScheduleRun.objects.using(database).filter(pk=before)
+        runs = runs.filter(scheduled_for__lt=last.values("scheduled_for")[:1])
+    rows = list(runs.order_by("-scheduled_for")[: limit + 1])
+    shown = overview_runs(rows[:limit], database)
+    return Page(tuple(shown), rows[limit - 1].pk if len(rows) > limit else None)
+
+
+def read_last_outcomes(schedule_ids: Collection[int], using: str | None = None) -> dict[int, RunOverview]:
+    """The last occurrence of each of these schedules, by the schedule's id.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    if not schedule_ids:
+        return {}
+    database = using or get_settings().database
+    ids = find_last_runs(open_caller_gateway(database), schedule_ids)
+    runs = ScheduleRun.objects.using(database).filter(pk__in=ids)
+    return {each.run.schedule_id: each for each in overview_runs(runs, database)}
+
+
+def overview_runs(runs: Iterable[Any], using: str | None = None) -> list[RunOverview]:
+    """These ``ScheduleRun`` rows, with how their jobs and run groups stand.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    rows = list(runs)
+    gateway = open_caller_gateway(using or get_settings().database)
+    job_ids = [row.job_id for row in rows if row.job_id is not None]
+    group_ids = [row.run_group_id for row in rows if row.run_group_id is not None]
+    jobs = group_reads.describe_jobs(gateway, job_ids) if job_ids else {}
+    groups = group_reads.name_groups(gateway, group_ids) if group_ids else {}
+    return [RunOverview(row, jobs.get(row.job_id), groups.get(row.run_group_id)) for row in rows]
+
+
+def read_heat_strip(
+    schedule_id: int, zone: str, now: datetime, *, days: int = STRIP_DAYS, using: str | None = None
+) -> HeatStrip:
+    """How the last days of a schedule went, by the wall clock of its zone.
+
+    Args:
+        schedule_id: whose.
+        zone: IANA name.
+        now: the database's time.
+        days: how many, today included.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    place = find_zone(zone)
+    today = now.astimezone(place).date()
+    first = today - timedelta(days=days - 1)
+    # a day more than asked for, whatever the offset; the rest is left out below
+    since = now - timedelta(days=days + 1)
+    rows = list(
+        ScheduleRun.objects.using(database)
+        .filter(schedule_id=schedule_id, scheduled_for__gte=since)
+        .order_by("-scheduled_for")[: MOST_IN_STRIP + 1]
+    )
+    is_cut = len(rows) > MOST_IN_STRIP
+    if is_cut:
+        earliest = rows[MOST_IN_STRIP - 1].scheduled_for.astimezone(place).date()
+        first = min(max(first, earliest + timedelta(days=1)), today)
+    return HeatStrip(_fill(first, today, _count(overview_runs(rows[:MOST_IN_STRIP], database), place)), is_cut)
+
+
+def _count(runs: Iterable[RunOverview], place: ZoneInfo) -> Mapping[date, Counter[str]]:
+    """What the days of a place had. What a run stands for counts as missed on the day of the last of it."""
+    counted: dict[date, Counter[str]] = defaultdict(Counter)
+    for each in runs:
+        day = counted[each.run.scheduled_for.astimezone(place).date()]
+        is_missed = each.state is OccurrenceState.MISSED
+        day[each.state.label] += each.missed.count if is_missed and each.missed else 1
+        day["failed"] += each.has_failed
+        if each.missed and not is_missed:
+            counted[each.missed.last.astimezone(place).date()]["missed"] += each.missed.count
+    return counted
+
+
+def _fill(first: date, today: date, counted: Mapping[date, Counter[str]]) -> tuple[StripDay, ...]:
+    days = [first + timedelta(days=number) for number in range((today - first).days + 1)]
+    return tuple(StripDay(day, **counted.get(day, Counter())) for day in days)

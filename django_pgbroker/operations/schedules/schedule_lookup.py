@@ -1,0 +1,43 @@
+"""Find the schedule that somebody means: by its id, its name, or ``#id``. For verbs, commands and screens."""
+
+from django_pgbroker.domain.errors import InvalidOption, ScheduleNotFound, show_value
+from django_pgbroker.domain.names import check_tenant_name
+from django_pgbroker.domain.options import read_number, read_text
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.schedules.schedule_changes import FoundSchedule, find_schedules
+
+
+def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | None = None) -> FoundSchedule:
+    """The schedule of this id or name.
+
+    Args:
+        gateway: the caller's.
+        meant: an id; or a name, or, where none is called so, an id in digits; ``#7`` is always the id.
+        tenant: whose; by default there must be one tenant with a schedule of this name.
+
+    Raises:
+        InvalidOption: no schedule can be called so, or those of several tenants are.
+        InvalidName: no tenant can be called so.
+        ScheduleNotFound: there is none.
+        django.db.DatabaseError: as the server answered.
+    """
+    if isinstance(meant, bool) or not isinstance(meant, int | str):
+        raise InvalidOption(f"a schedule is named by its id or its name, not by {show_value(meant)}")
+    if tenant is not None:
+        check_tenant_name(tenant)
+    number = read_number(meant)
+    found: list[FoundSchedule] = []
+    if isinstance(meant, str) and not (meant.startswith("#") and number):
+        found = find_schedules(gateway, name=read_text("schedule", meant), tenant=tenant)
+    if not found and number:
+        found = find_schedules(gateway, schedule_id=number, tenant=tenant)
+    if not found:
+        whose = f" of tenant {tenant!r}" if tenant is not None else ""
+        called = f"#{show_value(meant)}" if isinstance(meant, int) else repr(meant)
+        raise ScheduleNotFound(
+            f"there is no schedule {called}{whose} in database {gateway.alias!r}. See `pgbroker_schedules list`"
+        )
+    if len(found) > 1:
+        owners = ", ".join(f"#{each.id} of {each.tenant!r}" for each in found)
+        raise InvalidOption(f"several tenants have a schedule {meant!r} ({owners}): say which by tenant, or give #id")
+    return found[0]

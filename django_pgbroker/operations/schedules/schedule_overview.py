@@ -1,0 +1,238 @@
+"""Schedules as operators see them: when they are due, how they stand, what came of it. For commands and screens."""
+
+import json
+from collections.abc import Iterable
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from functools import cached_property
+from typing import Any
+
+from django.db.models import F, Q, QuerySet
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.schedule_filter import EVERY_SCHEDULE, ScheduleFilter, ScheduleStanding
+from django_pgbroker.domain.schedules.schedule_plan import read_definition
+from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
+from django_pgbroker.domain.schedules.schedule_words import describe_target, describe_when
+from django_pgbroker.models import Schedule
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.pages import Page
+from django_pgbroker.operations.schedules.schedule_history import RunOverview, list_runs, read_last_outcomes
+from django_pgbroker.operations.schedules.schedule_lookup import resolve_schedule
+from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, SchedulePreview, preview_spec
+from django_pgbroker.operations.tenants import find_tenant
+
+#: A scheduler that runs makes an occurrence within half a second, or as long as its thread is busy with other duties.
+LATE_AFTER = timedelta(seconds=15)
+
+
+@dataclass(frozen=True)
+class ScheduleOverview:
+    """One schedule in a list.
+
+    Args:
+        schedule: its ``Schedule`` row, with its tenant; ``read_at`` is the database's clock.
+        last: what became of its last occurrence; None where there was none, or it was not asked for.
+    """
+
+    schedule: Any
+    last: RunOverview | None = None
+
+    @property
+    def pk(self) -> int:
+        """Its id."""
+        return int(self.schedule.pk)
+
+    @cached_property
+    def spec(self) -> ScheduleSpec | None:
+        """What its definition says; None where that cannot be read any more."""
+        try:
+            return read_definition(json.dumps(self.schedule.definition))
+        except InvalidSchedule:
+            return None
+
+    @property
+    def words(self) -> str:
+        """When it is due, in a sentence."""
+        return describe_when(self.spec.recurrence) if self.spec else "its definition cannot be read any more"
+
+    @property
+    def target(self) -> str:
+        """What an occurrence makes."""
+        return describe_target(self.spec) if self.spec else str(self.schedule.job_type or "a run group")
+
+    @property
+    def standing(self) -> ScheduleStanding:
+        """How it stands."""
+        row = self.schedule
+        if row.removed_at is not None:
+            return ScheduleStanding.REMOVED
+        if not row.is_enabled:
+            return ScheduleStanding.DISABLED
+        if row.failures:
+            return ScheduleStanding.FAILING
+        if row.next_run_at is None:
+            return ScheduleStanding.ENDED
+        return ScheduleStanding.LATE if self.lateness > LATE_AFTER else ScheduleStanding.ENABLED
+
+    @property
+    def lateness(self) -> timedelta:
+        """For how long its next occurrence has been due by now; none where it is to come."""
+        row = self.schedule
+        if row.next_run_at is None or not row.is_enabled or row.removed_at is not None:
+            return timedelta(0)
+        late: timedelta = row.read_at - row.next_run_at
+        return max(late, timedelta(0))
+
+    @property
+    def is_owned(self) -> bool:
+        """Whether code declares it, so that it cannot be edited."""
+        return self.schedule.owner is not None
+
+
+@dataclass(frozen=True)
+class ScheduleDetail:
+    """Everything about one schedule.
+
+    Args:
+        overview: as in a list.
+        preview: when it is due; None where its definition cannot be read any more.
+        runs: its last occurrences, the latest first.
+    """
+
+    overview: ScheduleOverview
+    preview: SchedulePreview | None
+    runs: tuple[RunOverview, ...]
+
+
+def list_schedules(
+    chosen: ScheduleFilter = EVERY_SCHEDULE,
+    *,
+    after: int | None = None,
+    limit: int = 100,
+    using: str | None = None,
+) -> Page:
+    """One page of schedules, by name.
+
+    Args:
+        chosen: which ones.
+        after: id of the last one of the page before.
+        limit: schedules on a page.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Returns:
+        ``ScheduleOverview`` rows with their last outcomes; ``next_before`` is the id of the last one where the list
+        goes on.
+
+    Raises:
+        InvalidOption: no such tenant in this database.
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    wanted = _narrow(describe_rows(Schedule.objects.using(database)), chosen, database)
+    if after is not None:
+        name = Schedule.objects.using(database).filter(pk=after).values("name")[:1]
+        wanted = wanted.filter(Q(name__gt=name) | Q(name=name, pk__gt=after))
+    rows = list(wanted.order_by("name", "pk")[: limit + 1])
+    shown = tuple(overview_schedules(rows[:limit], database))
+    return Page(shown, rows[limit - 1].pk if len(rows) > limit else None)
+
+
+def find_schedule(meant: int | str, *, tenant: str | None = None, using: str | None = None) -> ScheduleDetail:
+    """Everything about one schedule.
+
+    Args:
+        meant: its id, or its name; see ``resolve_schedule``.
+        tenant: whose, where several tenants have a schedule of this name.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        InvalidOption: no schedule can be called so, or those of several tenants are.
+        ScheduleNotFound: there is none.
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    found = resolve_schedule(open_caller_gateway(database), meant, tenant)
+    return read_schedule_detail(describe_rows(Schedule.objects.using(database)).get(pk=found.id), database)
+
+
+def read_schedule_detail(schedule: Any, using: str | None = None, count: int = SHOWN_INSTANTS) -> ScheduleDetail:
+    """Everything about one schedule whose row was read by ``describe_rows``.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    runs = tuple(list_runs(schedule.pk, using=database).rows)
+    overview = ScheduleOverview(schedule, runs[0] if runs else None)
+    preview = preview_spec(overview.spec, schedule.read_at, count) if overview.spec else None
+    return ScheduleDetail(overview, preview, runs)
+
+
+def describe_rows(schedules: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+    """With what a ``ScheduleOverview`` needs."""
+    rows: QuerySet[Any, Any] = schedules.select_related("tenant").annotate(read_at=Clock())
+    return rows
+
+
+def overview_schedules(schedules: Iterable[Any], using: str | None = None) -> list[ScheduleOverview]:
+    """These rows, which were read by ``describe_rows``, with their last outcomes.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    rows = list(schedules)
+    last = read_last_outcomes([row.pk for row in rows], using)
+    return [ScheduleOverview(row, last.get(row.pk)) for row in rows]
+
+
+def narrow_to_standing(schedules: QuerySet[Any, Any], standing: str) -> QuerySet[Any, Any]:
+    """Only those that stand so."""
+    return schedules.filter(condition_of(ScheduleStanding(standing)))
+
+
+def condition_of(standing: ScheduleStanding) -> Q:
+    """What the rows of schedules have in common that stand so; no row fits two."""
+    active = Q(is_enabled=True, removed_at__isnull=True)
+    late = Q(next_run_at__lt=Clock() - LATE_AFTER)
+    conditions = {
+        ScheduleStanding.REMOVED: Q(removed_at__isnull=False),
+        ScheduleStanding.DISABLED: Q(removed_at__isnull=True, is_enabled=False),
+        ScheduleStanding.FAILING: active & Q(failures__gt=0),
+        ScheduleStanding.LATE: active & Q(failures=0) & late,
+        ScheduleStanding.ENDED: active & Q(failures=0, next_run_at__isnull=True),
+        ScheduleStanding.ENABLED: active & Q(failures=0, next_run_at__isnull=False) & ~late,
+    }
+    return conditions[standing]
+
+
+def _narrow(schedules: QuerySet[Any, Any], chosen: ScheduleFilter, database: str) -> QuerySet[Any, Any]:
+    if chosen.standing is not None:
+        schedules = narrow_to_standing(schedules, chosen.standing)
+    if chosen.tenant is not None:
+        schedules = schedules.filter(tenant_id=find_tenant(chosen.tenant, database))
+    if chosen.job_type is not None:
+        schedules = schedules.filter(job_type=chosen.job_type)
+    if chosen.text is not None:
+        schedules = schedules.filter(name__icontains=chosen.text)
+    return schedules
+
+
+def list_upcoming(until: datetime, *, limit: int = 100, using: str | None = None) -> list[ScheduleOverview]:
+    """The enabled schedules that are due next, up to a time, the soonest first.
+
+    Args:
+        until: an aware time.
+        limit: schedules at most.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    due = describe_rows(Schedule.objects.using(database)).filter(
+        is_enabled=True, removed_at__isnull=True, wake_at__lte=until
+    )
+    return [ScheduleOverview(row) for row in due.order_by(F("wake_at"), "pk")[:limit]]

@@ -1,0 +1,227 @@
+"""Bring the schedules that code declares into the database. After migrate, and by ``pgbroker_schedules sync``."""
+
+import json
+from collections.abc import Iterable, Sequence
+from contextlib import nullcontext
+from dataclasses import dataclass, field
+from datetime import datetime
+
+from django.db import DatabaseError, IntegrityError
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain import verbs
+from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
+from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
+from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
+from django_pgbroker.operations.actors import Actor, read_actor
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.schedules.occurrences import check_target
+from django_pgbroker.operations.schedules.schedule_changes import (
+    LOCK_TIMEOUT_MILLISECONDS,
+    add_schedule,
+    note_change,
+    read_clock,
+    replace_definition,
+    wrapping_errors,
+    write_definition,
+)
+from django_pgbroker.registry import registry
+from django_pgbroker.store.errors import EnqueueConflict, is_locked_out
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.schedules.schedule_changes import (
+    FoundSchedule,
+    NewSchedule,
+    hold_declared_schedules,
+    remove_schedule,
+    restore_schedule,
+)
+
+#: Once something was waited for in vain, each other thing that a sync needs is waited for so long.
+_HASTE_MILLISECONDS = 200
+
+
+@dataclass
+class SyncReport:
+    """What a sync did, by the names of the schedules.
+
+    Args:
+        created: new ones.
+        changed: those that say something else now.
+        removed: those that code does not declare any more; they rest, and their history stays.
+        restored: those that it declares again; they go on from now.
+        unchanged: all others.
+        held: those that another transaction holds, or whose name it is about to give; the next sync takes them.
+        refused: those that stay as they were, or are not there, and why.
+    """
+
+    created: list[str] = field(default_factory=list)
+    changed: list[str] = field(default_factory=list)
+    removed: list[str] = field(default_factory=list)
+    restored: list[str] = field(default_factory=list)
+    unchanged: list[str] = field(default_factory=list)
+    held: list[str] = field(default_factory=list)
+    refused: dict[str, str] = field(default_factory=dict)
+
+
+def list_declared() -> list[DeclaredSchedule]:
+    """The schedules of ``@job(schedule=…)`` and of ``PGBROKER["SCHEDULES"]``.
+
+    Raises:
+        ConfigurationError: two have one name in one tenant.
+    """
+    declared = [each for job_type in registry.all() for each in job_type.schedules]
+    declared += get_settings().schedules
+    known: dict[tuple[str, str], DeclaredSchedule] = {}
+    for each in declared:
+        other = known.setdefault((each.tenant, each.name), each)
+        if other is not each:
+            raise ConfigurationError(
+                f"the schedule {each.name!r} is declared twice: {other.place} and {each.place}. Give one of them "
+                "another name"
+            )
+    return declared
+
+
+def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncReport:
+    """Create, change, take up again and put to rest what this code base owns, in one transaction.
+
+    A schedule that is due at other instants than before counts from now. One that somebody has disabled stays so. One
+    that people have made is left to them. What is over may stay in the code: it is never due. Names of two projects on
+    one database are kept apart by ``PGBROKER["SCHEDULE_OWNER"]``. What another transaction holds is waited for, and
+    after 3 s left to the next sync.
+
+    Args:
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        source: of the audit: ``code`` or ``command``.
+
+    Returns:
+        What came of each. What is refused or held is told as a warning too.
+
+    Raises:
+        ConfigurationError: two schedules have one name.
+        EnqueueConflict: a concurrent transaction is in the way; run the caller's transaction again.
+        BrokerDatabaseError: the database refused; nothing has changed.
+    """
+    settings = get_settings()
+    declared = list_declared()
+    acting = read_actor(settings.schedule_owner, source, None)
+    gateway = open_caller_gateway(using or settings.database)
+    report = _sync_or_pass_by(gateway, declared, acting) or _sync_or_pass_by(gateway, declared, acting)
+    if report is None:
+        raise EnqueueConflict(
+            "somebody has taken the name of a schedule after the snapshot of this transaction. Roll back and run the "
+            "transaction again"
+        )
+    for name, why in report.refused.items():
+        telemetry.warning("schedule.refused", f"a schedule of the code is not as the code says: {why}", schedule=name)
+    for name in report.held:
+        telemetry.warning(
+            "schedule.not_synced",
+            "another transaction holds a schedule of the code, or is about to give its name; the next sync takes it",
+            schedule=name,
+            database=gateway.alias,
+        )
+    return report
+
+
+def _sync_or_pass_by(gateway: CallerGateway, declared: Sequence[DeclaredSchedule], acting: Actor) -> SyncReport | None:
+    """Sync all; and where something is held for long, all but that."""
+    try:
+        return _sync_all(gateway, declared, acting, waits=True)
+    except EnqueueConflict as error:
+        if not is_locked_out(error):
+            raise
+    return _sync_all(gateway, declared, acting, waits=False)
+
+
+def _sync_all(
+    gateway: CallerGateway, declared: Sequence[DeclaredSchedule], acting: Actor, *, waits: bool
+) -> SyncReport | None:
+    """None, and nothing done, when somebody has taken one of the names just now: the next time it is seen."""
+    report = SyncReport()
+    patience = LOCK_TIMEOUT_MILLISECONDS if waits else _HASTE_MILLISECONDS
+    try:
+        with wrapping_errors(verbs.SYNC_SCHEDULE), gateway.all_or_nothing(patience):
+            names = {(each.tenant, each.name) for each in declared}
+            found, locked = hold_declared_schedules(gateway, acting.name, names, waits=waits)
+            held = {(each.tenant, each.name): each for each in found}
+            report.held += sorted(name for _, name in locked)
+            for each in declared:
+                if (each.tenant, each.name) not in locked:
+                    _sync(gateway, each, held.get((each.tenant, each.name)), acting, report, waits=waits)
+            _remove(gateway, [found for key, found in held.items() if key not in names], acting, report)
+    except IntegrityError:
+        return None
+    return report
+
+
+def _sync(
+    gateway: CallerGateway,
+    declared: DeclaredSchedule,
+    found: FoundSchedule | None,
+    acting: Actor,
+    report: SyncReport,
+    *,
+    waits: bool,
+) -> None:
+    try:
+        _check(declared, found, acting)
+        if found is None:
+            # a savepoint for each where one may well fail; a first sync of hundreds does without
+            with nullcontext() if waits else gateway.all_or_nothing():
+                _create(gateway, declared, acting)
+            report.created.append(declared.name)
+        elif found.removed_at is not None:
+            _restore(gateway, declared, found, acting)
+            report.restored.append(declared.name)
+        elif replace_definition(gateway, found, declared.spec, acting, verbs.SYNC_SCHEDULE, _find_next):
+            report.changed.append(declared.name)
+        else:
+            report.unchanged.append(declared.name)
+    except (PgbrokerError, DatabaseError) as error:
+        if is_locked_out(error) and not waits:
+            report.held.append(declared.name)
+        elif is_locked_out(error) or not isinstance(error, PgbrokerError):
+            raise
+        else:
+            report.refused[declared.name] = f"{declared.place}: {error}"
+
+
+def _find_next(spec: ScheduleSpec, now: datetime) -> datetime | None:
+    """None where nothing is due any more: code may go on declaring what is over, or end a schedule by its ``end``."""
+    return spec.recurrence.next_after(now)
+
+
+def _create(gateway: CallerGateway, declared: DeclaredSchedule, acting: Actor) -> None:
+    now = read_clock(gateway)
+    definition, next_run_at = write_definition(declared.spec), _find_next(declared.spec, now)
+    owner = acting.name
+    new = NewSchedule(declared.tenant, declared.name, definition, True, owner, owner, now, next_run_at)
+    add_schedule(gateway, new, acting, verbs.SYNC_SCHEDULE)
+
+
+def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSchedule, acting: Actor) -> None:
+    next_run_at = _find_next(declared.spec, found.now)
+    restore_schedule(gateway, found.id, write_definition(declared.spec), found.now, next_run_at)
+    before = {"is_removed": True, "definition": json.loads(found.definition)}
+    after = {"is_removed": False, "definition": declared.spec.as_json()}
+    note_change(gateway, verbs.SYNC_SCHEDULE, found, acting, before, after)
+
+
+def _check(declared: DeclaredSchedule, found: FoundSchedule | None, acting: Actor) -> None:
+    if found is not None and found.owner != acting.name:
+        whose = "people have made" if found.owner is None else f"{found.owner!r} owns"
+        raise ConfigurationError(
+            f"tenant {declared.tenant!r} has a schedule {declared.name!r} that {whose}. Give this one another name, or "
+            "delete that one"
+        )
+    check_target(declared.spec, declared.tenant, declared.name)
+
+
+def _remove(gateway: CallerGateway, gone: Iterable[FoundSchedule], acting: Actor, report: SyncReport) -> None:
+    for each in gone:
+        if each.removed_at is None:
+            remove_schedule(gateway, each.id)
+            note_change(gateway, verbs.SYNC_SCHEDULE, each, acting, {"is_removed": False}, {"is_removed": True})
+            report.removed.append(each.name)

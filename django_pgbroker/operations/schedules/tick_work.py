@@ -1,0 +1,198 @@
+"""What one transaction of a tick stores: occurrences, what became of others, and the schedules' next instants.
+
+Filled and stored by ``scheduling``.
+"""
+
+from collections import Counter
+from collections.abc import Iterable
+
+from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.payload import sanitise_text
+from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
+from django_pgbroker.domain.schedules.schedule_plan import DueSchedule, SchedulePlan, plan_schedule
+from django_pgbroker.operations.schedules.occurrences import (
+    MadeJob,
+    count_jobs,
+    describe_new,
+    describe_noted,
+    is_plain,
+    make_named,
+    make_plain,
+    make_tied,
+    signal_enqueued,
+)
+from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences, ScheduleTick
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.schedules.occurrences import (
+    Advance,
+    NewOccurrence,
+    advance_schedules,
+    fail_schedules,
+    note_occurrences,
+)
+
+#: Occurrences of one transaction; the rest of a batch comes in the next tick.
+MOST_TOGETHER = 1_000
+
+#: Jobs with ties, which are stored one by one, of one transaction; one occurrence may have more.
+MOST_TIED = 200
+
+_LONGEST_REASON = 1_000
+
+
+class TickWork:
+    """What one transaction of a tick stores.
+
+    Args:
+        gateway: the caller's.
+    """
+
+    def __init__(self, gateway: CallerGateway) -> None:
+        self._gateway = gateway
+        self._plans: list[SchedulePlan] = []
+        self._new: list[NewOccurrence] = []
+        self._failures: list[tuple[DueSchedule, str]] = []
+        self._made: list[MadeJob] = []
+        #: By schedule: what was made, and what was there already, of the occurrences with ties.
+        self._tied: dict[int, list[bool]] = {}
+        self._failed: list[FailedSchedule] = []
+        self._is_cut = False
+
+    def add_all(self, schedules: Iterable[DueSchedule]) -> list[int]:
+        """Have the occurrences of plain schedules made, up to the size of a transaction, or noted that they cannot be.
+
+        Answers the ids of those with ties.
+        """
+        tied: list[int] = []
+        for schedule in schedules:
+            if len(self._new) >= MOST_TOGETHER:
+                self._is_cut = True
+                break
+            try:
+                plan = plan_schedule(schedule)
+                if is_plain(plan.spec):
+                    self._add(plan)
+                else:
+                    tied.append(schedule.id)
+            except Exception as error:  # a definition's, a signature's or a middleware's own
+                self.fail(schedule, error)
+        return tied
+
+    def add_alone(self, schedules: Iterable[DueSchedule]) -> None:
+        """Have the occurrences of a schedule made, or make them, if it has ties; raises whatever is wrong with it."""
+        for schedule in schedules:
+            plan = plan_schedule(schedule)
+            if is_plain(plan.spec):
+                self._add(plan)
+            else:
+                self._make_tied(plan.cut(max(MOST_TIED // count_jobs(plan.spec), 1)))
+
+    def _add(self, plan: SchedulePlan) -> None:
+        """Raises as ``describe_new`` does, and then adds nothing."""
+        self._new += [
+            describe_new(plan.schedule, plan.spec, planned) for planned in plan.occurrences if planned.is_made
+        ]
+        self._plans.append(plan)
+
+    def _make_tied(self, plan: SchedulePlan) -> None:
+        self._tied[plan.schedule.id] = [
+            make_tied(self._gateway, plan.schedule, plan.spec, planned) is not None
+            for planned in plan.occurrences
+            if planned.is_made
+        ]
+        self._plans.append(plan)
+
+    def fail(self, schedule: DueSchedule, error: Exception) -> None:
+        """Have it noted that a schedule's occurrences could not be made."""
+        self._failures.append((schedule, describe_failure(error)))
+
+    def store_named(self) -> list[int]:
+        """Write all that was added, but for schedules whose jobs need names that have no rows yet; answers their ids.
+
+        Names may be about to be stored by somebody else, and nobody is to wait for those of others.
+
+        Raises:
+            django.db.DatabaseError: as the server answered.
+        """
+        self._made, nameless = make_named(self._gateway, self._new) if self._new else ([], [])
+        left = dict.fromkeys(each.schedule_id for each in nameless)
+        self._plans = [plan for plan in self._plans if plan.schedule.id not in left]
+        self._note()
+        return list(left)
+
+    def store(self) -> None:
+        """Write all that was added.
+
+        Raises:
+            EnqueueConflict: a name that has just been created is not seen.
+            django.db.DatabaseError: as the server answered.
+        """
+        if self._new:
+            self._made = make_plain(self._gateway, self._new)
+        self._note()
+
+    def _note(self) -> None:
+        noted = [
+            describe_noted(plan.schedule.id, planned)
+            for plan in self._plans
+            for planned in plan.occurrences
+            if not planned.is_made
+        ]
+        if noted:
+            note_occurrences(self._gateway, noted)
+        if self._plans:
+            advance_schedules(self._gateway, self._advances())
+        if self._failures:
+            failures = fail_schedules(self._gateway, [(each.id, reason) for each, reason in self._failures])
+            self._failed = [
+                FailedSchedule(each.id, each.name, each.tenant, reason, failures[each.id])
+                for each, reason in self._failures
+                if each.id in failures
+            ]
+
+    def _advances(self) -> list[Advance]:
+        plain = Counter(each.schedule_id for each in self._made)
+        return [_advance(plan, self._count_made(plan.schedule.id, plain)) for plan in self._plans]
+
+    def _count_made(self, schedule_id: int, plain: Counter[int]) -> int:
+        tied = self._tied.get(schedule_id)
+        return plain[schedule_id] if tied is None else sum(tied)
+
+    def tell(self, tick: ScheduleTick) -> None:
+        """Add what is committed by now to the answer of the tick."""
+        tick.has_more |= self._is_cut or any(plan.is_due_again for plan in self._plans)
+        tick.made += len(self._made) + sum(sum(each) for each in self._tied.values())
+        tick.woken_queues |= {each.spec.queue for each in self._made}
+        tick.failed += self._failed
+        tick.missed += [
+            MissedOccurrences(plan.schedule.name, plan.schedule.tenant, planned.missed, planned.is_made)
+            for plan in self._plans
+            for planned in plan.occurrences
+            if planned.missed is not None
+        ]
+        signal_enqueued(self._gateway.alias, self._made)
+
+
+def _advance(plan: SchedulePlan, made: int) -> Advance:
+    wanted = [planned for planned in plan.occurrences if planned.is_made]
+    missed = [planned.missed for planned in plan.occurrences if planned.missed is not None]
+    return Advance(
+        plan.schedule.id,
+        plan.counts_from,
+        plan.next_run_at,
+        wanted[-1].scheduled_for if wanted else None,
+        made,
+        sum(each.count for each in missed),
+        sum(planned.state is OccurrenceState.SKIPPED for planned in plan.occurrences),
+        len(wanted) - made,
+    )
+
+
+def describe_failure(error: Exception) -> str:
+    """What was wrong, in a line, whatever the error's own text does."""
+    try:
+        lines = str(error).strip().splitlines()
+    except Exception:  # somebody else's __str__
+        lines = []
+    name = "" if isinstance(error, PgbrokerError) else f"{type(error).__name__}: "
+    return sanitise_text(f"{name}{lines[0] if lines else 'no message'}", _LONGEST_REASON)

@@ -1,0 +1,1 @@
+"""Verbs and reads of dependencies, run groups and signals."""

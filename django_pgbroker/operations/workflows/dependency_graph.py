@@ -1,0 +1,201 @@
+"""Read the graph around a run group or a job: who waits for whom, and how that stands. For commands and screens."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import JobNotFound
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.edges import (
+    Edge,
+    GroupLabel,
+    JobLabel,
+    Standing,
+    describe_wanted,
+    group_key,
+    job_key,
+)
+from django_pgbroker.domain.workflows.graph import Graph, Link, Node, NodeKind
+from django_pgbroker.domain.workflows.group_counts import GroupCounts
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.workflows.group_lookup import resolve_group
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows import group_reads
+
+#: So many nodes are read.
+MOST_NODES = 200
+
+#: So many groups within the one that is drawn, and dead members of each; these among the first that have ended.
+MOST_NESTED = 50
+DEAD_OF_GROUP = 5
+LOOKED_AT = 500
+
+
+def read_group_graph(
+    meant: int | str, *, most: int = MOST_NODES, tenant: str | None = None, using: str | None = None
+) -> Graph:
+    """The members of a run group, what they wait for and what waits for them, also in other groups.
+
+    Args:
+        meant: its id, or its name; see ``resolve_group``.
+        most: nodes at most.
+        tenant: whose, where several tenants have a group of this name.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        InvalidOption: no group can be called so, or groups of several tenants are.
+        GroupNotFound: there is none.
+        django.db.DatabaseError: as the server answered.
+    """
+    gateway = open_caller_gateway(using or get_settings().database)
+    group = resolve_group(gateway, meant, tenant)
+    within = group_reads.find_nested_groups(gateway, group.id, min(MOST_NESTED, most // 2) + 1)
+    counts = group_reads.count_group_members(gateway, {group.id, *within}, most)
+    dead = _find_dead(gateway, [each for each in within if each != group.id and counts[each].failed], most // 4)
+    # the group is a node too, where something waits for it or is within it
+    room = most - len({group.id, *within}) - len(dead)
+    members = group_reads.find_first_members(gateway, group.id, room)
+    walk = _Walk(gateway, most, counts)
+    walk.visit(jobs=[*members, *dead], groups=[group.id, *within])
+    graph = walk.finish(standing_alone={group_key(group.id)}, dead=dead)
+    hidden = counts[group.id].members - len(members) if len(members) == room else 0
+    return Graph(graph.nodes, graph.links, max(graph.left_out, hidden))
+
+
+def read_job_graph(job_id: int, *, most: int = MOST_NODES, using: str | None = None) -> Graph:
+    """All that a job waits for and all that waits for it, however far.
+
+    Raises:
+        JobNotFound: there is no such job.
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    gateway = open_caller_gateway(database)
+    if job_id not in group_reads.describe_jobs(gateway, [job_id]):
+        raise JobNotFound(
+            f"there is no job {job_id} in database {database!r}: never committed, or its history is pruned"
+        )
+    walk = _Walk(gateway, most)
+    walk.visit(jobs=[job_id], groups=[])
+    return walk.finish()
+
+
+def _find_dead(gateway: CallerGateway, group_ids: Iterable[int], most: int) -> dict[int, int]:
+    """Dead letters among the first members of these groups that have ended, by id, with their groups."""
+    found: dict[int, int] = {}
+    for group_id in group_ids:
+        ids = group_reads.find_failed_members(gateway, group_id, after=0, rows=LOOKED_AT).ids[:LOOKED_AT]
+        labels = group_reads.describe_jobs(gateway, ids)
+        dead = [job_id for job_id, label in labels.items() if label.state is JobState.DEAD]
+        found |= dict.fromkeys(dead[: min(DEAD_OF_GROUP, most - len(found))], group_id)
+    return found
+
+
+_NO_COUNTS: Mapping[int, GroupCounts] = {}
+_NO_MEMBERS: Mapping[int, int] = {}
+
+
+class _Walk:
+    """Goes along edges, in steps of all nodes that are new, until there are too many."""
+
+    def __init__(self, gateway: CallerGateway, most: int, counts: Mapping[int, GroupCounts] = _NO_COUNTS) -> None:
+        self._gateway, self._most, self._counts = gateway, most, counts
+        self._keys: set[str] = set()
+        self._edges: dict[int, Edge] = {}
+        self._beyond: set[str] = set()
+
+    def visit(self, *, jobs: Iterable[int], groups: Iterable[int]) -> None:
+        """Take these in, and whatever hangs on them."""
+        fresh = [key for key in [*map(group_key, groups), *map(job_key, jobs)] if self._admit(key)]
+        while fresh:
+            edges = group_reads.read_edges(self._gateway, _ids(fresh, "job"), _ids(fresh, "group"), self._most)
+            fresh = []
+            for edge in edges:
+                self._edges[edge.id] = edge
+                fresh += [key for key in (edge.parent, job_key(edge.job_id)) if self._admit(key)]
+
+    def finish(self, standing_alone: Iterable[str] = (), dead: Mapping[int, int] = _NO_MEMBERS) -> Graph:
+        """The graph; of the nodes named, only those on which an edge hangs. Dead members hang on their groups."""
+        jobs = group_reads.describe_jobs(self._gateway, _ids(self._keys, "job"))
+        edges = [edge.beside(jobs) for edge in sorted(self._edges.values(), key=lambda edge: edge.job_id)]
+        links = [
+            Link(
+                edge.parent, job_key(edge.job_id), edge.standing, edge.on_failure, edge.callback,
+                edge.reason,
+            )
+            for edge in edges
+            if edge.parent in self._keys and job_key(edge.job_id) in self._keys
+        ]  # fmt: skip
+        groups = group_reads.name_groups(self._gateway, _ids(self._keys, "group"))
+        members = [(group.parent_id, group_key(group.id)) for group in groups.values() if group.parent_id is not None]
+        members += [(group_id, job_key(job_id)) for job_id, group_id in dead.items()]
+        links += [
+            Link(group_key(group_id), member, None)
+            for group_id, member in members
+            if {group_key(group_id), member} <= self._keys
+        ]
+        ends = {link.parent for link in links}
+        keys = [key for key in self._keys if key in ends or key not in set(standing_alone)]
+        hanging: dict[str, list[Edge]] = defaultdict(list)
+        for edge in edges:
+            hanging[edge.parent].append(edge)
+        nodes = tuple(_make_node(key, hanging[key], jobs, groups, self._counts) for key in sorted(keys, key=_order))
+        return Graph(nodes, tuple(links), len(self._beyond))
+
+    def _admit(self, key: str) -> bool:
+        if key in self._keys:
+            return False
+        if len(self._keys) >= self._most:
+            self._beyond.add(key)
+            return False
+        self._keys.add(key)
+        return True
+
+
+def _ids(keys: Iterable[str], kind: str) -> list[int]:
+    return [int(key.partition(":")[2]) for key in keys if key.startswith(f"{kind}:")]
+
+
+def _order(key: str) -> tuple[int, int, str]:
+    """Jobs by id, then groups, then what comes from outside: a job is drawn below another one, where it can be."""
+    kind, _, rest = key.partition(":")
+    number = int(rest) if kind in {"job", "group"} else 0
+    return (("job", "group", "signal", "deferred").index(kind), number, key)
+
+
+def _make_node(
+    key: str,
+    hanging: Sequence[Edge],
+    jobs: Mapping[int, JobLabel],
+    groups: Mapping[int, GroupLabel],
+    counts: Mapping[int, GroupCounts],
+) -> Node:
+    kind, _, rest = key.partition(":")
+    if kind == NodeKind.JOB:
+        job = jobs.get(int(rest))
+        if job is None:
+            return Node(key, NodeKind.JOB, int(rest), "", "history pruned", "gone")
+        return Node(
+            key, NodeKind.JOB, job.id, job.name or job.key or "", job.job_type, job.state.label, job.run_group_id
+        )
+    if kind == NodeKind.GROUP:
+        group = groups.get(int(rest))
+        if group is None:
+            return Node(key, NodeKind.GROUP, int(rest), "", "history pruned", "gone")
+        return Node(key, NodeKind.GROUP, group.id, group.name, _count(counts, group.id), group.state.label)
+    if kind == NodeKind.SIGNAL:
+        return Node(key, NodeKind.SIGNAL, None, rest, "signal", _describe_signal(hanging))
+    wanted = describe_wanted(hanging[0].wanted) if hanging and hanging[0].wanted is not None else rest
+    return Node(key, NodeKind.DEFERRED, None, wanted, "to be enqueued", "awaited")
+
+
+def _count(counts: Mapping[int, GroupCounts], group_id: int) -> str:
+    return counts[group_id].sentence if group_id in counts and counts[group_id].members else ""
+
+
+def _describe_signal(hanging: Sequence[Edge]) -> str:
+    """Where it was not sent, somebody may still wait for it, or all edges on it were released or given up."""
+    if any(edge.sent_at is not None for edge in hanging):
+        return "sent"
+    is_awaited = any(edge.standing in {Standing.WAITING, Standing.HELD} for edge in hanging)
+    return "awaited" if is_awaited else "not sent"

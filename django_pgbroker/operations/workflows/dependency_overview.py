@@ -1,0 +1,51 @@
+"""What one job waits for and what waits for it. For its page and ``pgbroker_jobs show``."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.workflows.edges import Edge, GroupLabel, JobLabel
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.workflows import group_reads
+
+#: So many edges are read in each direction.
+SHOWN_EDGES = 50
+
+
+@dataclass(frozen=True, slots=True)
+class JobDependencies:
+    """The edges of one job, up to ``SHOWN_EDGES`` in each direction.
+
+    Args:
+        waits_for: edges to what it waits for.
+        waited_for_by: edges of jobs that wait for it.
+        labels: of the jobs at their other ends, by id; one whose history is pruned is missing.
+        groups: the run groups at their other ends, by id.
+    """
+
+    waits_for: tuple[Edge, ...]
+    waited_for_by: tuple[Edge, ...]
+    labels: Mapping[int, JobLabel]
+    groups: Mapping[int, GroupLabel]
+
+
+def read_dependencies(job_id: int, using: str | None = None) -> JobDependencies:
+    """The edges of one job.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    gateway = open_caller_gateway(using or get_settings().database)
+    edges = group_reads.read_edges(gateway, [job_id], (), SHOWN_EDGES)
+    upward = tuple(edge for edge in edges if edge.job_id == job_id)
+    downward = tuple(edge for edge in edges if edge.job_id != job_id)
+    ids = {edge.depends_on_job_id for edge in upward if edge.depends_on_job_id is not None}
+    ids |= {edge.job_id for edge in edges}
+    group_ids = {edge.depends_on_group_id for edge in upward if edge.depends_on_group_id is not None}
+    labels = group_reads.describe_jobs(gateway, ids) if ids else {}
+    return JobDependencies(
+        tuple(edge.beside(labels) for edge in upward),
+        tuple(edge.beside(labels) for edge in downward),
+        labels,
+        group_reads.name_groups(gateway, group_ids) if group_ids else {},
+    )

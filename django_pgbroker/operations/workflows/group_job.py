@@ -1,0 +1,100 @@
+"""The broker's own job: a verb on a run group with very many members, cancellable, with its progress shown."""
+
+from collections.abc import Mapping
+from datetime import datetime
+from typing import Any
+
+from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS
+from django_pgbroker.domain.directives import Cancel
+from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.names import GROUP_JOB_TYPE
+from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.domain.verbs import find_verb
+from django_pgbroker.operations.bulk_job import name_bulk_queue, read_stored_actor, write_actor
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.enqueue import store_job
+from django_pgbroker.operations.job_batch import JobChange
+from django_pgbroker.operations.job_types import job
+from django_pgbroker.operations.permissions import is_allowed
+from django_pgbroker.operations.workflows.group_members import MEMBER_VERBS, change_members, estimate_members
+from django_pgbroker.registry import JobType
+from django_pgbroker.store.held_jobs import find_cutoff
+from django_pgbroker.store.workflows.group_reads import find_nested_groups
+
+#: Groups within one group, however deep.
+MOST_NESTED = 10_000
+
+
+@job(
+    name=GROUP_JOB_TYPE,
+    executor=ExecutorKind.THREAD.value,
+    timeout=LONGEST_TIMEOUT_SECONDS,
+    max_attempts=20,
+    # a deploy that goes wrong may kill its workers often, and what it has done it does not find again
+    quarantine_after=20,
+)
+def change_group_in_background(
+    *,
+    verb: str,
+    run_group: int,
+    options: dict[str, Any],
+    origin: dict[str, Any],
+    actor: dict[str, Any],
+    asked_at: str,
+    using: str,
+    ctx: Any,
+) -> dict[str, int]:
+    """Do what ``leave_group_to_job`` was asked for; another attempt finds only what is left."""
+    change = JobChange(
+        find_verb(verb),
+        options,
+        read_stored_actor(actor),
+        open_caller_gateway(using),
+        origin={**origin, "bulk": ctx.id},
+        noted_as=MEMBER_VERBS[verb],
+    )
+    if not is_allowed(change.actor, change.verb):
+        raise Cancel(f"{change.actor.name} may not do this any more")
+    within = find_nested_groups(change.gateway, run_group, MOST_NESTED)
+    total, _ = estimate_members(change, within)
+
+    def show(report: VerbReport) -> None:
+        ctx.raise_if_stopped()
+        ctx.progress(report.changed, max(total, report.changed) or None, change.verb.done)
+
+    report = change_members(change, within, finished_before=datetime.fromisoformat(asked_at), on_step=show)
+    show(report)
+    return {"changed": report.changed, "refused": report.refused}
+
+
+def leave_group_to_job(change: JobChange, run_group: int, origin: Mapping[str, Any]) -> int:
+    """Enqueue the broker's own job that carries a change of a group out; in the caller's transaction.
+
+    Args:
+        change: the verb, its options and its actor.
+        run_group: id of the group.
+        origin: what the audit's target says beside the jobs.
+
+    Returns:
+        The id of that job.
+
+    Raises:
+        BrokerDatabaseError: the database refused; nothing is stored.
+    """
+    arguments = {
+        "verb": change.verb.name,
+        "run_group": run_group,
+        "options": dict(change.options),
+        "origin": dict(origin),
+        "actor": write_actor(change.actor),
+        "asked_at": find_cutoff(change.gateway).at.isoformat(),
+        "using": change.gateway.alias,
+    }
+    options = JobOptions(queue=name_bulk_queue(), priority=HIGHEST_PRIORITY, created_by=change.actor.name)
+    return store_job(GROUP_JOB, GROUP_JOB.bind((), arguments), options, change.gateway.alias).id
+
+
+#: Registered under its name.
+GROUP_JOB: JobType = change_group_in_background

@@ -1,0 +1,56 @@
+"""Find the run group that somebody means: by its id, its name, or ``#id``. For verbs, commands and screens."""
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, show_value
+from django_pgbroker.domain.options import read_number, read_text
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows.group_reads import FoundGroup, find_run_groups
+
+
+def resolve_group(gateway: CallerGateway, meant: int | str, tenant: str | None = None) -> FoundGroup:
+    """The group of this id or name.
+
+    Args:
+        gateway: the caller's.
+        meant: an id; or a name, or, where no group is called so, an id in digits; ``#7`` is always the id.
+        tenant: whose; by default there must be one tenant with a group of this name.
+
+    Raises:
+        InvalidOption: no group can be called so, or groups of several tenants are.
+        GroupNotFound: there is none.
+        django.db.DatabaseError: as the server answered.
+    """
+    if isinstance(meant, bool) or not isinstance(meant, int | str):
+        raise InvalidOption(f"a run group is named by its id or its name, not by {show_value(meant)}")
+    number = read_number(meant)
+    found: list[FoundGroup] = []
+    if isinstance(meant, str) and not (meant.startswith("#") and number):
+        found = find_run_groups(gateway, name=read_text("run group", meant), tenant=tenant)
+    if not found and number:
+        found = find_run_groups(gateway, group_id=number, tenant=tenant)
+    if not found:
+        whose = f" of tenant {tenant!r}" if tenant else ""
+        called = f"#{show_value(meant)}" if isinstance(meant, int) else repr(meant)
+        raise GroupNotFound(
+            f"there is no run group {called}{whose} in database {gateway.alias!r}: never committed, or its history is "
+            "pruned. See `pgbroker_groups list`"
+        )
+    if len(found) > 1:
+        owners = ", ".join(f"#{each.id} of {each.tenant!r}" for each in found)
+        raise InvalidOption(f"several tenants have a run group {meant!r} ({owners}): say which by tenant, or give #id")
+    return found[0]
+
+
+def find_called(term: str, using: str | None = None) -> list[int]:
+    """The ids of the groups that a number means: the one with this id, and those with it as their name, a tenant each.
+
+    Args:
+        term: digits, perhaps after ``#``.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    gateway = open_caller_gateway(using or get_settings().database)
+    return [found.id for found in find_run_groups(gateway, group_id=int(term.removeprefix("#")), name=term)]

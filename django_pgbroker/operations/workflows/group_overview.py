@@ -1,0 +1,240 @@
+"""Run groups as operators see them: how far they are, what failed, what waits. For commands and screens."""
+
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from django.db.models import Q, QuerySet
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
+from django_pgbroker.domain.workflows.edges import Edge, JobLabel
+from django_pgbroker.domain.workflows.group_counts import GroupCounts, describe_need
+from django_pgbroker.domain.workflows.group_filter import EVERY_GROUP, GroupFilter
+from django_pgbroker.models import ArchivedJob, Job, RunGroup
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.querysets import in_group
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.pages import Page, read_page
+from django_pgbroker.operations.tenants import find_tenant
+from django_pgbroker.operations.workflows.group_lookup import resolve_group
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows import group_reads
+
+#: Of one group so many members of a kind, nested groups and waiting jobs are read.
+SHOWN_ROWS = 20
+
+#: Open members are counted by state up to here.
+MOST_COUNTED = 10_000
+
+#: So many changes that are not folded yet are added to the counters of each group.
+MOST_UNFOLDED = 10_000
+
+
+@dataclass(frozen=True, slots=True)
+class GroupOverview:
+    """One run group in a list.
+
+    Args:
+        group: its ``RunGroup`` row, with its tenant; ``read_at`` is the database's clock.
+        counts: of its members, to the latest commit.
+    """
+
+    group: Any
+    counts: GroupCounts
+
+    @property
+    def pk(self) -> int:
+        """Its id, which lists page by."""
+        return int(self.group.pk)
+
+    @property
+    def state(self) -> GroupState:
+        """Where it stands, as far as it was judged: that is done when changes are folded, seconds later."""
+        return GroupState(self.group.state)
+
+    @property
+    def need(self) -> str:
+        """What completes it, in words."""
+        policy = CompletionPolicy(self.group.completion_policy)
+        return describe_need(policy, self.group.threshold, self.counts.members)
+
+    @property
+    def sentence(self) -> str:
+        """As ``3 of 5 completed, needs all``."""
+        at_least = "" if self.counts.is_complete else "at least "
+        return f"{at_least}{self.counts.sentence}, {self.need}"
+
+    @property
+    def is_unsealed(self) -> bool:
+        """Whether it still takes members."""
+        return self.group.sealed_at is None
+
+    @property
+    def is_overdue(self) -> bool:
+        """Whether it should have been sealed by now."""
+        seal_by: datetime | None = self.group.seal_by
+        return self.is_unsealed and seal_by is not None and seal_by < self.group.read_at
+
+    @property
+    def marks(self) -> tuple[str, ...]:
+        """What is to be noticed, in words."""
+        if self.is_overdue:
+            return ("overdue",)
+        return ("unsealed",) if self.is_unsealed else ()
+
+
+@dataclass(frozen=True, slots=True)
+class GroupDetail:
+    """Everything about one run group; each tuple has the first ``SHOWN_ROWS`` and may have more.
+
+    Args:
+        overview: as in a list.
+        open_by_state: live members by state, among the first ``MOST_COUNTED``.
+        open_members: the newest ``Job`` rows, with their names.
+        dead_members: the newest dead letters among its members, as ``ArchivedJob`` rows with their names.
+        nested: the groups within it, which count as one member each, the newest first.
+        callbacks: edges of jobs that wait for one ending of it.
+        waiting: edges of other jobs that wait for it.
+        labels: of the jobs of those edges, by id.
+    """
+
+    overview: GroupOverview
+    open_by_state: Mapping[JobState, int]
+    open_members: tuple[Any, ...]
+    dead_members: tuple[Any, ...]
+    nested: tuple[GroupOverview, ...]
+    callbacks: tuple[Edge, ...]
+    waiting: tuple[Edge, ...]
+    labels: Mapping[int, JobLabel]
+
+    @property
+    def is_open_exact(self) -> bool:
+        """Whether all live members were counted."""
+        return sum(self.open_by_state.values()) < MOST_COUNTED
+
+
+def list_groups(
+    chosen: GroupFilter = EVERY_GROUP, *, before: int | None = None, limit: int = 100, using: str | None = None
+) -> Page:
+    """One page of run groups, the newest first.
+
+    Args:
+        chosen: which groups.
+        before: only groups with a lower id, as ``next_before`` of the page before.
+        limit: groups on a page.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Returns:
+        ``GroupOverview`` rows. Behind a filter a page looks at a bounded number of groups, and may be short although
+        the list goes on.
+
+    Raises:
+        InvalidOption: no such tenant in this database.
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    everything = RunGroup.objects.using(database)
+    wanted = _narrow(_describe(everything), chosen, database)
+    page = read_page(everything, wanted, before=before, limit=limit, is_served=chosen == EVERY_GROUP)
+    return Page(tuple(overview_groups(page.rows, database)), page.next_before)
+
+
+def find_group(meant: int | str, *, tenant: str | None = None, using: str | None = None) -> GroupDetail:
+    """Everything about one run group.
+
+    Args:
+        meant: its id, or its name; see ``resolve_group``.
+        tenant: whose, where several tenants have a group of this name.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        InvalidOption: no group can be called so, or groups of several tenants are.
+        GroupNotFound: there is none.
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    found = resolve_group(open_caller_gateway(database), meant, tenant)
+    return read_group(_describe(RunGroup.objects.using(database)).get(pk=found.id), database)
+
+
+def read_group(group: Any, using: str | None = None) -> GroupDetail:
+    """Everything about one run group whose row was read with its clock, as the screen does.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    database = using or get_settings().database
+    gateway = open_caller_gateway(database)
+    nested = _describe(RunGroup.objects.using(database)).filter(parent_id=group.pk).order_by("-pk")[:SHOWN_ROWS]
+    overview, *within = overview_groups([group, *nested], database)
+    edges = group_reads.read_edges(gateway, (), [group.pk], SHOWN_ROWS)
+    labels = group_reads.describe_jobs(gateway, [edge.job_id for edge in edges]) if edges else {}
+    edges = [edge.beside(labels) for edge in edges]
+    open_members = _read_members(Job.objects.using(database), group.pk)
+    return GroupDetail(
+        overview=overview,
+        open_by_state=_count_open(gateway, group.pk, open_members),
+        open_members=open_members,
+        dead_members=_read_members(
+            ArchivedJob.objects.using(database)
+            .filter(state=JobState.DEAD)
+            .defer("arguments", "headers", "result", "progress"),
+            group.pk,
+        ),
+        nested=tuple(within),
+        callbacks=tuple(edge for edge in edges if edge.callback is not None),
+        waiting=tuple(edge for edge in edges if edge.callback is None),
+        labels=labels,
+    )
+
+
+def overview_groups(groups: Iterable[Any], using: str | None = None) -> list[GroupOverview]:
+    """These ``RunGroup`` rows, which have ``read_at``, with their counters.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    rows = list(groups)
+    if not rows:
+        return []
+    gateway = open_caller_gateway(using or get_settings().database)
+    counts = group_reads.count_group_members(gateway, [row.pk for row in rows], MOST_UNFOLDED)
+    # one that was deleted since has no counters any more
+    return [GroupOverview(row, counts.get(row.pk, GroupCounts())) for row in rows]
+
+
+def _describe(groups: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+    # apart: where the statistics were taken while a table was empty, a join goes through all of it for each row
+    rows: QuerySet[Any, Any] = groups.prefetch_related("tenant", "parent").annotate(read_at=Clock())
+    return rows
+
+
+def _read_members(jobs: QuerySet[Any, Any], group_id: int) -> tuple[Any, ...]:
+    named = jobs.select_related("queue", "job_type", "tenant").annotate(read_at=Clock())
+    return tuple(in_group(named, group_id).order_by("-run_group_id", "-pk")[:SHOWN_ROWS])
+
+
+def _count_open(gateway: CallerGateway, group_id: int, shown: tuple[Any, ...]) -> dict[JobState, int]:
+    """A few were all read; more are counted."""
+    if len(shown) == SHOWN_ROWS:
+        return group_reads.count_open_members(gateway, group_id, MOST_COUNTED)
+    return dict(sorted(Counter(JobState(job.state) for job in shown).items()))
+
+
+def _narrow(groups: QuerySet[Any, Any], chosen: GroupFilter, database: str) -> QuerySet[Any, Any]:
+    if chosen.chosen_state is not None:
+        groups = groups.filter(state=chosen.chosen_state)
+    if chosen.unsealed is not None:
+        groups = groups.filter(sealed_at__isnull=chosen.unsealed)
+    if chosen.overdue is not None:
+        late = Q(sealed_at__isnull=True, seal_by__lt=Clock())
+        groups = groups.filter(late) if chosen.overdue else groups.exclude(late)
+    if chosen.tenant is not None:
+        groups = groups.filter(tenant_id=find_tenant(chosen.tenant, database))
+    if chosen.text is not None:
+        groups = groups.filter(name__icontains=chosen.text)
+    return groups

@@ -1,0 +1,237 @@
+"""What operators do to a run group: seal it, cancel or redrive its members. For user code, commands and the admin."""
+
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain import verbs
+from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.operations.actors import Acting, Actor, read_actor
+from django_pgbroker.operations.bulk_job import describe_obstacle
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.job_batch import JobChange
+from django_pgbroker.operations.job_changes import MOST_AT_ONCE
+from django_pgbroker.operations.named_changes import wrapping_errors
+from django_pgbroker.operations.permissions import require
+from django_pgbroker.operations.workflows.group_job import MOST_NESTED, leave_group_to_job
+from django_pgbroker.operations.workflows.group_lookup import resolve_group
+from django_pgbroker.operations.workflows.group_members import MEMBER_VERBS, change_members, estimate_members
+from django_pgbroker.store.audit import write_audit
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows.group_reads import FoundGroup, find_nested_groups
+from django_pgbroker.store.workflows.run_groups import announce_seal, seal_run_groups
+
+#: A group whose row somebody holds for longer is left to them.
+_LOCK_TIMEOUT_MILLISECONDS = 3_000
+
+
+def cancel_group(
+    meant: int | str,
+    *,
+    actor: Acting,
+    reason: str | None = None,
+    source: str = "code",
+    using: str | None = None,
+    tenant: str | None = None,
+    in_background: bool | None = None,
+) -> VerbReport:
+    """Seal a run group and the groups within it, cancel all members that wait, and ask those that run to stop.
+
+    The members go in batches, each in a transaction of its own unless the caller has one: after an error the batches
+    before stay done, and it may be called again.
+
+    Args:
+        meant: the group's id, or its name; ``#7`` is always the id.
+        actor: a user, whose permissions are checked, or a trusted name for the audit.
+        reason: why, up to 200 characters; each member shows it.
+        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        tenant: whose, where several tenants have a group of this name.
+        in_background: True leaves the members to a job of the broker, False never does; by default more than 2,000 are.
+
+    Returns:
+        How many members were cancelled or asked to stop, and which were not and why. Where none was open, but a group
+        was sealed by it, ``changed`` is 1 and there are no ids. Of very many: the id of the broker's own job.
+
+    Raises:
+        GroupNotFound: there is no such group.
+        VerbRefused: it is sealed and has no open member.
+        InvalidOption: groups of several tenants are called so, or an actor, reason or source that cannot be shown.
+        NotPermitted: the user may not do this; members in queues that are not theirs are refused in the report.
+        BrokerDatabaseError: the database refused.
+    """
+    verb = verbs.CANCEL_GROUP
+    acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
+    with wrapping_errors(verb):
+        _announce(gateway, _find_within(gateway, group.id))
+        with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+            within, sealed = _seal_all(gateway, group.id)
+            if sealed:
+                _write_audit(gateway, verb, group, acting, {"sealed": sealed})
+        change = JobChange(verb, {}, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[verb.name])
+        report = _change(change, group, within, in_background)
+        if not sealed:
+            _note_members(change, group, report)
+    if sealed and not _is_something(report):
+        return VerbReport(verb.name, changed=1)
+    return _refuse_nothing(report, f"the run group {group.name!r} is sealed and has no member that waits or runs")
+
+
+def redrive_group(
+    meant: int | str,
+    *,
+    actor: Acting,
+    reason: str | None = None,
+    keep_attempts: bool = False,
+    source: str = "code",
+    using: str | None = None,
+    tenant: str | None = None,
+    in_background: bool | None = None,
+) -> VerbReport:
+    """Send the dead, cancelled and expired members of a run group and of the groups within it back to their queues.
+
+    Lower ids first, so that what others wait for is back before them. A group that had failed is open again then; one
+    that is completed stays so.
+
+    Args:
+        meant: the group's id, or its name; ``#7`` is always the id.
+        actor, reason, source, using, tenant, in_background: as for ``cancel_group``.
+        keep_attempts: grant one attempt more than were used, instead of all of them anew.
+
+    Returns:
+        How many members went back, and which did not and why.
+
+    Raises:
+        VerbRefused: no member is dead, cancelled or expired.
+        GroupNotFound, InvalidOption, NotPermitted, BrokerDatabaseError: as for ``cancel_group``.
+    """
+    verb = verbs.REDRIVE_GROUP
+    acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
+    with wrapping_errors(verb):
+        options = {"keep_attempts": keep_attempts}
+        change = JobChange(verb, options, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[verb.name])
+        report = _change(change, group, _find_within(gateway, group.id), in_background)
+        _note_members(change, group, report)
+    return _refuse_nothing(report, f"no member of the run group {group.name!r} is dead, cancelled or expired")
+
+
+def seal_group(
+    meant: int | str,
+    *,
+    actor: Acting,
+    reason: str | None = None,
+    source: str = "code",
+    using: str | None = None,
+    tenant: str | None = None,
+) -> bool:
+    """Close a run group for new members, so that it can end; waits for transactions that add some.
+
+    Arguments and errors are those of ``cancel_group``.
+
+    Returns:
+        Whether anything changed; False when it was sealed already, and then nothing is audited.
+    """
+    verb = verbs.SEAL_GROUP
+    acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
+    with wrapping_errors(verb):
+        _announce(gateway, [group.id])
+        with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+            if not seal_run_groups(gateway, [group.id]):
+                return False
+            _write_audit(gateway, verb, group, acting, {"sealed": [group.id]})
+    return True
+
+
+def _begin(  # noqa: PLR0917
+    verb: Verb, meant: int | str, actor: Acting, reason: str | None, source: str, using: str | None, tenant: str | None
+) -> tuple[Actor, CallerGateway, FoundGroup]:
+    acting = read_actor(actor, source, reason)
+    require(acting, verb)
+    gateway = open_caller_gateway(using or get_settings().database)
+    with wrapping_errors(verb):
+        group = resolve_group(gateway, meant, tenant)
+    require(acting, verb, tenant=group.tenant)
+    return acting, gateway, group
+
+
+def _announce(gateway: CallerGateway, ids: list[int]) -> None:
+    """Let nobody add members any more, so that the seal waits only for those who are about to."""
+    if not gateway.is_in_transaction:
+        announce_seal(gateway, ids)
+
+
+def _seal_all(gateway: CallerGateway, group_id: int) -> tuple[list[int], list[int]]:
+    """Seal a group and all within it; answers all of them, and those that were not sealed before.
+
+    From the outside in: a group that is being added within one is seen once that one is sealed.
+    """
+    within, sealed = [group_id], list[int]()
+    while True:
+        sealed += seal_run_groups(gateway, within)
+        found = _find_within(gateway, group_id)
+        if set(found) <= set(within):
+            return within, sealed
+        within = found
+
+
+def _find_within(gateway: CallerGateway, group_id: int) -> list[int]:
+    found = find_nested_groups(gateway, group_id, MOST_NESTED)
+    if len(found) >= MOST_NESTED:
+        raise VerbRefused(f"more than {MOST_NESTED:,} groups are within it; take the groups within it one by one")
+    return found
+
+
+def _target(group: FoundGroup) -> dict[str, int | str]:
+    return {"run_group": group.id, "name": group.name}
+
+
+def _write_audit(  # noqa: PLR0917
+    gateway: CallerGateway,
+    verb: Verb,
+    group: FoundGroup,
+    acting: Actor,
+    after: Mapping[str, Any],
+    count: int = 1,
+) -> None:
+    write_audit(
+        gateway,
+        actor=acting.name,
+        source=acting.source,
+        action=verb.name,
+        target=_target(group),
+        reason=acting.reason,
+        before={"state": GroupState(group.state).label, "is_sealed": group.is_sealed},
+        after=after,
+        count=count,
+    )
+
+
+def _note_members(change: JobChange, group: FoundGroup, report: VerbReport) -> None:
+    """The group's own entry, behind those of the batches, which are called as the verbs on jobs are."""
+    if not (report.changed or report.background_job_id):
+        return
+    after = {"background_job": report.background_job_id} if report.background_job_id else {"jobs": report.changed}
+    _write_audit(change.gateway, change.verb, group, change.actor, after, max(report.changed, 1))
+
+
+def _change(change: JobChange, group: FoundGroup, within: Sequence[int], in_background: bool | None) -> VerbReport:
+    if in_background is None:
+        found, is_complete = estimate_members(change, within)
+        in_background = found > MOST_AT_ONCE or not is_complete
+    if in_background:
+        job_id = leave_group_to_job(change, group.id, _target(group))
+        return VerbReport(change.verb.name, background_job_id=job_id, obstacle=describe_obstacle(change.gateway))
+    return change_members(change, within)
+
+
+def _refuse_nothing(report: VerbReport, why: str) -> VerbReport:
+    if not _is_something(report):
+        raise VerbRefused(f"{why}: nothing was changed")
+    return report
+
+
+def _is_something(report: VerbReport) -> bool:
+    return bool(report.changed or report.requested or report.refused or report.background_job_id)

@@ -1,0 +1,109 @@
+"""Signals as operators see them: those that jobs wait for, and those that were sent. For commands and screens."""
+
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.names import DEFAULT_TENANT, suggest
+from django_pgbroker.models import Signal, Tenant
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.pages import Page, read_page
+from django_pgbroker.store.workflows.signals import find_awaited_signals
+
+#: Jobs that wait for one signal are counted up to here.
+MOST_COUNTED = 1_000
+
+#: So many awaited signals are read.
+MOST_AWAITED = 100
+
+
+@dataclass(frozen=True, slots=True)
+class Awaited:
+    """A signal that jobs wait for.
+
+    Args:
+        name: of the signal.
+        tenant: whose jobs.
+        jobs: how many wait, up to ``MOST_COUNTED``.
+        deadline_at: the nearest one among them.
+    """
+
+    name: str
+    tenant: str
+    jobs: int
+    deadline_at: datetime | None
+
+    @property
+    def count(self) -> str:
+        """How many wait, in words."""
+        return f"{self.jobs:,}{'+' if self.jobs == MOST_COUNTED else ''}"
+
+
+@dataclass(frozen=True, slots=True)
+class AwaitedSignals:
+    """The first ``MOST_AWAITED`` of them by tenant and name, and whether there are more."""
+
+    signals: tuple[Awaited, ...]
+    has_more: bool
+
+
+def list_awaited_signals(using: str | None = None) -> AwaitedSignals:
+    """The signals that jobs wait for.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    gateway = open_caller_gateway(using or get_settings().database)
+    found = find_awaited_signals(gateway, MOST_AWAITED + 1, MOST_COUNTED)
+    shown = tuple(Awaited(each.name, each.tenant, each.jobs, each.deadline_at) for each in found[:MOST_AWAITED])
+    return AwaitedSignals(shown, has_more=len(found) > MOST_AWAITED)
+
+
+def list_sent_signals(*, before: int | None = None, limit: int = 100, using: str | None = None) -> Page:
+    """One page of the signals that were sent, the latest first: ``Signal`` rows with their tenants.
+
+    Args:
+        before: only signals with a lower id, as ``next_before`` of the page before.
+        limit: signals on a page.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    signals = Signal.objects.using(using or get_settings().database)
+    return read_page(signals, signals.select_related("tenant"), before=before, limit=limit, is_served=True)
+
+
+def check_tenant(name: str, using: str | None = None) -> str:
+    """A tenant that exists: to send a signal to another one would make it.
+
+    Raises:
+        InvalidOption: there is none of this name.
+        django.db.DatabaseError: as the server answered.
+    """
+    names = Tenant.objects.using(using or get_settings().database)
+    if name != DEFAULT_TENANT and not names.filter(name=name).exists():
+        near = suggest(name, names.values_list("name", flat=True))
+        raise InvalidOption(f"there is no tenant {name!r}. {near}".rstrip())
+    return name
+
+
+def describe_sent(name: str, *, tenant: str = DEFAULT_TENANT, using: str | None = None) -> str:
+    """Why a signal cannot be sent: when it was sent, and by whom.
+
+    Args:
+        name: of a signal for which ``send_signal`` answered False.
+        tenant: whose.
+        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    signals = Signal.objects.using(using or get_settings().database)
+    sent = signals.defer("payload").filter(name=name, tenant__name=tenant).first()
+    when = f" at {sent.sent_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC by {sent.sent_by or 'code'}" if sent else ""
+    return (
+        f"the signal {name!r} was sent{when}, and a signal is sent once: the payload of that time stays, and nothing "
+        "has changed"
+    )

@@ -1,0 +1,1 @@
+"""Statements of error groups, breakers and quarantine."""

@@ -1,0 +1,43 @@
+-- purpose: what jobs were parked on, in quarantine or behind a breaker, and need not wait for any more
+-- params:
+-- returns: parked_on
+-- moves:
+-- locks:   none
+-- index:   job_parked
+-- The keys are found one by one by the index; they are few. A type that no live worker knows is left alone: its jobs would
+-- be parked again. Jobs that killed their workers wait for an operator, as nothing has quarantined their error.
+with recursive key as (
+    (select parked_on from pgbroker.job where state = 4 and parked_on < 0 order by parked_on limit 1)
+    union all
+    select (
+        select parked_on
+        from pgbroker.job
+        where state = 4 and parked_on < 0 and parked_on > key.parked_on
+        order by parked_on
+        limit 1
+    )
+    from key
+    where key.parked_on is not null
+),
+known as materialized (
+    select distinct unnest(job_type_ids) as id
+    from pgbroker.worker
+    where stopped_at is null
+)
+select parked_on
+from key
+where exists (
+        select
+        from pgbroker.job_type
+        where job_type.id = -key.parked_on
+          and quarantined_at is null
+          and job_type.id in (select id from known)
+          and job_type.id <> all (array(select unnest(job_type_ids) from pgbroker.breaker where state > 0))
+    )
+   or exists (
+        select
+        from pgbroker.error_group
+        where fingerprint = -key.parked_on
+          and quarantined_at is null
+          and error_class <> 'django_pgbroker.WorkerLost'
+    )

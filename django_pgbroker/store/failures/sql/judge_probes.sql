@@ -1,0 +1,48 @@
+-- purpose: what has become of the probes of one half-open breaker
+-- params:  ids bigint[], since timestamptz (when it became half-open), queue_id bigint (what it guards; or null),
+--          is_overdue boolean (they were chosen long ago: those that nobody has taken have had their time)
+-- returns: id, 'passed' | 'failed' | 'waiting' | 'gone' (it cannot tell any more, or not soon: another takes its place)
+-- moves:
+-- locks:   none
+-- index:   job_pkey, execution_pkey
+-- 'failed' before all else: a job that failed and waits to be tried again is pending like one that has not run. What was
+-- claimed before the breaker was half-open was no trial, however it ended.
+select
+    probe.id,
+    case
+        when (
+            select count(*)
+            from pgbroker.execution
+            where job_id = probe.id
+              and outcome in (2, 3, 6)
+              and finished_at >= %(since)s::timestamptz
+              and leased_at >= %(since)s::timestamptz
+        ) > 0 then 'failed'
+        when live.id is not null then case
+            when live.state not in (0, 1) then 'gone'
+            when live.queue_id is distinct from coalesce(%(queue_id)s::bigint, live.queue_id) then 'gone'
+            when live.state = 0 and (
+                %(is_overdue)s::boolean
+                or live.limit_ids is not null
+                or live.sequence_id is not null
+                or (select paused_at from pgbroker.queue where queue.id = live.queue_id) is not null
+                or (select quarantined_at from pgbroker.job_type where job_type.id = live.job_type_id) is not null
+            ) then 'gone'
+            else 'waiting'
+        end
+        when (
+            select state
+            from pgbroker.archived_job
+            where archived_job.id = probe.id and finished_at >= %(since)s::timestamptz
+            order by finished_at desc
+            limit 1
+        ) = 10 then 'passed'
+        else 'gone'
+    end
+from unnest(%(ids)s::bigint[]) as probe (id)
+left join lateral (
+    select id, state, queue_id, job_type_id, limit_ids, sequence_id
+    from pgbroker.job
+    where job.id = probe.id
+    offset 0
+) as live on true

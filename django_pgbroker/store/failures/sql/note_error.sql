@@ -1,0 +1,24 @@
+-- purpose: keep what people know about this error, in place of the former note, and record who wrote it, in one statement
+-- params:  fingerprint bigint, target jsonb, note text (null takes it away), actor, source text; reason text (or null)
+-- returns: id of the entry; no row when this is the note already, or there is no such group
+-- moves:
+-- locks:   the group's row
+-- index:   error_group_pkey
+with held as materialized (
+    select fingerprint, note
+    from pgbroker.error_group
+    where fingerprint = %(fingerprint)s::bigint and note is distinct from %(note)s::text
+    for no key update
+), noted as (
+    update pgbroker.error_group
+    set note = %(note)s::text,
+        noted_at = case when %(note)s::text is not null then pgbroker.clock() end,
+        noted_by = case when %(note)s::text is not null then %(actor)s::text end
+    where fingerprint = (select fingerprint from held)
+)
+insert into pgbroker.audit_entry (actor, source, action, target, reason, before, after)
+select
+    %(actor)s::text, %(source)s::text, 'error.note', %(target)s::jsonb, %(reason)s::text,
+    jsonb_build_object('note', note), jsonb_build_object('note', %(note)s::text)
+from held
+returning id

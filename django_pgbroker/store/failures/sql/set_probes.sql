@@ -1,0 +1,28 @@
+-- purpose: name the probes of a half-open breaker; those that it drops give back the attempt that they were given
+-- params:  breaker_id bigint, probe_ids bigint[]
+-- returns: id
+-- moves:
+-- locks:   the breaker's row, which the caller holds; job rows, skipping rows that others hold
+-- index:   breaker_pkey, job_pkey
+-- A half-open breaker counts nothing: its window is the time that these probes have had. One that runs may yet fail.
+with dropped as materialized (
+    select id
+    from pgbroker.job
+    where id = any (
+          array(
+              select unnest(probe_ids) from pgbroker.breaker where id = %(breaker_id)s::bigint and state = 2
+          )
+      )
+      and id <> all (%(probe_ids)s::bigint[])
+      and state not in (1)
+    for no key update skip locked
+),
+given_back as (
+    update pgbroker.job
+    set max_attempts = greatest(max_attempts - 1, attempt + 1)
+    where id = any (array(select id from dropped))
+)
+update pgbroker.breaker
+set probe_ids = %(probe_ids)s::bigint[], window_began_at = pgbroker.clock()
+where id = %(breaker_id)s::bigint and state = 2
+returning id

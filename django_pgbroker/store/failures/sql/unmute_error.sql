@@ -1,0 +1,23 @@
+-- purpose: let log lines tell of this error again, and record who said so, in one statement
+-- params:  fingerprint bigint, target jsonb, actor, source text; reason text (or null)
+-- returns: id of the entry; no row when it is not muted, or there is no such group
+-- moves:
+-- locks:   the group's row
+-- index:   error_group_pkey
+with held as materialized (
+    select fingerprint, muted_at, muted_by, mute_reason
+    from pgbroker.error_group
+    where fingerprint = %(fingerprint)s::bigint and muted_at is not null
+    for no key update
+), unmuted as (
+    update pgbroker.error_group
+    set muted_at = null, muted_by = null, mute_reason = null
+    where fingerprint = (select fingerprint from held)
+)
+insert into pgbroker.audit_entry (actor, source, action, target, reason, before, after)
+select
+    %(actor)s::text, %(source)s::text, 'error.unmute', %(target)s::jsonb, %(reason)s::text,
+    jsonb_build_object('muted_at', muted_at, 'muted_by', muted_by, 'mute_reason', mute_reason),
+    jsonb_build_object('muted_at', null)
+from held
+returning id

@@ -1,0 +1,1 @@
+"""Statements of schedules and their occurrences."""

@@ -1,0 +1,265 @@
+"""Hold due schedules, store their occurrences, set them to the next one. Called in the scheduler's transactions."""
+
+from collections.abc import Collection, Sequence
+from datetime import datetime
+from typing import Any, NamedTuple
+
+from django_pgbroker.domain.job_spec import JobSpec
+from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
+from django_pgbroker.domain.schedules.schedule_plan import DueSchedule
+from django_pgbroker.store.arrays import array_of_integers, array_of_moments, array_of_numbers, array_of_texts
+from django_pgbroker.store.duty_lock import duty_key
+from django_pgbroker.store.gateway import CallerGateway, Gateway
+
+
+class DueSchedules(NamedTuple):
+    """What is due, of each kind the longest waiting first.
+
+    Args:
+        plain: schedules whose occurrence is a job without ties.
+        tied: ids of the others.
+    """
+
+    plain: list[DueSchedule]
+    tied: list[int]
+
+
+class NewOccurrence(NamedTuple):
+    """One occurrence with its job, as it is to be stored.
+
+    Args:
+        schedule_id: whose it is.
+        scheduled_for: its instant.
+        cause: why it is made.
+        details: what the history is to tell, as JSON text.
+        spec: the job; its expiry and deadline are spans, its start an instant.
+        key: of the job within its tenant.
+        arguments, headers: of the job, as JSON text.
+    """
+
+    schedule_id: int
+    scheduled_for: datetime
+    cause: Cause
+    details: str | None
+    spec: JobSpec
+    key: str
+    arguments: str
+    headers: str
+
+
+class NotedOccurrence(NamedTuple):
+    """One occurrence that gets no job from the same statement.
+
+    Args:
+        schedule_id: whose it is.
+        scheduled_for: its instant.
+        state: what becomes of it.
+        cause: why it is, or would have been, made.
+        details: what the history is to tell, as JSON text.
+    """
+
+    schedule_id: int
+    scheduled_for: datetime
+    state: OccurrenceState
+    cause: Cause
+    details: str | None
+
+
+class Advance(NamedTuple):
+    """How a schedule goes on.
+
+    Args:
+        id: of the schedule.
+        counts_from: what is after this instant is still to be made.
+        next_run_at: its next occurrence; None when there is none any more.
+        last_run_at: the last occurrence that was made now; None when none was.
+        made, missed, skipped, conflicts: how many occurrences of each kind there were now.
+    """
+
+    id: int
+    counts_from: datetime
+    next_run_at: datetime | None
+    last_run_at: datetime | None
+    made: int
+    missed: int
+    skipped: int
+    conflicts: int
+
+
+def has_due_schedules(gateway: Gateway, since: datetime | None) -> tuple[bool, datetime]:
+    """Whether a schedule is due, and the database's time.
+
+    Args:
+        gateway: the scheduler's.
+        since: look only at those that are to be woken after it.
+
+    Raises:
+        psycopg.Error: as the server answered.
+    """
+    is_due, now = gateway.fetch_one("has_due_schedules", {"since": since})
+    return bool(is_due), now
+
+
+def try_scheduler_lock(gateway: CallerGateway) -> bool:
+    """Whether this transaction is the one that makes occurrences; the lock ends with it.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    return bool(gateway.fetch("try_duty_lock", {"key": duty_key("scheduler")})[0][0])
+
+
+def find_due_schedules(gateway: CallerGateway, batch: int) -> DueSchedules:
+    """Hold up to ``batch`` schedules of each kind that are due and that nobody else holds.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    rows = gateway.fetch("find_due_schedules", {"batch": batch})
+    plain = _mark_live(gateway, [row for is_tied, *row in rows if not is_tied])
+    return DueSchedules(plain, [schedule_id for is_tied, schedule_id, *_ in rows if is_tied])
+
+
+def hold_due_schedules(gateway: CallerGateway, ids: Collection[int]) -> list[DueSchedule]:
+    """Hold those of some schedules that are due and that nobody else holds.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    return _mark_live(gateway, gateway.fetch("hold_due_schedules", {"ids": array_of_integers(ids)}))
+
+
+def _mark_live(gateway: CallerGateway, rows: Sequence[Sequence[Any]]) -> list[DueSchedule]:
+    """The schedules that were just held; earlier runs are looked for with a snapshot from after the lock."""
+    asking = array_of_integers(schedule_id for schedule_id, *_, asks in rows if asks)
+    live = {row[0] for row in gateway.fetch("find_live_schedules", {"ids": asking})} if asking != "{}" else set()
+    return [DueSchedule(*row[:-1])._replace(has_live_run=row[0] in live) for row in rows]
+
+
+def keep_live_runs(gateway: CallerGateway, schedule_id: int) -> list[tuple[int | None, int | None]]:
+    """Job or run group of earlier occurrences that have not ended, the latest first; forty of very many.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    return [(job_id, group_id) for job_id, group_id in gateway.fetch("keep_live_runs", {"schedule_id": schedule_id})]
+
+
+def make_occurrences(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> dict[int, int | None]:
+    """Store occurrences and their jobs.
+
+    Returns:
+        The id of the job by the position of the occurrence; None where the occurrence was there already. Those whose
+        queue, job type or tenant does not exist are left out.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    specs = [each.spec for each in new]
+    rows = gateway.fetch(
+        "make_occurrences",
+        {
+            "schedule_ids": array_of_integers(each.schedule_id for each in new),
+            "scheduled_for": array_of_moments(each.scheduled_for for each in new),
+            "causes": array_of_integers(each.cause for each in new),
+            "details": array_of_texts(each.details for each in new),
+            "queues": array_of_texts(each.queue for each in specs),
+            "job_types": array_of_texts(each.job_type for each in specs),
+            "tenants": array_of_texts(each.tenant for each in specs),
+            "keys": array_of_texts(each.key for each in new),
+            "available_at": array_of_moments(each.available.at for each in specs),
+            "expires_seconds": array_of_numbers(each.expires.seconds for each in specs),
+            "deadline_seconds": array_of_numbers(each.deadline.seconds for each in specs),
+            "timeouts": array_of_integers(each.timeout_seconds for each in specs),
+            "priorities": array_of_integers(each.priority for each in specs),
+            "max_attempts": array_of_integers(each.max_attempts for each in specs),
+            "versions": array_of_integers(each.version for each in specs),
+            "arguments": array_of_texts(each.arguments for each in new),
+            "headers": array_of_texts(each.headers for each in new),
+            "creators": array_of_texts(each.created_by for each in specs),
+        },
+    )
+    return {position - 1: job_id for position, job_id in rows}
+
+
+def note_occurrences(gateway: CallerGateway, noted: Sequence[NotedOccurrence]) -> frozenset[tuple[int, datetime]]:
+    """Store occurrences without jobs, and answer which were not there yet, by schedule and instant.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    rows = gateway.fetch(
+        "note_occurrences",
+        {
+            "schedule_ids": array_of_integers(each.schedule_id for each in noted),
+            "scheduled_for": array_of_moments(each.scheduled_for for each in noted),
+            "states": array_of_integers(each.state for each in noted),
+            "causes": array_of_integers(each.cause for each in noted),
+            "details": array_of_texts(each.details for each in noted),
+        },
+    )
+    return frozenset((schedule_id, scheduled_for) for schedule_id, scheduled_for in rows)
+
+
+def tie_occurrence(
+    gateway: CallerGateway, schedule_id: int, scheduled_for: datetime, *, job_id: int | None, group_id: int | None
+) -> None:
+    """Say which job or run group an occurrence has made.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    gateway.execute(
+        "tie_occurrence",
+        {"schedule_id": schedule_id, "scheduled_for": scheduled_for, "job_id": job_id, "run_group_id": group_id},
+    )
+
+
+def advance_schedules(gateway: CallerGateway, advances: Collection[Advance]) -> None:
+    """Set schedules to their next occurrences.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    gateway.execute(
+        "advance_schedules",
+        {
+            "ids": array_of_integers(each.id for each in advances),
+            "counts_from": array_of_moments(each.counts_from for each in advances),
+            "next_run_at": array_of_moments(each.next_run_at for each in advances),
+            "last_run_at": array_of_moments(each.last_run_at for each in advances),
+            "made": array_of_integers(each.made for each in advances),
+            "missed": array_of_integers(each.missed for each in advances),
+            "skipped": array_of_integers(each.skipped for each in advances),
+            "conflicts": array_of_integers(each.conflicts for each in advances),
+        },
+    )
+
+
+def count_made(gateway: CallerGateway, schedule_id: int, made: int) -> None:
+    """Count occurrences that were made beside the timetable: by hand, or by a backfill.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    gateway.execute("count_made", {"id": schedule_id, "made": made})
+
+
+def fail_schedules(gateway: CallerGateway, reasons: Sequence[tuple[int, str]]) -> dict[int, int]:
+    """Note that occurrences of schedules could not be made, and answer how often in a row by now, by the schedule's id.
+
+    Args:
+        gateway: the caller's.
+        reasons: ids of schedules, and what was wrong.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    rows = gateway.fetch(
+        "fail_schedules",
+        {
+            "ids": array_of_integers(schedule_id for schedule_id, _ in reasons),
+            "reasons": array_of_texts(reason for _, reason in reasons),
+        },
+    )
+    return dict(rows)

@@ -1,0 +1,16 @@
+-- purpose: give a schedule another definition, and the instant that comes next by it
+-- params:  id bigint; definition jsonb; counts_from, next_run_at timestamptz
+-- returns: nothing
+-- moves:
+-- locks:   the schedule, which this transaction holds already
+-- index:   schedule_pkey
+update pgbroker.schedule
+set definition = %(definition)s::jsonb,
+    counts_from = %(counts_from)s::timestamptz,
+    next_run_at = %(next_run_at)s::timestamptz,
+    wake_at = %(next_run_at)s::timestamptz,
+    failures = 0,
+    failed_at = null,
+    failure = null,
+    updated_at = pgbroker.clock()
+where id = %(id)s::bigint;

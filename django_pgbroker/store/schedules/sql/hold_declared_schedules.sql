@@ -1,0 +1,18 @@
+-- purpose: hold the schedules that a code base owns, and those that are called as it wants to call its own
+-- params:  owner text; by position: tenants text[], names text[]
+-- returns: id, tenant_id, tenant, name, definition as text, is_enabled, owner, removed_at, counts_from, next_run_at, now
+-- moves:
+-- locks:   the schedules, for no key update; waits for whoever holds them
+-- index:   schedule_pkey
+select
+    schedule.id, schedule.tenant_id, tenant.name, schedule.name, schedule.definition::text, schedule.is_enabled,
+    schedule.owner, schedule.removed_at, schedule.counts_from, schedule.next_run_at, pgbroker.clock() as now
+from pgbroker.schedule
+join pgbroker.tenant on tenant.id = schedule.tenant_id
+where schedule.owner = %(owner)s::text
+    or (tenant.name, schedule.name) in (
+        select tenant, name
+        from unnest(%(tenants)s::text[], %(names)s::text[]) as wanted (tenant, name)
+    )
+order by schedule.id
+for no key update of schedule;

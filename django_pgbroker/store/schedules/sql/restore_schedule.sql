@@ -1,0 +1,17 @@
+-- purpose: take a schedule up again that its code base declares again, from the given instant on
+-- params:  id bigint; definition jsonb; counts_from, next_run_at timestamptz
+-- returns: nothing
+-- moves:
+-- locks:   the schedule, which this transaction holds already
+-- index:   schedule_pkey
+update pgbroker.schedule
+set removed_at = null,
+    definition = %(definition)s::jsonb,
+    counts_from = %(counts_from)s::timestamptz,
+    next_run_at = %(next_run_at)s::timestamptz,
+    wake_at = %(next_run_at)s::timestamptz,
+    failures = 0,
+    failed_at = null,
+    failure = null,
+    updated_at = pgbroker.clock()
+where id = %(id)s::bigint;

@@ -1,0 +1,1 @@
+"""Statements of dependencies, run groups and signals."""

@@ -1,0 +1,112 @@
+"""Bring back jobs that wait for others: what they wait for is held, and asked whether it can still complete.
+
+Called by the verbs, in their transactions. What was cancelled because of a redriven job comes back by ``store.settle``.
+"""
+
+from collections.abc import Collection, Iterable
+from typing import NamedTuple
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
+from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.gateway import CallerGateway, Gateway
+
+
+class Obstacle(NamedTuple):
+    """Why a job would wait in vain: ``parent_id`` is the job that has failed, unless it is another thing."""
+
+    job_id: int
+    parent_id: int | None
+    why: str
+
+
+def hold_open_parents(gateway: CallerGateway, ids: Collection[int]) -> list[Obstacle]:
+    """Hold what these jobs wait for still, so that none of it ends unseen, and say what has failed of it.
+
+    Two steps: what ends while the first one waits for it is seen by the second.
+
+    Args:
+        gateway: the caller's, in a transaction.
+        ids: of finished jobs, whose rows the caller holds.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    params = {"ids": array_of_integers(sorted(ids))}
+    rows = gateway.fetch("find_open_parents", params)
+    if not rows:
+        return []
+    jobs = sorted({row[1] for row in rows if row[1] is not None})
+    groups = sorted({row[2] for row in rows if row[2] is not None})
+    if jobs:
+        gateway.fetch("hold_parent_jobs", {"ids": array_of_integers(jobs)})
+    if groups:
+        gateway.fetch("hold_parent_groups", {"ids": array_of_integers(groups)})
+    found = [_find_obstacle(*row) for row in gateway.fetch("find_open_parents", params)]
+    return [obstacle for obstacle in found if obstacle]
+
+
+def _find_obstacle(  # noqa: PLR0917
+    job_id: int,
+    parent_id: int | None,
+    group_id: int | None,
+    callback: int | None,
+    state: int | None,
+    job_type: str | None,
+    group_name: str | None,
+    group_state: int | None,
+) -> Obstacle | None:
+    if parent_id is not None:
+        if state is None:
+            return Obstacle(job_id, parent_id, f"it waits for job {parent_id}, which exists nowhere")
+        known = JobState(state)
+        if known.is_finished and known is not JobState.COMPLETED:
+            return Obstacle(job_id, parent_id, f"it waits for job {parent_id} ({job_type}), which is {known.label}")
+        return None
+    if group_state is None:
+        return Obstacle(job_id, None, f"it waits for run group {group_id}, which exists nowhere")
+    unwelcome = GroupState.COMPLETED if callback == Callback.FAILED else GroupState.FAILED
+    if callback != Callback.ENDED and group_state == unwelcome:
+        return Obstacle(job_id, None, f"it waits for run group {group_id} ({group_name}), which is {unwelcome.label}")
+    return None
+
+
+def find_hopeless(ids: Iterable[int], obstacles: Collection[Obstacle]) -> dict[int, str]:
+    """Which of these jobs cannot come back, and why; one whose failed parent comes back with it can.
+
+    Args:
+        ids: of the jobs that would come back together.
+        obstacles: all that stands against any of them.
+    """
+    returning, hopeless = set(ids), dict[int, str]()
+    while True:
+        found = {
+            each.job_id: each.why
+            for each in obstacles
+            if each.job_id in returning and (each.parent_id is None or each.parent_id not in returning)
+        }
+        if not found:
+            return hopeless
+        hopeless.update(found)
+        returning -= found.keys()
+
+
+def note_endings_again(gateway: CallerGateway, ids: Iterable[int]) -> None:
+    """Have blocked jobs told anew of whatever they wait for and has ended.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    gateway.fetch("note_missed_endings", {"ids": array_of_integers(sorted(ids)), "again": True})
+
+
+def recount_unmet(gateway: Gateway | CallerGateway, ids: Iterable[int]) -> list[str]:
+    """Count the open edges of jobs that have just come back; answers the queues that have new pending jobs.
+
+    A statement of its own: the redrive may have waited for who satisfied one of them, and counted before.
+
+    Raises:
+        psycopg.Error, django.db.DatabaseError: as the server answered.
+    """
+    rows = gateway.fetch("recount_blocked_jobs", {"ids": array_of_integers(sorted(ids))})
+    return [str(queue) for _, queue in rows if queue is not None]

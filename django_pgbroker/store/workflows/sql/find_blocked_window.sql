@@ -1,0 +1,20 @@
+-- purpose: read the next blocked jobs, and whether each says how many of its edges are unmet
+-- params:  after bigint (look behind this id), batch bigint
+-- returns: id, is_right
+-- moves:
+-- locks:
+-- index:   job_blocked, job_dependency_child
+select
+    window_of.id,
+    window_of.unmet = (
+        select count(*)
+        from pgbroker.job_dependency
+        where job_dependency.job_id = window_of.id and not satisfied
+    )
+from (
+    select id, unmet
+    from pgbroker.job
+    where state = 3 and id > %(after)s::bigint
+    order by id
+    limit %(batch)s::bigint
+) as window_of

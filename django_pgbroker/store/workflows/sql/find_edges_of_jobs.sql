@@ -1,0 +1,30 @@
+-- purpose: find who is to be told that jobs have ended or come back, in the order of the dependants
+-- params:  notices bigint[], and by the same position: parents bigint[], told_to bigint[], opens boolean[] (edges that
+--          wait), fails boolean[] (edges that have failed); batch bigint
+-- returns: notice, id, child, callback, on_failure, satisfied, has_failed, is_late, reason
+-- moves:
+-- locks:
+-- index:   job_dependency_parent
+-- An array and two columns to order by: otherwise the planner walks another index that has the order, where it takes the
+-- table for empty.
+-- An edge that failed and is satisfied was met after its job had been cancelled: that job comes back.
+select notice.id, edge.*
+from unnest(
+    %(notices)s::bigint[], %(parents)s::bigint[], %(told_to)s::bigint[], %(opens)s::boolean[], %(fails)s::boolean[]
+) as notice (id, parent, told_to, takes_open, takes_failed)
+cross join lateral (
+    select
+        id, job_id, callback, on_failure, satisfied, failed_at is not null,
+        coalesce(deadline_at <= pgbroker.clock(), false), reason
+    from pgbroker.job_dependency
+    where depends_on_job_id is not null
+      and depends_on_job_id = any (array[notice.parent])
+      and job_id > notice.told_to
+      and case
+          when failed_at is null then notice.takes_open and not satisfied
+          else notice.takes_failed and (not satisfied or on_failure = 0)
+      end
+    order by depends_on_job_id, job_id
+    limit %(batch)s::bigint
+) as edge
+limit %(batch)s::bigint

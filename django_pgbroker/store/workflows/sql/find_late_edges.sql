@@ -1,0 +1,14 @@
+-- purpose: find edges whose deadline has passed, the longest overdue first
+-- params:  batch bigint
+-- returns: id, child, on_failure, reason, signal, wanted, parent_job_id, parent_group_id
+-- moves:
+-- locks:
+-- index:   job_dependency_deadline
+select id, job_id, on_failure, reason, signal, wanted::text, depends_on_job_id, depends_on_group_id
+from pgbroker.job_dependency
+where deadline_at is not null
+  and not satisfied
+  and failed_at is null
+  and deadline_at <= (select pgbroker.clock())
+order by deadline_at, id
+limit %(batch)s::bigint

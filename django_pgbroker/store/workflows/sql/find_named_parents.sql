@@ -1,0 +1,51 @@
+-- purpose: find what a job's references name
+-- params:  tenant text; kinds smallint[] (2 a member of a run group, 3 a key, 4 a run group), names text[], groups text[]
+--          (of a member: its group by name, or null for the given one), by position; group_id bigint (or null)
+-- returns: position from 1, kind, id of a job or a group; no row for what does not exist
+-- moves:
+-- locks:
+-- index:   job_name_member, job_name_key, run_group_name_key
+with wanted as materialized (
+    select position, kind, wanted.name, owner.id as tenant_id, group_name
+    from pgbroker.tenant as owner
+    cross join unnest(%(kinds)s::smallint[], %(names)s::text[], %(groups)s::text[])
+        with ordinality as wanted (kind, name, group_name, position)
+    where owner.name = %(tenant)s
+)
+select position, kind, found.job_id
+from wanted
+cross join lateral (
+    select job_id
+    from pgbroker.job_name
+    where job_name.run_group_id = coalesce(
+              (
+                  select id
+                  from pgbroker.run_group
+                  where run_group.tenant_id = wanted.tenant_id and run_group.name = wanted.group_name
+              ),
+              case when group_name is null then %(group_id)s::bigint end
+          )
+      and job_name.name = wanted.name
+    offset 0
+) as found
+where kind = 2
+union all
+select position, kind, found.job_id
+from wanted
+cross join lateral (
+    select job_id
+    from pgbroker.job_name
+    where job_name.tenant_id = wanted.tenant_id and job_name.run_group_id is null and job_name.name = wanted.name
+    offset 0
+) as found
+where kind = 3
+union all
+select position, kind, found.id
+from wanted
+cross join lateral (
+    select id
+    from pgbroker.run_group
+    where run_group.tenant_id = wanted.tenant_id and run_group.name = wanted.name
+    offset 0
+) as found
+where kind = 4

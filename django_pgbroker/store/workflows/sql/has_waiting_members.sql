@@ -1,0 +1,11 @@
+-- purpose: say whether a run group has members that have not begun
+-- params:  group_id bigint
+-- returns: true or false
+-- moves:
+-- locks:
+-- index:   job_group
+select exists (
+    select
+    from pgbroker.job
+    where run_group_id = %(group_id)s::bigint and state <> 1
+)

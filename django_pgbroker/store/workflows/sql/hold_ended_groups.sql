@@ -1,0 +1,11 @@
+-- purpose: keep groups as they stand while those who wait for them are told: a fold comes back later
+-- params:  ids bigint[]
+-- returns: id, name, state, has_ended, culprit_id, reason
+-- moves:
+-- locks:   group rows by id, shared, skipping those that a fold has
+-- index:   run_group_pkey
+select id, name, state, ended_at is not null, culprit_id, reason
+from pgbroker.run_group
+where id = any (%(ids)s::bigint[])
+order by id
+for share skip locked

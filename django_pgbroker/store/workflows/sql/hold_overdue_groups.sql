@@ -1,0 +1,12 @@
+-- purpose: hold run groups that nobody has sealed in time
+-- params:  batch int
+-- returns: id, name, seal_by, at_deadline
+-- moves:
+-- locks:   rows of the groups, skipping those that take a member or are sealed just now
+-- index:   run_group_unsealed
+select id, name, seal_by, at_deadline
+from pgbroker.run_group
+where sealed_at is null and seal_by <= (select pgbroker.clock())
+order by seal_by, id
+limit %(batch)s::int
+for update skip locked

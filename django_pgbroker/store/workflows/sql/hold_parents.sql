@@ -1,0 +1,25 @@
+-- purpose: as lock_parents, for a duty, which waits for nobody
+-- params:  job_ids bigint[], group_ids bigint[]
+-- returns: kind (0 job, 1 run group) and id of what is held; a live job without a row here is busy
+-- moves:
+-- locks:   live rows of the jobs by id (key share), rows of the groups by id (share), skipping those that others hold
+-- index:   job_pkey, run_group_pkey
+with held_job as materialized (
+    select id
+    from pgbroker.job
+    where id = any (%(job_ids)s::bigint[])
+    order by id
+    for key share skip locked
+),
+held_group as materialized (
+    select id
+    from pgbroker.run_group
+    where id = any (%(group_ids)s::bigint[])
+    order by id
+    for share skip locked
+)
+select 0, id
+from held_job
+union all
+select 1, id
+from held_group

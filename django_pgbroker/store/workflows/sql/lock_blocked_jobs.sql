@@ -1,0 +1,12 @@
+-- purpose: hold blocked jobs whose edges are to be settled
+-- params:  ids bigint[]
+-- returns: id
+-- moves:
+-- locks:   job rows by id, skipping those that a producer of edges, a verb or a release has
+-- index:   job_pkey
+-- 'state = 3' would lure the planner into the index of all blocked jobs.
+select id
+from pgbroker.job
+where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+order by id
+for update skip locked

@@ -1,0 +1,18 @@
+-- purpose: unblock jobs by the number of their edges that were settled in their favour
+-- params:  ids bigint[] (sorted, unique), and by the same position: counts int[]
+-- returns: the names of the queues that have new pending jobs
+-- moves:   blocked -> pending | scheduled
+-- locks:   job rows, which the caller holds
+-- index:   job_pkey
+with moved as (
+    update pgbroker.job
+    set unmet = greatest(unmet - (%(counts)s::int[])[width_bucket(id, %(ids)s::bigint[])], 0),
+        state = case
+            when unmet - (%(counts)s::int[])[width_bucket(id, %(ids)s::bigint[])] > 0 then 3
+            when available_at > pgbroker.clock() then 2
+            else 0
+        end
+    where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+    returning queue_id, state
+)
+select distinct (select name from pgbroker.queue where queue.id = moved.queue_id) from moved where state = 0

@@ -1,0 +1,13 @@
+-- purpose: say of edges whether they are satisfied, and whether what they waited for ended otherwise
+-- params:  ids bigint[] (sorted, unique), and by the same position: satisfied boolean[], failed boolean[], reasons text[]
+-- returns: nothing
+-- moves:
+-- locks:   the edges, which the caller holds
+-- index:   job_dependency_pkey
+update pgbroker.job_dependency
+set satisfied = (%(satisfied)s::boolean[])[width_bucket(id, %(ids)s::bigint[])],
+    failed_at = case when (%(failed)s::boolean[])[width_bucket(id, %(ids)s::bigint[])] then
+        coalesce(failed_at, pgbroker.clock())
+    end,
+    reason = (%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])]
+where id = any (%(ids)s::bigint[])

@@ -1,0 +1,55 @@
+-- purpose: read what jobs wait for and what waits for them or for groups, a bounded number of edges of each
+-- params:  ids bigint[] (jobs), group_ids bigint[], most bigint (edges of each job or group, in each direction)
+-- returns: id, job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, callback, satisfied,
+--          on_failure, failed_at, reason, deadline_at, sent_at (of its signal, when that was sent)
+-- moves:
+-- locks:   none
+-- index:   job_dependency_child, job_dependency_parent, job_dependency_group, signal_name_key
+-- Arrays, and all columns of the index to order by: otherwise the planner walks another index, or the table, for one job
+-- may have most of the edges there are.
+select
+    id, job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, callback, satisfied, on_failure,
+    failed_at, reason, deadline_at, (
+        select sent_at
+        from pgbroker.signal
+        where signal.tenant_id = job_dependency.tenant_id and signal.name = job_dependency.signal
+    ) as sent_at
+from pgbroker.job_dependency
+where id = any (
+    array(
+        select found.id
+        from unnest(%(ids)s::bigint[]) as child (id)
+        cross join lateral (
+            select id
+            from pgbroker.job_dependency
+            where job_dependency.job_id = any (array[child.id])
+            order by job_id
+            limit %(most)s::bigint
+        ) as found
+    )
+    || array(
+        select found.id
+        from unnest(%(ids)s::bigint[]) as parent (id)
+        cross join lateral (
+            select id
+            from pgbroker.job_dependency
+            where job_dependency.depends_on_job_id is not null
+              and job_dependency.depends_on_job_id = any (array[parent.id])
+            order by depends_on_job_id, job_id
+            limit %(most)s::bigint
+        ) as found
+    )
+    || array(
+        select found.id
+        from unnest(%(group_ids)s::bigint[]) as parent (id)
+        cross join lateral (
+            select id
+            from pgbroker.job_dependency
+            where job_dependency.depends_on_group_id is not null
+              and job_dependency.depends_on_group_id = any (array[parent.id])
+            order by depends_on_group_id, job_id
+            limit %(most)s::bigint
+        ) as found
+    )
+)
+order by id

@@ -1,0 +1,25 @@
+-- purpose: count the unmet edges of blocked jobs anew; those that have none are blocked no longer
+-- params:  ids bigint[]
+-- returns: id, queue (name; null where it has no new pending job)
+-- moves:   blocked -> pending | scheduled
+-- locks:   the jobs' rows, which the caller holds: whoever satisfies an edge of theirs lowers the count after us
+-- index:   job_pkey, job_dependency_child
+with counted as (
+    update pgbroker.job
+    set state = case
+            when exists (
+                select from pgbroker.job_dependency where job_dependency.job_id = job.id and not satisfied
+            ) then 3
+            when available_at > pgbroker.clock() then 2
+            else 0
+        end,
+        unmet = (
+            select count(*)
+            from pgbroker.job_dependency
+            where job_dependency.job_id = job.id and not satisfied
+        )
+    where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+    returning id, queue_id, state
+)
+select id, case when state = 0 then (select name from pgbroker.queue where queue.id = counted.queue_id) end
+from counted

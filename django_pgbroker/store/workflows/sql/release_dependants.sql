@@ -1,0 +1,85 @@
+-- purpose: unblock the jobs whose last unmet parent is among the given ones; a statement of its own, for a snapshot that sees
+--          every edge committed before the parents were locked
+-- params:  ids bigint[] (jobs archived as completed a moment ago), most bigint (edges: a turn is short)
+-- returns: the names of the queues that have new pending jobs; and the ids of jobs whose endings are noted
+-- moves:   blocked -> pending | scheduled
+-- locks:   blocked jobs by id, then edges, skipping those that others hold: a caller's transaction never stops a turn
+-- index:   job_dependency_parent, job_pkey
+-- Where an edge or its job is held, or there may be more edges, the endings are noted, and a duty tells the others.
+with edge as materialized (
+    select id, job_id, depends_on_job_id
+    from pgbroker.job_dependency
+    where depends_on_job_id = any (%(ids)s::bigint[])
+      and depends_on_job_id is not null
+      and not satisfied
+    limit %(most)s::bigint
+),
+met as materialized (
+    select edge.*
+    from edge
+    cross join lateral (
+        select
+        from pgbroker.archived_job
+        where archived_job.id = edge.depends_on_job_id
+          and state = 10
+          and finished_at > pgbroker.clock() - interval '1 hour'
+          and finished_at <= pgbroker.clock()
+        offset 0
+    ) as parent
+),
+child as materialized (
+    select id
+    from pgbroker.job
+    where id = any (array(select job_id from met)) and state not in (0, 1, 2, 4)
+    order by id
+    for no key update skip locked
+),
+live as materialized (
+    select id
+    from pgbroker.job
+    where id = any (array(select job_id from met))
+),
+free as materialized (
+    select id
+    from pgbroker.job_dependency
+    where id = any (array(
+        select met.id
+        from met
+        where met.job_id in (select child.id from child) or met.job_id not in (select live.id from live)
+    ))
+      and not satisfied
+    order by id
+    for update skip locked
+),
+noted as (
+    insert into pgbroker.parent_ending (job_id)
+    select id
+    from unnest(%(ids)s::bigint[]) as id
+    where (select count(*) from edge) >= %(most)s::bigint
+       or id in (select met.depends_on_job_id from met where met.id not in (select free.id from free))
+    returning job_id
+),
+satisfied as (
+    update pgbroker.job_dependency
+    set satisfied = true
+    where id = any (array(select id from free))
+    returning job_id
+),
+lowered as materialized (
+    select coalesce(array_agg(job_id order by job_id), '{}') as job_ids, coalesce(array_agg(edges order by job_id), '{}') as edges
+    from (select job_id, count(*)::int as edges from satisfied group by job_id) as counted
+),
+moved as (
+    update pgbroker.job
+    set unmet = unmet - (select edges from lowered)[width_bucket(id, (select job_ids from lowered))],
+        state = case
+            when unmet - (select edges from lowered)[width_bucket(id, (select job_ids from lowered))] > 0 then 3
+            when available_at > pgbroker.clock() then 2
+            else 0
+        end
+    where id = any ((select job_ids from lowered)::bigint[]) and id = any (array(select id from child))
+    returning id, queue_id, state
+)
+select distinct (select name from pgbroker.queue where queue.id = moved.queue_id), null::bigint from moved where state = 0
+union all
+select null, job_id from noted

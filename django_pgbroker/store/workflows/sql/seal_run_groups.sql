@@ -1,0 +1,28 @@
+-- purpose: close run groups for new members, and have them judged by what they hold
+-- params:  ids bigint[]; reason text (null: as it is); fails_when_empty boolean (null: as it is)
+-- returns: id; no row for one that is sealed already
+-- moves:
+-- locks:   the groups' rows by id, waiting for transactions that add members
+-- index:   run_group_pkey
+-- The empty delta has whoever folds look at the group: nothing else may come to it.
+with target as materialized (
+    select id
+    from pgbroker.run_group
+    where id = any (%(ids)s::bigint[])
+      and num_nulls(sealed_at) = 1  -- in these words, or the index of all that are unsealed might be read
+    order by id
+    for update
+),
+sealed as (
+    update pgbroker.run_group
+    set sealed_at = pgbroker.clock(),
+        reason = coalesce(%(reason)s::text, reason),
+        fails_when_empty = coalesce(%(fails_when_empty)s::boolean, fails_when_empty)
+    where id = any (array(select id from target))
+    returning id
+),
+told as (
+    insert into pgbroker.run_group_delta (run_group_id)
+    select id from sealed
+)
+select id from sealed order by id

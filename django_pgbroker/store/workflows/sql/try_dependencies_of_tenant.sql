@@ -1,0 +1,7 @@
+-- purpose: as lock_dependencies_of_tenant, for a duty, which waits for nobody
+-- params:  tenant text
+-- returns: whether the lock was free
+-- moves:
+-- locks:   an advisory lock of the transaction, never waited for
+-- index:
+select pg_try_advisory_xact_lock(hashtextextended(concat_ws(' ', 'pgbroker.cycle', %(tenant)s::text), 0))

@@ -1,0 +1,1 @@
+"""What happens around one handler: its context, middleware, hygiene, how it is stopped, its verdict."""

@@ -1,0 +1,367 @@
+"""Run one claimed job and judge how it ended. Called in the slots; whatever a handler raises, a verdict comes out."""
+
+import json
+import os
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import nullcontext, suppress
+from contextvars import copy_context
+from dataclasses import dataclass
+from functools import cached_property, partial
+from inspect import isawaitable
+from time import perf_counter
+from types import AsyncGeneratorType, CoroutineType, GeneratorType
+from typing import Any
+
+from asgiref.sync import async_to_sync
+from django.db import DEFAULT_DB_ALIAS
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.directives import Directive
+from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
+from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_stop, record_error
+from django_pgbroker.registry import JobType, choose_retry_policy
+from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
+from django_pgbroker.worker.handlers.atomic import run_atomic
+from django_pgbroker.worker.handlers.chunk import ChunkJob
+from django_pgbroker.worker.handlers.chunk_run import ChunkJudge
+from django_pgbroker.worker.handlers.context import JobContext, running_job
+from django_pgbroker.worker.handlers.forks import end_fork
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.hygiene import (
+    OpenTransaction,
+    drop_dead_connections,
+    settle_asyncio,
+    settle_connections,
+)
+from django_pgbroker.worker.handlers.interruption import Region
+from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.handlers.middleware import load_chain
+from django_pgbroker.worker.handlers.start_signal import tell_started
+from django_pgbroker.worker.handlers.steps import JobMemory
+from django_pgbroker.worker.handlers.verdict_log import tell_verdict
+
+
+class PayloadMissing(Exception):
+    """The job has no payload row: somebody deleted it by hand."""
+
+
+class NothingRan(Exception):
+    """The handler returned something that would still have to be awaited or iterated: it has done nothing yet."""
+
+
+#: Stops that are carried out whatever the handler does; a drain only asks.
+_FORCED = (StopKind.CANCELLED, StopKind.TIMED_OUT)
+
+#: What runs when somebody iterates over it, and not before.
+_LAZY = (GeneratorType, AsyncGeneratorType, map, filter)
+
+
+@dataclass
+class Directory:
+    """Ids to what they stand for, as this worker's database, under this alias, knows them."""
+
+    job_types: Mapping[int, JobType]
+    queues: Mapping[int, str]
+    tenants: dict[int, str]
+    database: str = DEFAULT_DB_ALIAS
+
+    @cached_property
+    def chunks(self) -> dict[int, int]:
+        """How many jobs at most one call takes, of the types whose handlers take several."""
+        return {type_id: job_type.chunk for type_id, job_type in self.job_types.items() if job_type.chunk}
+
+
+class _ContextOnDemand:
+    """Makes the context of a job when it is asked for the first time: most jobs never do."""
+
+    __slots__ = ("_claim", "_context", "_job_type", "_make")
+
+    def __init__(self, make: Callable[[JobType, ClaimedJob], JobContext], job_type: JobType, claim: ClaimedJob) -> None:
+        self._make = make
+        self._job_type = job_type
+        self._claim = claim
+        self._context: JobContext | None = None
+
+    def __call__(self) -> JobContext:
+        """The context, the same for everybody who asks."""
+        if self._context is None:
+            self._context = self._make(self._job_type, self._claim)
+        return self._context
+
+
+class Executor:
+    """Runs claimed jobs, each in the thread of the slot that calls it.
+
+    Args:
+        directory: what the ids in a claim stand for.
+        result_limit_bytes: the most JSON that a result may take.
+        link: what a running job asks of its worker.
+        heartbeats: of handlers that must show progress.
+        is_muted: whether the errors of this fingerprint are to be told quietly.
+    """
+
+    def __init__(
+        self,
+        directory: Directory,
+        result_limit_bytes: int,
+        link: JobLink,
+        heartbeats: HandlerHeartbeats,
+        *,
+        is_muted: Callable[[int], bool] = lambda fingerprint: False,
+    ) -> None:
+        self._directory = directory
+        self._result_limit = result_limit_bytes
+        self._link = link
+        self._heartbeats = heartbeats
+        self._is_muted = is_muted
+        self._chain = load_chain()
+
+    def execute(self, claim: ClaimedJob, region: Region) -> Verdict:
+        """Run the handler of ``claim`` and return its verdict. Never raises.
+
+        Args:
+            claim: to run.
+            region: of this thread; ``JobStopped`` may be thrown into it while the handler runs.
+        """
+        started = perf_counter()
+        job_type = self._directory.job_types[claim.job_type_id]
+        if job_type.chunk:
+            [verdict] = self.execute_chunk([claim], region)
+            return verdict
+        if job_type.heartbeat_timeout_seconds is None:
+            return self._run(job_type, claim, region, started)
+        self._heartbeats.begin(claim, job_type.heartbeat_timeout_seconds)
+        try:
+            return self._run(job_type, claim, region, started)
+        finally:
+            self._heartbeats.end(claim.lease_token)
+
+    def execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
+        """Run a chunked handler once and return a verdict for each of its jobs, in no order. Never raises.
+
+        Args:
+            claims: of one job type.
+            region: of this thread, as for ``execute``.
+        """
+        started = perf_counter()
+        job_type = self._directory.job_types[claims[0].job_type_id]
+        jobs, verdicts = [], []
+        for claim in claims:
+            try:
+                jobs.append(self._prepare_chunked(job_type, claim))
+            except BaseException as error:
+                verdicts.append(self._judge(job_type, claim, error, microseconds_since(started)))
+        raised = self._run_chunk(job_type, jobs, region) if jobs else None
+        ran = microseconds_since(started)
+        judge = ChunkJudge(
+            judge_value=lambda claim, value: self._judge_value(job_type, claim, started, value),
+            judge_error=lambda claim, error: self._judge(job_type, claim, error, ran),
+            find_stop=self._link.find_stop,
+            most_interruptions=job_type.max_interruptions,
+        )
+        return verdicts + judge.judge(jobs, raised)
+
+    def _prepare_chunked(self, job_type: JobType, claim: ClaimedJob) -> ChunkJob:
+        assert job_type.arguments is not None, "checked where it was declared"
+        make_context = partial(self._context_of, job_type, claim)
+        return ChunkJob(claim, job_type.arguments(**_load_arguments(claim)), make_context)
+
+    def _run_chunk(self, job_type: JobType, jobs: Sequence[ChunkJob], region: Region) -> BaseException | None:
+        """Call the handler; what it raised, or what is wrong with how it left its connections."""
+        try:
+            drop_dead_connections()
+            try:
+                region.enter()
+                copy_context().run(self._call_chunked, job_type, jobs)
+            finally:
+                region.leave()
+            if aliases := settle_connections(closes_all=any(self._is_forced(job.claim) for job in jobs)):
+                return OpenTransaction(_describe_open(aliases))
+        except BaseException as error:
+            return error
+        return None
+
+    def _call_chunked(self, job_type: JobType, jobs: Sequence[ChunkJob]) -> None:
+        settle_asyncio()
+        for job in jobs:
+            tell_started(job_type, partial(getattr, job, "ctx"))
+        limits = job_type.session_limits
+        with limit_sessions(limits) if limits else nullcontext():
+            process_id = os.getpid()
+            try:
+                # a list of its own: what it does to that is no business of the verdicts
+                take_value(job_type.handler([*jobs]))
+            finally:
+                end_fork(process_id)
+
+    def _run(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> Verdict:
+        try:
+            drop_dead_connections()
+            if job_type.is_atomic:
+                return self._run_atomic(job_type, claim, region, started)
+            try:
+                region.enter()
+                value = copy_context().run(self._call, job_type, claim)
+            finally:
+                region.leave()
+            if aliases := settle_connections(closes_all=self._is_forced(claim)):
+                raise OpenTransaction(_describe_open(aliases))
+            return self._judge_value(job_type, claim, started, value)
+        except BaseException as error:
+            return self._judge(job_type, claim, error, microseconds_since(started))
+
+    def _run_atomic(self, job_type: JobType, claim: ClaimedJob, region: Region, started: float) -> Verdict:
+        call = partial(self._call, job_type, claim)
+        judge = partial(self._judge_value, job_type, claim, started)
+        try:
+            region.enter()
+            verdict = copy_context().run(run_atomic, claim, self._directory.database, call, judge)
+        finally:
+            region.leave()
+        if aliases := settle_connections(closes_all=self._is_forced(claim)):
+            message = f"completed; a transaction was left open on {', '.join(aliases)} and is rolled back"
+            telemetry.error("job.raised_after_commit", message, job=claim.id, token=claim.lease_token)
+        return verdict
+
+    def _judge_value(self, job_type: JobType, claim: ClaimedJob, started: float, value: Any) -> Verdict:
+        if not job_type.store_result:
+            value = None
+        verdict = judge_result(claim, value, microseconds_since(started), self._result_limit)
+        if verdict.reason:
+            telemetry.warning("result.not_stored", verdict.reason, job=claim.id, job_type=job_type.name)
+        return verdict
+
+    def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
+        """Runs in a context of its own: what a handler activates or sets does not reach the next job."""
+        arguments, get_context = self._prepare(job_type, claim)
+        settle_asyncio()
+        tell_started(job_type, get_context)
+        limits = job_type.session_limits
+        with limit_sessions(limits) if limits else nullcontext():
+            process_id = os.getpid()
+            try:
+                if self._chain:
+                    return take_value(self._chain.run(job_type, get_context(), arguments))
+                handler = async_to_sync(job_type.handler) if job_type.is_async else job_type.handler
+                return take_value(handler(**arguments))
+            finally:
+                end_fork(process_id)
+
+    def _prepare(self, job_type: JobType, claim: ClaimedJob) -> tuple[dict[str, Any], Callable[[], JobContext]]:
+        """The arguments of the handler, and its context; the job is what runs here from now on."""
+        arguments = _load_arguments(claim)
+        get_context = _ContextOnDemand(self._context_of, job_type, claim)
+        if job_type.takes_context:
+            arguments["ctx"] = get_context()
+        running_job.set(get_context)
+        return arguments, get_context
+
+    def _context_of(self, job_type: JobType, claim: ClaimedJob) -> JobContext:
+        queue, tenant = self._directory.queues[claim.queue_id], self._directory.tenants[claim.tenant_id]
+        return JobContext(
+            claim, job_type.name, queue, tenant, link=self._link, make_memory=self._make_memory,
+            database=self._directory.database,
+        )  # fmt: skip
+
+    def _make_memory(self, claim: ClaimedJob) -> JobMemory:
+        return JobMemory(claim.id, claim.lease_token, self._link, self._directory.database, self._result_limit)
+
+    def _judge(self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int) -> Verdict:
+        try:
+            settle_connections(closes_all=self._is_forced(claim))
+            verdict = self._judge_raised(job_type, claim, error, run_microseconds)
+        except BaseException as broken:
+            error = broken
+            verdict = Verdict(
+                claim.id,
+                claim.lease_token,
+                Outcome.FAILED,
+                JobState.DEAD if claim.attempt >= claim.max_attempts else JobState.SCHEDULED,
+                delay_seconds=60.0,
+                run_microseconds=run_microseconds,
+                reason=f"the failure could not be judged: {type(broken).__name__}",
+            )
+            with suppress(BaseException):  # its traceback shows what the handler raised, too
+                verdict = verdict._replace(error=record_error(broken))
+        self._tell(job_type, claim, verdict, error)
+        return verdict
+
+    def _tell(self, job_type: JobType, claim: ClaimedJob, verdict: Verdict, error: BaseException | None = None) -> None:
+        is_muted = verdict.error is not None and self._is_muted(verdict.error.fingerprint)
+        queue = self._directory.queues.get(claim.queue_id)
+        tell_verdict(job_type, claim, verdict, error, queue=queue, is_muted=is_muted)
+
+    def _judge_raised(self, job_type: JobType, claim: ClaimedJob, error: BaseException, ran: int) -> Verdict:
+        policy = choose_retry_policy(job_type, claim.headers)
+        if isinstance(error, JobStopped):
+            most = job_type.max_interruptions
+            return judge_stop(claim, error.stop, ran, policy, job_type=job_type.name, most_interruptions=most)
+        stop = self._link.find_stop(claim.lease_token)
+        if stop is not None and stop.kind in _FORCED:
+            return judge_stop(claim, stop, ran, policy, error=error)
+        if limit := find_exceeded(job_type.session_limits, error):
+            exceeded = Stop(StopKind.TIMED_OUT, f"longer than its {limit} of {job_type.session_limits[limit]:g} s")
+            return judge_stop(claim, exceeded, ran, policy, error=error)
+        settings = get_settings()
+        return judge_error(
+            claim,
+            error,
+            ran,
+            policy,
+            rules=(job_type.error_rules, settings.error_rules),
+            most_snoozes=settings.max_snoozes if job_type.max_snoozes is None else job_type.max_snoozes,
+        )
+
+    def judge_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> Verdict:
+        """The verdict of a handler that is given up: it was asked to end and did not."""
+        job_type = self._directory.job_types[claim.job_type_id]
+        given_up = stop._replace(reason=f"{stop.reason}; its handler did not end and was given up")
+        policy = choose_retry_policy(job_type, claim.headers)
+        verdict = judge_stop(claim, given_up, run_microseconds, policy, job_type=job_type.name)
+        self._tell(job_type, claim, verdict)
+        return verdict
+
+    def _is_forced(self, claim: ClaimedJob) -> bool:
+        """Whether its session may be in any state, as the server was asked, or will be, to end a statement in it."""
+        stop = self._link.find_stop(claim.lease_token)
+        return stop is not None and stop.kind in _FORCED
+
+
+def _load_arguments(claim: ClaimedJob) -> dict[str, Any]:
+    if claim.arguments is None:
+        raise PayloadMissing(f"job {claim.id} has no row in pgbroker.job_payload")
+    return dict(json.loads(claim.arguments))
+
+
+def _describe_open(aliases: Sequence[str]) -> str:
+    return (
+        f"the handler returned with an open transaction on {', '.join(aliases)}; it was rolled back. "
+        "Use transaction.atomic(), or commit"
+    )
+
+
+def take_value(value: Any) -> Any:
+    """What a handler returned, where it has come to its end.
+
+    Raises:
+        Directive: it returned that instead of raising it, which decides the fate of its job all the same.
+        NothingRan: what it returned would still have to be run.
+    """
+    if isinstance(value, Directive):
+        raise value
+    if isawaitable(value) or isinstance(value, _LAZY):
+        if isinstance(value, CoroutineType):
+            value.close()
+        raise NothingRan(
+            f"the handler returned a {type(value).__name__}, whose body has not run: declare it async def, "
+            "or run it inside and return what comes of it"
+        )
+    return value
+
+
+def microseconds_since(started: float) -> int:
+    """How long ago ``perf_counter`` said this."""
+    return int((perf_counter() - started) * 1_000_000)

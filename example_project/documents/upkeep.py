@@ -1,0 +1,35 @@
+"""What has to be done again and again: look whether files have changed, and forget old batches. Used by its jobs."""
+
+import hashlib
+from collections import Counter
+from pathlib import Path
+
+from example_project.documents.models import Batch, Document
+
+#: So many of the newest documents are compared with their files.
+LOOKED_AT = 100
+
+#: So many of the newest batches are kept.
+KEPT = 10
+
+
+def compare_with_files(most: int = LOOKED_AT) -> dict[str, int]:
+    """Count the newest analysed documents by whether their files are as they were."""
+    newest = Document.objects.filter(analysed_at__isnull=False).order_by("-pk").values_list("path", "sha256")[:most]
+    found = Counter(_judge(Path(path), sha256) for path, sha256 in newest)
+    return {word: found[word] for word in ("unchanged", "changed", "gone")}
+
+
+def forget_old_batches(kept: int = KEPT) -> int:
+    """Delete all but the newest batches, with their documents; returns how many."""
+    old = list(Batch.objects.order_by("-pk").values_list("pk", flat=True)[kept:])
+    Batch.objects.filter(pk__in=old).delete()
+    return len(old)
+
+
+def _judge(path: Path, sha256: str) -> str:
+    try:
+        content = path.read_bytes()
+    except OSError:
+        return "gone"
+    return "unchanged" if hashlib.sha256(content).hexdigest() == sha256 else "changed"

@@ -1,0 +1,47 @@
+"""The form of a schedule as a browser sends it, and schedules to do something to."""
+
+from typing import Any
+
+from django.test import Client
+
+from django_pgbroker.models import Schedule
+from django_pgbroker.operations.schedules.schedule_verbs import create_schedule
+from tests.admin.addresses import SCHEDULE
+from tests.admin.screens import list_url
+
+NEW = {**SCHEDULE, "name": "receipts", "tenant": "default", "is_enabled": "on", "reason": "asked for"}
+CREATE = "create/"
+
+#: Nothing else runs.
+ONLY_GROUP = {"job": "", "arguments": ""}
+
+GROUP = """{"jobs": {
+    "load": {"job": "shop.send_receipt", "arguments": {"order_id": 1}},
+    "mail": {"job": "shop.send_receipt", "arguments": {"order_id": 2}, "depends_on": ["load"]}
+}}"""
+
+
+def send(browser: Client, place: str = CREATE, button: str = "confirmed", **changes: str) -> Any:
+    """Send the form."""
+    given = NEW | changes
+    return browser.post(f"{list_url('schedule')}{place}", {**given, button: "1"}, follow=True)
+
+
+def make(name: str = "receipts", **words: Any) -> Schedule:
+    """A schedule as the API stores it."""
+    given = {"job": "shop.send_receipt", "arguments": {"order_id": 7}, "cron": "0 7 * * *", "tz": "Europe/Berlin"}
+    return Schedule.objects.get(pk=create_schedule(name, given | words, actor="ada"))
+
+
+def wrong_fields(response: Any) -> dict[str, list[str]]:
+    """The errors by the field that they stand at."""
+    return {name: list(errors) for name, errors in response.context["form"].errors.items()}
+
+
+def text_of(browser: Client, address: str) -> str:
+    return browser.get(address).content.decode()
+
+
+def act(browser: Client, schedule: Schedule, verb: str, **given: str) -> str:
+    address = f"{list_url('schedule')}{schedule.pk}/{verb}/"
+    return browser.post(address, {"confirmed": "1", **given}, follow=True).content.decode()

@@ -1,0 +1,196 @@
+"""The screen of errors: what it shows, where it leads, what its buttons do, at the same cost however much there is."""
+
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Any
+
+import pytest
+from django.db import connection
+from django.test import Client
+from django.test.utils import CaptureQueriesContext
+from django.utils import timezone
+
+from django_pgbroker.admin.failures.error_group import ErrorGroupChangeList
+from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
+from tests import factories
+from tests.admin.screens import address_of, detail_url, list_url
+
+pytestmark = pytest.mark.django_db
+
+LARGEST = 2**63 - 1
+HEX = f"{LARGEST:016x}"
+
+
+def make(number: int = LARGEST, **fields: Any) -> Any:
+    group = factories.ErrorGroupFactory(fingerprint=number, **fields)
+    factories.ErrorGroupMemberFactory(fingerprint=number)
+    return group
+
+
+def make_dead(number: int = LARGEST, **fields: Any) -> Any:
+    return factories.ArchivedJobFactory(dead=True, fingerprint=number, **fields)
+
+
+def shown(response: Any) -> list[int]:
+    return [row.pk for row in response.context["cl"].result_list]
+
+
+def test_the_list_tells_what_how_often_and_what_was_decided(operator: Client):
+    make(dead_count=1_234, seen_count=5_678, muted_at=timezone.now(), note="known")
+    page = operator.get(list_url("errorgroup")).content.decode()
+    for words in (
+        HEX,
+        "CardRefused: the bank refused card 7",
+        "1,234",
+        "5,678",
+        'pgb-muted">muted</span>',
+        'pgb-noted">noted</span>',
+    ):
+        assert words in page
+
+
+def test_the_latest_seen_comes_first_and_pages_lead_through_all(operator: Client, monkeypatch):
+    monkeypatch.setattr("django_pgbroker.admin.failures.error_group.ErrorGroupScreen.list_per_page", 2)
+    when = timezone.now()
+    for number in range(1, 8):
+        factories.ErrorGroupFactory(fingerprint=number, last_seen_at=when - timedelta(minutes=number // 4))
+    page, found = operator.get(list_url("errorgroup")), []
+    while True:
+        found.append(shown(page))
+        if not (query := page.context["cl"].older_query):
+            break
+        page = operator.get(list_url("errorgroup") + query)
+    assert found == [[3, 2], [1, 7], [6, 5], [4]]
+    back = operator.get(list_url("errorgroup") + page.context["cl"].newer_query)
+    assert shown(back) == [6, 5]
+
+
+def test_each_filter_chooses(operator: Client):
+    now = timezone.now()
+    make(1, dead_count=1, muted_at=now, quarantined_at=now), make(2)
+    other = factories.ErrorGroupMemberFactory(fingerprint=1, queue__name="mail", job_type__name="a.b")
+    for query, found in (
+        ("dead=1", [1]), ("dead=0", [2]), ("muted=1", [1]), ("muted=0", [2]), ("quarantined=1", [1]),
+        (f"queue={other.queue_id}", [1]), (f"job_type={other.job_type_id}", [1]), (f"q={1:016x}", [1]), ("q=zz", []),
+    ):  # fmt: skip
+        assert shown(operator.get(f"{list_url('errorgroup')}?{query}")) == found, query
+    for query in ("queue=x", "before=1", "before=1-2-3", f"before={'9' * 30}-1"):
+        assert operator.get(f"{list_url('errorgroup')}?{query}").status_code in {200, 302}
+
+
+def test_a_filter_looks_at_a_bounded_number_of_groups_and_goes_on(operator: Client, monkeypatch):
+    monkeypatch.setattr(ErrorGroupChangeList, "window_rows", 3)
+    now = timezone.now()
+    factories.ErrorGroupFactory(fingerprint=1, last_seen_at=now - timedelta(hours=1), muted_at=now)
+    for number in range(2, 7):
+        factories.ErrorGroupFactory(fingerprint=number, last_seen_at=now - timedelta(minutes=number))
+    page = operator.get(f"{list_url('errorgroup')}?muted=1")
+    assert shown(page) == []
+    page = operator.get(list_url("errorgroup") + page.context["cl"].older_query)
+    assert shown(page) == [1]
+
+
+def test_the_page_of_an_error_leads_to_its_dead_letters_and_its_latest_job(operator: Client):
+    dead = make_dead()
+    make_dead(42)
+    group = make(dead_count=1, last_job_id=dead.pk, note="ask the bank", noted_by="ada")
+    page = operator.get(address_of("errorgroup", group)).content.decode()
+    assert f'{list_url("deadletter")}?fingerprint={HEX}"' in page
+    for words in ("ask the bank", "in charge", "shop.<wbr>send_<wbr>receipt", detail_url("deadletter", dead.pk)):
+        assert words in page
+    assert shown(operator.get(f"{list_url('deadletter')}?fingerprint={HEX}")) == [dead.pk]
+    assert operator.get(f"{list_url('deadletter')}?fingerprint=zz").status_code == 302
+
+
+def test_every_failure_leads_to_its_error(operator: Client):
+    make()
+    dead = make_dead()
+    execution = factories.ExecutionFactory(failed=True, fingerprint=LARGEST, job_id=dead.pk)
+    rows = {"deadletter": dead, "archivedjob": dead, "execution": execution}
+    for model, row in rows.items():
+        assert detail_url("errorgroup", LARGEST) in operator.get(address_of(model, row)).content.decode(), model
+
+
+def test_who_may_not_see_dead_letters_sees_none_here(staff_with: Callable[..., Client]):
+    dead = make_dead()
+    group = make(dead_count=1)
+    page = staff_with("view_errorgroup").get(address_of("errorgroup", group)).content.decode()
+    assert f"job {dead.pk}" not in page
+
+
+def press(browser: Client, verb: str, **sent: str) -> Any:
+    url = f"{list_url('errorgroup')}{LARGEST}/{verb}/"
+    return browser.post(url, {"confirmed": "1", **sent}, follow=True)
+
+
+def test_the_buttons_redrive_and_discard_the_dead_letters_of_this_error_alone(operator: Client):
+    make(dead_count=2)
+    mine, other = make_dead(), make_dead(42)
+    asked = operator.post(f"{list_url('errorgroup')}{LARGEST}/redrive/").content.decode()
+    assert "Redrive all dead letters of error" in asked
+    assert "last counted, a few seconds ago: 2" in asked
+
+    assert f"Job {mine.pk}</a> redriven" in press(operator, "redrive", reason="fixed").content.decode()
+    assert Job.objects.get().pk == mine.pk
+    second = make_dead()
+    press(operator, "discard", reason="too old")
+    assert ArchivedJob.objects.get(pk=second.pk).reason == "discarded by root: too old"
+    assert ArchivedJob.objects.filter(state=13).get().pk == other.pk
+    entries = AuditEntry.objects.order_by("pk")
+    assert [entry.target["filter"]["fingerprint"] for entry in entries] == [HEX, HEX]
+
+
+def test_a_paced_redrive_is_left_to_a_job_of_the_broker(operator: Client):
+    factories.JobTypeFactory(name="pgbroker.change_jobs")
+    make(dead_count=1)
+    make_dead()
+    page = press(operator, "redrive", per_second="5").content.decode()
+    assert "of the broker does this in the background" in page
+    assert Job.objects.get().job_type.name == "pgbroker.change_jobs"
+
+
+def test_mute_unmute_and_note(operator: Client):
+    group = make()
+    press(operator, "mute", reason="known")
+    assert ErrorGroup.objects.get().mute_reason == "known"
+    page = operator.get(address_of("errorgroup", group)).content.decode()
+    assert f"{LARGEST}/unmute/" in page
+    assert f"{LARGEST}/mute/" not in page
+    press(operator, "unmute")
+    press(operator, "note", note="see the runbook\nchapter 4")
+    group.refresh_from_db()
+    assert (group.muted_at, group.note, group.noted_by) == (None, "see the runbook\nchapter 4", "root")
+    assert "chapter 4" in operator.post(f"{list_url('errorgroup')}{LARGEST}/note/").content.decode()
+
+
+def test_without_dead_letters_there_is_nothing_to_redrive(operator: Client):
+    page = operator.get(address_of("errorgroup", make())).content.decode()
+    assert f"{LARGEST}/redrive/" not in page
+    assert f"{LARGEST}/discard/" not in page
+
+
+def test_all_dead_letters_of_an_error_are_chosen_by_the_filter_of_their_list(operator: Client):
+    make(dead_count=1)
+    mine, _ = make_dead(), make_dead(42)
+    url = f"{list_url('deadletter')}redrive/?fingerprint={HEX}"
+    assert f"1 dead letter of error {HEX}" in operator.post(url).content.decode()
+    operator.post(url, {"confirmed": "1"})
+    assert Job.objects.get().pk == mine.pk
+
+
+def test_a_page_costs_the_same_however_many_died_of_it(operator: Client):
+    group = make(dead_count=1)
+    make_dead()
+    with CaptureQueriesContext(connection) as with_one:
+        operator.get(address_of("errorgroup", group))
+    for _ in range(60):
+        make_dead()
+    for n in range(60):
+        factories.ErrorGroupMemberFactory(fingerprint=LARGEST, tenant__name=f"tenant-{n}")
+    with CaptureQueriesContext(connection) as with_many:
+        page = operator.get(address_of("errorgroup", group)).content.decode()
+    assert len(with_many) == len(with_one) <= 12
+    assert page.count("tenant-") == 49
+    for query in with_many:
+        # what is counted is a bounded part
+        assert "count(" not in query["sql"].lower() or "limit 1000::bigint" in query["sql"]

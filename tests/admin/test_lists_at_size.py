@@ -1,0 +1,134 @@
+"""The lists of schedules, occurrences, run groups and errors touch a bounded number of rows, whatever is chosen.
+
+They do so with statistics that were taken while the tables were empty too. Without any PostgreSQL goes by the size of
+the files, which is as good as the truth.
+"""
+
+import json
+import re
+
+import pytest
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
+
+from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP
+from tests.admin.recurring import BUSY, STATISTICS, recurring_work
+from tests.admin.screens import detail_url, list_url
+
+pytestmark = pytest.mark.django_db
+
+PAGE = 100
+#: As small a part of the tables as the real one is of large ones.
+WINDOW = 2_000
+#: A page of rows, with what they link to.
+A_PAGE = 4 * PAGE
+#: These are short, whatever else there is.
+SHORT = {"tenant", "queue", "job_type"}
+
+STANDINGS = [f"state={standing}" for standing in ("removed", "disabled", "failing", "late", "ended", "enabled")]
+SWITCHES = ["unsealed", "overdue", "top"]
+DECISIONS = ["dead", "muted", "quarantined"]
+
+#: What each screen offers, beside the whole list.
+OFFERS = {
+    "schedule": [
+        *STANDINGS, "owner=code", "owner=people", "tenant=7", "job_type=shop.work_3", "job_type=shop.none",
+        "q=schedule+77", "q=nothing", "q=%2377", "state=enabled&tenant=7&owner=code&job_type=shop.work_3",
+    ],
+    "schedulerun": [
+        f"schedule={BUSY}", "schedule=7", "schedule=99999999", *[f"state={n}" for n in range(3)],
+        *[f"cause={n}" for n in range(4)], f"schedule={BUSY}&state=1", "schedule=7&state=0&cause=0",
+    ],
+    "rungroup": [
+        *[f"state={n}" for n in range(3)], *[f"{switch}={n}" for switch in SWITCHES for n in (0, 1)],
+        "q=nightly+77", "q=nothing", "q=77", "q=%2377", "state=0&top=0&unsealed=1",
+    ],
+    "errorgroup": [
+        *[f"{decision}={n}" for decision in DECISIONS for n in (0, 1)], "queue=3", "queue=999", "job_type=5",
+        "q=00000000000000ff", "dead=1&muted=1&queue=3",
+    ],
+}  # fmt: skip
+
+
+@pytest.fixture(autouse=True)
+def without_declared_names():
+    """In place of the one that empties the small tables: the work refers to them."""
+
+
+@pytest.fixture(autouse=True)
+def small_window(monkeypatch):
+    monkeypatch.setattr(KeysetChangeList, "window_rows", WINDOW)
+
+
+@pytest.fixture(scope="module", params=STATISTICS)
+def work(request, django_db_setup, django_db_blocker):
+    with django_db_blocker.unblock(), recurring_work(request.param):
+        yield
+
+
+def look(browser, address, most_rows):
+    """Open a page; none of its queries touches more rows than that, or counts."""
+    with CaptureQueriesContext(connection) as captured:
+        page = browser.get(address)
+    assert page.status_code == 200
+    queries = [re.sub(r"^savepoint \w+; |; release savepoint \w+$", "", query["sql"]) for query in captured]
+    asked = [query for query in queries if re.search(r'\bpgbroker"?\.', query)]
+    assert len(asked) >= 2
+    for query in asked:
+        assert count_rows(query) <= most_rows, query
+    return page
+
+
+def count_rows(query):
+    """How many rows its scans touch, those of short tables aside."""
+    with connection.cursor() as cursor:
+        cursor.execute(f"explain (analyze, timing off, format json) {query}")
+        [(plan,)] = cursor.fetchall()
+    return sum(_rows_of((json.loads(plan) if isinstance(plan, str) else plan)[0]["Plan"]))
+
+
+def _rows_of(node):
+    if node.get("Relation Name") not in {None, *SHORT}:
+        removed = node.get("Rows Removed by Filter", 0) + node.get("Rows Removed by Index Recheck", 0)
+        yield (node["Actual Rows"] + removed) * node["Actual Loops"]
+    for child in node.get("Plans", []):
+        yield from _rows_of(child)
+
+
+@pytest.mark.parametrize("model", OFFERS)
+def test_a_list_its_next_page_and_the_way_back_touch_a_page_of_rows(work, operator, model):
+    first = look(operator, list_url(model), A_PAGE)
+    assert len(first.context["cl"].result_list) == PAGE
+    second = look(operator, list_url(model) + first.context["cl"].older_query, A_PAGE)
+    assert len(second.context["cl"].result_list) == PAGE
+    back = look(operator, list_url(model) + second.context["cl"].newer_query, A_PAGE)
+    assert list(back.context["cl"].result_list) == list(first.context["cl"].result_list)
+
+
+@pytest.mark.parametrize(("model", "chosen"), [(model, chosen) for model in OFFERS for chosen in OFFERS[model]])
+def test_whatever_is_chosen_touches_no_more_than_a_window(work, operator, model, chosen):
+    first = look(operator, f"{list_url(model)}?{chosen}", WINDOW + A_PAGE).context["cl"]
+    if first.older_query is not None:
+        second = look(operator, list_url(model) + first.older_query, WINDOW + A_PAGE).context["cl"]
+        look(operator, list_url(model) + second.newer_query, WINDOW + A_PAGE)
+
+
+def test_the_occurrences_of_one_schedule_need_no_window(work, operator):
+    for address in (f"?schedule={BUSY}", f"?schedule={BUSY}&before=1", "?schedule=7"):
+        look(operator, list_url("schedulerun") + address, A_PAGE)
+
+
+@pytest.mark.parametrize(
+    ("model", "key"),
+    [("schedule", 7), ("schedulerun", 5), ("rungroup", 1), ("rungroup", 9), ("errorgroup", 1), ("errorgroup", 9)],
+)
+def test_a_page_touches_what_it_shows(work, operator, model, key):
+    look(operator, detail_url(model, key), A_PAGE)
+
+
+def test_the_page_of_a_busy_schedule_touches_what_its_strip_of_days_may(work, operator):
+    # each occurrence, and its job live and archived
+    page = look(operator, detail_url("schedule", BUSY), 2 * MOST_IN_STRIP + A_PAGE)
+
+    assert f"The latest {MOST_IN_STRIP:,} occurrences alone are counted." in page.content.decode()

@@ -1,0 +1,249 @@
+"""The screens of schedules and occurrences: lists, pages, verbs that are audited, who may do what."""
+
+from collections.abc import Callable
+from datetime import UTC, datetime, timedelta
+from typing import Any
+
+import pytest
+from django.db import connection
+from django.test import Client
+from django.test.utils import CaptureQueriesContext
+
+from django_pgbroker.models import AuditEntry, Job, Schedule, ScheduleRun
+from tests import factories
+from tests.admin.schedules import CREATE, act, make, send, text_of
+from tests.admin.screens import detail_url, list_url
+
+pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
+
+
+def test_one_is_disabled_with_a_reason_enabled_run_and_deleted(operator: Client):
+    schedule = make()
+    assert "This field is required." in act(operator, schedule, "disable")
+    page = act(operator, schedule, "disable", reason="the shop is shut")
+    assert "Schedule receipts: disabled." in page
+    assert "the shop is shut" in page
+    assert "what it would do from now on" in page
+    act(operator, schedule, "enable")
+    page = act(operator, schedule, "run_now")
+    job = Job.objects.get()
+    assert f"job {job.pk}</a> made." in page
+    assert "manual" in page
+    assert "Schedule receipts: deleted." in act(operator, schedule, "delete", reason="obsolete")
+
+    assert not Schedule.objects.exists()
+    entries = AuditEntry.objects.order_by("pk").exclude(actor="ada")
+    assert [each.action for each in entries] == [
+        "schedule.disable", "schedule.enable", "schedule.run_now", "schedule.delete",
+    ]  # fmt: skip
+    assert {(each.actor, each.source) for each in entries} == {("root", "ui")}
+
+
+def test_a_selection_is_disabled_each_by_itself(operator: Client):
+    one, two, other = make("one"), make("two"), make("other")
+    Schedule.objects.filter(pk=two.pk).update(is_enabled=False)
+    chosen = {"action": "disable", "index": "0", "_selected_action": [one.pk, two.pk]}
+
+    asked = operator.post(list_url("schedule"), chosen).content.decode()
+    assert "Disable 2 schedules" in asked
+    assert Schedule.objects.filter(is_enabled=True).count() == 2
+    page = operator.post(
+        list_url("schedule"), {**chosen, "confirmed": "1", "reason": "holidays"}, follow=True
+    ).content.decode()
+
+    assert "1 schedule disabled." in page
+    assert "1 schedule so already" in page
+    assert list(Schedule.objects.filter(is_enabled=True)) == [other]
+
+
+def test_what_refuses_one_of_a_selection_stops_no_other(operator: Client):
+    one = make("one", overlap="skip")
+    two = make("two")
+    act(operator, one, "run_now")
+    chosen = {"action": "run_now", "index": "0", "_selected_action": [one.pk, two.pk], "confirmed": "1"}
+
+    page = operator.post(list_url("schedule"), chosen, follow=True).content.decode()
+
+    assert "1 schedule run." in page
+    assert "1 schedule not changed" in page
+    assert "has not ended" in page
+    assert ScheduleRun.objects.filter(schedule=two).count() == 1
+
+
+def test_a_backfill_is_looked_at_first_and_then_made(operator: Client):
+    schedule = make()
+    given = {"first": "2026-03-28 00:00", "last": "2026-03-31 00:00", "reason": "lost"}
+    address = f"{list_url('schedule')}{schedule.pk}/backfill/"
+
+    looked = operator.post(address, {**given, "preview": "1"}).content.decode()
+    words = "3 occurrences would be made, from 2026-03-28 07:00:00+01:00 to 2026-03-30 07:00:00+02:00."
+    assert words in looked
+    assert "Make 3 occurrences" in looked
+    assert not ScheduleRun.objects.exists()
+    assert "3 occurrences made" in act(operator, schedule, "backfill", **given)
+    assert (
+        "Nothing to make. 3 of the range were made before"
+        in operator.post(address, {**given, "preview": "1"}).content.decode()
+    )
+
+    assert ScheduleRun.objects.count() == Job.objects.count() == 3
+    assert AuditEntry.objects.get(action="schedule.backfill").count == 3
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "words"),
+    [
+        ("2026-03-29 02:30", "2026-04-01", "jumps over this time"),
+        ("2026-03-01", "2026-02-01", "must be after first"),
+        ("2099-03-01", "2099-04-01", "is not past"),
+        ("2000-01-01", "2026-01-01", "take a shorter range"),
+        ("yesterday", "2026-01-01", "This is no time"),
+    ],
+)
+def test_a_range_that_cannot_be_backfilled_is_refused(operator: Client, first: str, last: str, words: str):
+    assert words in act(operator, make(), "backfill", first=first, last=last)
+    assert not ScheduleRun.objects.exists()
+
+
+def test_the_page_tells_what_came_of_the_last_occurrences(operator: Client):
+    schedule = make()
+    day = datetime.now(UTC).replace(hour=6, minute=0, second=0, microsecond=0) - timedelta(days=3)
+    dead = factories.ArchivedJobFactory(dead=True)
+    last = day + timedelta(days=1)
+    first = last - timedelta(days=4)
+    missed = {"count": 5, "is_exact": True, "first": first.isoformat(), "last": last.isoformat()}
+    factories.ScheduleRunFactory(schedule=schedule, scheduled_for=day, created_at=day, job_id=dead.pk)
+    factories.ScheduleRunFactory(
+        schedule=schedule, scheduled_for=day + timedelta(days=1), state=1, job_id=None, details={"missed": missed}
+    )
+    factories.ScheduleRunFactory(schedule=schedule, scheduled_for=day + timedelta(days=2), state=2, job_id=None)
+
+    page = text_of(operator, detail_url("schedule", schedule.pk))
+
+    assert "1 made, 1 failed" in page
+    assert ": 5 missed" in page
+    assert ": 1 skipped" in page
+    assert f"5 occurrences were missed, from {first:%Y-%m-%d %H:%M:%S} to {last:%Y-%m-%d %H:%M:%S} UTC" in page
+    assert f"job {dead.pk}</a>" in page
+    assert ">skipped</span>" in text_of(operator, list_url("schedule"))
+
+
+def test_a_late_and_a_failing_one_say_so_and_why(operator: Client):
+    late, failing = make("late one"), make("failing one")
+    Schedule.objects.filter(pk=late.pk).update(next_run_at=late.created_at - timedelta(hours=2))
+    Schedule.objects.filter(pk=failing.pk).update(failures=3, failed_at=late.created_at, failure="no queue 'x'")
+
+    assert "Due for 2 h" in text_of(operator, detail_url("schedule", late.pk))
+    page = text_of(operator, detail_url("schedule", failing.pk))
+    assert "no queue &#x27;x&#x27;" in page
+    for state, found, other in (("late", late, failing), ("failing", failing, late)):
+        listed = text_of(operator, f"{list_url('schedule')}?state={state}")
+        assert found.name in listed
+        assert other.name not in listed
+
+
+def test_what_says_the_same_twice_is_shown_once(operator: Client):
+    every_hour = {"cron": None, "every": 3600, "tz": "UTC"}
+    make("shop.send_receipt", **every_hour)
+    listed = text_of(operator, list_url("schedule"))
+    assert listed.count("shop.<wbr>send_<wbr>receipt") == 1
+    assert listed.count(" UTC</span>") == 1
+    page = text_of(operator, detail_url("schedule", Schedule.objects.get().pk))
+    assert ">UTC</th>" not in page
+
+    berlin = make("receipts")
+    listed = text_of(operator, list_url("schedule"))
+    assert listed.count("shop.<wbr>send_<wbr>receipt") == 2
+    assert ">UTC</th>" in text_of(operator, detail_url("schedule", berlin.pk))
+
+
+def test_the_search_takes_the_beginning_of_a_name_or_a_number(operator: Client):
+    one, two = make("nightly report"), make("weekly nightly")
+
+    def listed(query: str) -> list[Any]:
+        return [row.pk for row in operator.get(list_url("schedule"), {"q": query}).context["cl"].result_list]
+
+    assert listed("night") == [one.pk]
+    assert listed(f"#{two.pk}") == [two.pk]
+    assert listed("\x00") == [two.pk, one.pk]
+
+
+def test_the_page_of_a_job_leads_to_its_schedule(operator: Client):
+    schedule = make()
+    act(operator, schedule, "run_now")
+    page = text_of(operator, detail_url("job", Job.objects.get().pk))
+
+    assert "Of schedule" in page
+    assert f'href="{detail_url("schedule", schedule.pk)}"' in page
+    other = factories.JobFactory()
+    assert "Of schedule" not in text_of(operator, detail_url("job", other.pk))
+
+
+def test_the_occurrences_of_one_schedule_are_paged_by_their_instants(operator: Client):
+    schedule, other = make("one"), make("other")
+    start = datetime(2026, 1, 1, tzinfo=UTC)
+    # later ones were noted first, as by a backfill
+    for hours in range(250, 0, -1):
+        factories.ScheduleRunFactory(schedule=schedule, scheduled_for=start + timedelta(hours=hours))
+    factories.ScheduleRunFactory(schedule=other)
+    query, seen = f"?schedule={schedule.pk}", []
+    while query:
+        page = operator.get(list_url("schedulerun") + query)
+        seen += [row.scheduled_for for row in page.context["cl"].result_list]
+        query = page.context["cl"].older_query
+    assert seen == [start + timedelta(hours=hours) for hours in range(250, 0, -1)]
+    back = operator.get(list_url("schedulerun") + page.context["cl"].newer_query)
+    assert [row.scheduled_for for row in back.context["cl"].result_list] == seen[100:200]
+
+
+def test_the_occurrences_of_a_deleted_schedule_are_listed_until_they_are_pruned(operator: Client):
+    run = factories.ScheduleRunFactory(schedule=make("gone soon"))
+    Schedule.objects.all().delete()
+
+    page = operator.get(list_url("schedulerun"))
+
+    assert [row.pk for row in page.context["cl"].result_list] == [run.pk]
+    assert "Occurrence of a deleted schedule" in text_of(operator, detail_url("schedulerun", run.pk))
+
+
+def test_the_types_of_jobs_are_offered_and_any_may_be_asked_for(operator: Client):
+    schedule, _ = make(), factories.JobTypeFactory(name="shop.other")
+    rare = factories.ScheduleFactory(definition={**schedule.definition, "job": "shop.rare"})
+
+    offered = text_of(operator, list_url("schedule"))
+    found = operator.get(list_url("schedule"), {"job_type": "shop.rare"})
+
+    assert "?job_type=shop.other" in offered
+    assert [row.pk for row in found.context["cl"].result_list] == [rare.pk]
+
+
+def test_who_may_only_look_gets_no_button_and_no_form(staff_with: Callable[..., Client]):
+    schedule = make()
+    browser = staff_with("view_schedule")
+
+    assert "pgb-button" not in text_of(browser, detail_url("schedule", schedule.pk))
+    assert "pgb-button" not in text_of(browser, list_url("schedule"))
+    for place in (CREATE, f"{schedule.pk}/edit/", f"{schedule.pk}/backfill/"):
+        assert send(browser, place).status_code == 403
+        assert send(browser, place, button="preview").status_code == 403
+    assert Schedule.objects.count() == 1
+
+
+def test_a_page_of_schedules_costs_the_same_for_a_thousand(operator: Client):
+    def queries() -> int:
+        with CaptureQueriesContext(connection) as captured:
+            assert operator.get(list_url("schedule")).status_code == 200
+        return len(captured)
+
+    template = make()
+    few = queries()
+    fields = {"tenant": template.tenant, "definition": template.definition, "counts_from": template.counts_from}
+    fields |= {"next_run_at": template.next_run_at, "wake_at": template.wake_at}
+    made = Schedule.objects.bulk_create(Schedule(name=f"s{n}", **fields) for n in range(1_000))
+    ScheduleRun.objects.bulk_create(
+        ScheduleRun(schedule_id=row.pk, scheduled_for=template.counts_from - timedelta(hours=n), job_id=factories_id)
+        for row in made[-150:]
+        for n, factories_id in enumerate((1, 2, 3))
+    )
+    # and the outcomes of the page
+    assert queries() <= few + 2

@@ -1,0 +1,82 @@
+"""The screen of signals: one is sent once, by a form, and its page tells what it carries."""
+
+import pytest
+from django.test import Client
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import AuditEntry, Job, Signal, Tenant
+from tests import factories
+from tests.admin.screens import detail_url, list_url
+from tests.management.commands import make_user
+
+pytestmark = pytest.mark.django_db
+
+SENT = {"confirmed": "1", "name": "approved", "payload": '{"by": "finance"}', "tenant": "default", "reason": "by phone"}
+
+
+@pytest.fixture
+def tenant():
+    return factories.TenantFactory()
+
+
+def send(browser: Client, **changes: str) -> str:
+    return browser.post(f"{list_url('signal')}send/", SENT | changes, follow=True).content.decode()
+
+
+def test_a_signal_that_is_sent_lets_jobs_go_on(operator: Client, tenant):
+    job = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
+    factories.JobDependencyFactory(job_id=job.pk, signal="approved", tenant=tenant)
+
+    assert "A signal: sent." in send(operator)
+
+    assert Job.objects.get(pk=job.pk).state == JobState.PENDING
+    signal = Signal.objects.get()
+    page = operator.get(detail_url("signal", signal.pk)).content.decode()
+    assert "&quot;by&quot;: &quot;finance&quot;" in page
+    assert "by phone" in page
+    assert (signal.sent_by, AuditEntry.objects.get().action) == ("root", "signal.send")
+
+
+def test_one_that_was_sent_stays_as_it_was(operator: Client, tenant):
+    send(operator)
+
+    refused = send(operator, payload="")
+    assert " UTC by root, and a signal is sent once: the payload of that time stays" in refused
+    assert Signal.objects.get().payload == {"by": "finance"}
+
+
+def test_what_cannot_be_sent_is_said_at_its_field(operator: Client, tenant):
+    tenants = Tenant.objects.count()
+    assert "This is no JSON" in send(operator, payload="{")
+    assert "There is no tenant of this name" in send(operator, tenant="acme")
+    assert "This field is required" in send(operator, name="")
+    assert not Signal.objects.exists()
+    assert Tenant.objects.count() == tenants
+
+
+def test_the_list_shows_awaited_signals_with_a_button_that_asks_with_the_name_filled_in(operator: Client, tenant):
+    job = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
+    factories.JobDependencyFactory(job_id=job.pk, signal="paid & <packed>", tenant=tenant)
+    address = f"{list_url('signal')}send/?name=paid+%26+%3Cpacked%3E&amp;tenant=default"
+
+    for page in (list_url("signal"), detail_url("job", job.pk)):
+        text = operator.get(page).content.decode()
+        assert "paid &amp; &lt;packed&gt;" in text
+        assert f'action="{address}"' in text
+    asked = operator.post(address.replace("&amp;", "&")).content.decode()
+    assert 'value="paid &amp; &lt;packed&gt;"' in asked
+    assert not Signal.objects.exists()
+
+
+def test_who_may_not_send_is_offered_no_button(client: Client, tenant):
+    job = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
+    factories.JobDependencyFactory(job_id=job.pk, signal="paid", tenant=tenant)
+    user = make_user("ada", "view_job", "view_signal")
+    user.is_staff = True
+    user.save()
+    client.force_login(user)
+
+    for page in (list_url("signal"), detail_url("job", job.pk)):
+        text = client.get(page).content.decode()
+        assert "paid" in text
+        assert "send/?name" not in text

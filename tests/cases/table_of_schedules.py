@@ -1,0 +1,68 @@
+"""The rows of the cases about cron, time zones and misfires, for the table."""
+
+from tests.cases.case import Case
+
+_FILE = "domain/test_cron_cases.py::"
+_INSTANTS = f"{_FILE}test_a_cron_case_gives_the_instants_that_its_user_is_owed"
+_REFUSED = f"{_FILE}test_b015_b020_b021_b022_b031_what_cannot_be_meant_is_refused_with_the_one_documented_error"
+_AGREE = f"{_FILE}test_b008_next_previous_and_match_agree_about_a_time_that_does_not_exist"
+_PREVIOUS = f"{_FILE}test_b012_b033_the_previous_occurrence_is_never_in_the_future_and_is_one_that_next_gives"
+_NOON = f"{_FILE}test_b024_a_noon_that_fell_into_a_deploy_runs_once_within_its_grace_and_is_told_as_missed_after_it"
+_EDIT = f"{_FILE}test_b025_a_changed_schedule_counts_from_the_change_and_runs_nothing_of_the_past"
+_MOVE = f"{_FILE}test_b029_a_changed_zone_counts_from_the_change_and_runs_nothing_of_the_past"
+_PROCESS = f"{_FILE}test_b032_the_zone_of_the_process_has_no_say"
+
+_RUNNING = "cases/test_b002_b033_schedules.py::"
+_RUN = f"{_RUNNING}test_b002_b004_b006_b018_b019_b023_b026_the_scheduler_makes_what_the_case_is_owed_and_each_once"
+_FORCED = f"{_RUNNING}test_b015_b020_what_never_comes_is_refused_and_where_it_is_forced_in_it_stops_no_other"
+_JUST = f"{_RUNNING}test_b019_a_tick_just_before_or_after_the_instant_makes_one_job_for_it"
+_DEPLOY = f"{_RUNNING}test_b024_a_noon_within_a_deploy_runs_once_within_its_grace_or_is_seen_in_the_history"
+_CHANGE = f"{_RUNNING}test_b025_b029_a_changed_expression_or_zone_counts_from_the_change"
+_WEEKS = f"{_RUNNING}test_b026_two_schedulers_released_at_one_instant_make_one_job_a_week"
+_RACE = "store/test_schedule_races.py::test_ticks_of_two_processes_at_once_make_each_minute_once"
+_HOST = (
+    f"{_RUNNING}test_b027_three_schedulers_of_one_host_that_are_killed_and_started_again_make_ten_jobs_in_ten_minutes"
+)
+_DEATHS = "scenarios/test_killed_scheduler.py::test_three_schedulers_that_are_killed_at_random_make_every_minute_once"
+_DRIFT = f"{_RUNNING}test_b028_the_clock_of_a_process_has_no_say_whether_it_is_fast_or_slow"
+_ZONES = f"{_RUNNING}test_b032_the_zones_of_the_process_of_django_and_of_the_session_have_no_say"
+_LATE = f"{_RUNNING}test_b033_the_missed_slot_that_runs_late_is_none_of_the_future"
+
+SCHEDULED: dict[str, Case] = {
+    "B001": Case("a daily job an hour late after the clocks go back", (_INSTANTS,)),
+    "B002": Case("a daily job an hour late when the clocks go forward", (_INSTANTS, _RUN)),
+    "B003": Case("a time in the spring gap jumps ten months", (_INSTANTS,)),
+    "B004": Case("a time in the repeated hour fires twice", (_INSTANTS, _RUN)),
+    "B005": Case("an hourly schedule freezes before the gap", (_INSTANTS,)),
+    "B006": Case("the same instant for ever inside the repeated hour", (_INSTANTS, _RUN)),
+    "B007": Case("every minute goes back in time", (_INSTANTS,)),
+    "B008": Case("a clock that moves by half an hour", (_INSTANTS, _AGREE)),
+    "B009": Case("a day without a midnight is hidden", (_INSTANTS,)),
+    "B010": Case("a gap of two hours", (_INSTANTS,)),
+    "B011": Case("a weekly job is lost with a day of 23 hours", (_INSTANTS,)),
+    "B012": Case("weekly next and previous around autumn", (_INSTANTS, _PREVIOUS)),
+    "B013": Case("two hours a day treated as an interval", (_INSTANTS,)),
+    "B014": Case("29 February asked on 29 February", (_INSTANTS,)),
+    "B015": Case("a date that never exists is accepted", (_REFUSED, _FORCED)),
+    "B016": Case("the first of March is stepped over", (_INSTANTS,)),
+    "B017": Case("the last day of the month drifts", (_INSTANTS,)),
+    "B018": Case("both day fields are given", (_INSTANTS, _RUN)),
+    "B019": Case("a start just before the instant skips it", (_INSTANTS, _RUN, _JUST)),
+    "B020": Case("a zero step leaks an internal error", (_REFUSED, _FORCED)),
+    "B021": Case("six fields read as every second", (_INSTANTS, _REFUSED)),
+    "B022": Case("a range past midnight is reversed", (_INSTANTS, _REFUSED)),
+    "B023": Case("every two months, from when", (_INSTANTS, _RUN)),
+    "B024": Case("the noon job is lost in a deploy", (_NOON, _DEPLOY)),
+    "B025": Case("an edit fires for a date already past", (_EDIT, _CHANGE)),
+    "B026": Case("one slot fires twice, the next is skipped", (_INSTANTS, _RUN, _WEEKS, _RACE)),
+    "B027": Case("schedulers of one host all lead", (_HOST, _DEATHS)),
+    "B028": Case("a clock that drifts fires early, then again", (_DRIFT,)),
+    "B029": Case("a change of zone fires at once", (_MOVE, _CHANGE)),
+    "B030": Case("a four-hourly job crashes the scheduler", (_INSTANTS,)),
+    "B031": Case("Sunday written as 7", (_INSTANTS, _REFUSED)),
+    "B032": Case("the host's clock change disturbs UTC", (_INSTANTS, _PROCESS, _ZONES)),
+    "B033": Case("the previous instant lies in the future", (_PREVIOUS, _LATE)),
+    "B034": Case("stuck after many slots in autumn", (_INSTANTS,)),
+    "B035": Case("a repeated half hour fires twice", (_INSTANTS,)),
+    "B036": Case("a moved run moves the following ones", (_INSTANTS,)),
+}

@@ -1,0 +1,44 @@
+"""B073: a parent that finishes at the very moment at which its child is enqueued leaves no child waiting for ever."""
+
+from concurrent.futures import ThreadPoolExecutor
+from threading import Barrier
+
+from django.db import connection
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Job, JobDependency
+from django_pgbroker.store.acknowledge import acknowledge_jobs
+from django_pgbroker.store.workflows.dependants import send_release_dependants
+from tests.store.jobs import completed
+
+ROUNDS = 300
+
+
+def test_b073_children_that_are_enqueued_while_their_parents_finish_are_all_released(declare, gateway, shop):
+    noop = declare("tests.noop", queue="children")(lambda: None)
+    shop.fill(ROUNDS)
+    claims = shop.claim(gateway, ROUNDS)
+    assert len(claims) == ROUNDS
+    together = Barrier(2)
+
+    def produce():
+        try:
+            for claim in claims:
+                together.wait(15)
+                noop.using(depends_on=claim.id).enqueue()
+        finally:
+            connection.close()
+
+    with ThreadPoolExecutor(1) as pool:
+        producing = pool.submit(produce)
+        for claim in claims:
+            together.wait(15)
+            report = None
+            while report is None or claim.id in report.busy:
+                with gateway.transaction():
+                    report = acknowledge_jobs(gateway, [completed(claim)])
+                    send_release_dependants(gateway, [claim.id]).fetchall()
+        producing.result(60)
+
+    assert set(Job.objects.values_list("state", "unmet")) == {(JobState.PENDING, 0)}
+    assert JobDependency.objects.filter(satisfied=True).count() == Job.objects.count() == ROUNDS

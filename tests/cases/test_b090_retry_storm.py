@@ -1,0 +1,55 @@
+"""B090: a thousand jobs that fail in the same second do not come back in the same second."""
+
+import pytest
+from django.utils import timezone
+
+from django_pgbroker import Constant, Delays, Linear
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Job
+from tests.maintenance.waiting import wait_until
+
+JOBS = 1_000
+
+
+class Throttled(Exception):
+    """As a client of a server raises it that asks to be left alone for 5 minutes."""
+
+    retry_after = "300"
+
+
+def fail_all(declare, start, retry, error):
+    @declare(retry=retry)
+    def fail():
+        raise error  # a class: an instance would gather the tracebacks of all jobs
+
+    for _ in range(JOBS):
+        fail.enqueue()
+    begun_at = timezone.now()
+    start(concurrency=4)
+    wait_until(lambda: Job.objects.filter(state=JobState.SCHEDULED).count() == JOBS, "all have failed", seconds=60)
+    ended_at = timezone.now()
+    waits = Job.objects.order_by("available_at").values_list("available_at", flat=True)
+    return begun_at, ended_at, list(waits)
+
+
+@pytest.mark.parametrize(
+    ("retry", "error", "least", "most"),
+    [
+        (Constant(300), ValueError, 300, 360),
+        (Linear(300, cap_seconds=320), ValueError, 320 / 1.2, 320),
+        (Delays([300]), ValueError, 300, 360),
+        (Constant(5), Throttled, 300, 330),
+    ],
+    ids=["constant", "linear at its cap", "delays", "asked by the server"],
+)
+def test_b090_jobs_that_fail_together_come_back_spread_within_documented_bounds(
+    declare, start, *, retry, error, least, most
+):
+    begun_at, ended_at, times = fail_all(declare, start, retry, error)
+    spread = (times[-1] - times[0]).total_seconds()
+
+    assert spread >= (most - least) * 0.9
+    assert (times[0] - begun_at).total_seconds() >= least
+    assert (times[-1] - ended_at).total_seconds() <= most
+    ranked = [(each - times[0]).total_seconds() / spread for each in times]
+    assert 0.3 < ranked[JOBS // 2] < 0.7, "no moment is where most of them come back"

@@ -1,0 +1,108 @@
+"""Results that went with the history before somebody read them, as in issue 2452 of rq and issue 722 of oban.
+
+There the job that waited failed for a missing parent, or its workflow never ended. Here retention drops partitions,
+whoever waits, and a list that is silently shorter would have a handler add up half of the figures.
+"""
+
+import pytest
+
+from django_pgbroker.domain.errors import ResultNotStored
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependencies import Dependency
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.models import ArchivedJob
+from django_pgbroker.operations.job_verbs import redrive_jobs
+from django_pgbroker.operations.workflows.canvas import chain, group
+
+pytestmark = pytest.mark.django_db
+
+
+@pytest.fixture
+def answer(declare):
+    @declare()
+    def answer(number):
+        return number
+
+    return answer
+
+
+@pytest.fixture
+def collect(declare):
+    @declare(max_attempts=1, queue="later")
+    def collect(ctx):
+        return ctx.results
+
+    return collect
+
+
+def forget(rows, *job_ids):
+    """Retention has come to the partition of these jobs."""
+    rows.run("delete from pgbroker.archived_job where id = any (%s)", list(job_ids))
+
+
+def error_of(job):
+    return ArchivedJob.objects.get(pk=job.id).error_message
+
+
+def test_a_parent_that_left_the_history_is_named_instead_of_left_out(answer, collect, rows, run_until_empty):
+    first, second = answer.enqueue(1), answer.enqueue(2)
+    waiting = collect.using(depends_on=[first, second]).enqueue()
+    unread = answer.using(depends_on=[first], queue="later").enqueue(3)
+    run_until_empty()
+    forget(rows, first.id)
+
+    run_until_empty("later")
+
+    assert waiting.status() is JobState.DEAD
+    assert f"job {first.id} completed, and what it answered is no longer in the history" in error_of(waiting)
+    assert unread.result() == 3
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda answer: group(answer.s(1), answer.s(2)),
+        lambda answer: group(group(answer.s(1), answer.s(2)), answer.s(3)),
+        lambda answer: group(chain(answer.s(1), answer.s(2)), answer.s(3)),
+        lambda answer: group(answer.s(1), answer.s(2), answer.s(3), completion="any"),
+    ],
+)
+def test_so_is_a_group_of_which_members_did(answer, collect, rows, run_until_empty, make):
+    handle = make(answer).enqueue()
+    waiting = collect.using(depends_on=[handle]).enqueue()
+    run_until_empty()
+    assert handle.status() is GroupState.COMPLETED
+    assert handle.results()
+    forget(rows, *ArchivedJob.objects.order_by("pk").values_list("pk", flat=True)[:2])
+
+    run_until_empty("later")
+
+    assert waiting.status() is JobState.DEAD
+    assert "completed, and what it answered is no longer in the history" in error_of(waiting)
+    with pytest.raises(ResultNotStored, match="RETENTION_DAYS must be longer"):
+        handle.results()
+
+
+def test_what_is_not_there_for_another_reason_is_left_out_as_before(declare, answer, collect, gateway, run_until_empty):
+    broken = [True]
+
+    @declare(max_attempts=1)
+    def fail():
+        if broken:
+            raise ValueError("broken")
+
+    dead, redriven, empty = fail.enqueue(), fail.enqueue(), group(chain(answer.s(1), group())).enqueue()
+    edges = [Dependency(each, on_failure="release") for each in (dead, redriven)]
+    waiting = collect.using(depends_on=[*edges, answer.enqueue(7), empty]).enqueue()
+    run_until_empty()
+    for _ in range(3):
+        with gateway.transaction():
+            GroupFolder().tick(gateway, 100)
+    assert waiting.status() is JobState.PENDING
+    broken.clear()
+    redrive_jobs([redriven.id], actor="ada")
+
+    run_until_empty("later")
+
+    assert waiting.result() == [7]

@@ -1,0 +1,98 @@
+"""A project with ``USE_TZ = False``, as in issues 199, 223 and 801 of django-celery-beat and 350 of django-q.
+
+There the first comparison of a naive time with an aware one ended the scheduler. All instants of the broker are aware,
+whatever the project says; only what people type in the admin is read in Django's zone.
+"""
+
+import re
+from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+from django.core.management import call_command
+from django.urls import reverse
+
+from django_pgbroker import (
+    backfill_schedule,
+    create_schedule,
+    disable_schedule,
+    edit_schedule,
+    enable_schedule,
+    run_schedule_now,
+)
+from django_pgbroker.models import Execution, Job, Queue, Schedule
+from tests.admin.test_verb_pages import verb_url
+from tests.fixtures.schedules import JOB, NOON
+
+HOUR = timedelta(hours=1)
+NEW_YORK = "America/New_York"
+WORDS = {"job": JOB, "cron": "30 * * * *", "tz": NEW_YORK}
+
+
+@pytest.fixture
+def naive(settings):
+    settings.USE_TZ = False
+    settings.TIME_ZONE = NEW_YORK
+
+
+def test_schedules_make_their_occurrences_and_obey_every_verb(naive, schedules):
+    schedules.set_clock(NOON)
+    made = create_schedule("naive", WORDS, actor="ada")
+    schedules.set_clock(NOON + HOUR / 2)
+    assert schedules.tick().made == 1
+    assert schedules.made(made) == [NOON + HOUR / 2]
+
+    assert edit_schedule("naive", {**WORDS, "cron": "45 * * * *"}, actor="ada")
+    assert disable_schedule("naive", actor="ada")
+    assert enable_schedule("naive", actor="ada")
+    run_schedule_now("naive", actor="ada")
+    assert backfill_schedule("naive", NOON - HOUR, NOON, actor="ada").made == (NOON - HOUR / 4,)
+    assert Schedule.objects.get().next_run_at == NOON + 3 * HOUR / 4
+
+
+def test_what_is_read_of_a_job_is_aware(naive, declare, run_until_empty):
+    @declare(max_attempts=1)
+    def fail():
+        raise ValueError("broken")
+
+    at = datetime(2099, 7, 1, 12, tzinfo=UTC)
+    later = fail.using(run_at=at, expires=at + HOUR).enqueue()
+    assert (Job.objects.get(pk=later.id).available_at, Job.objects.get(pk=later.id).expires_at) == (at, at + HOUR)
+    assert Job.objects.filter(available_at=at).exists()
+    later.cancel(actor="ada")
+
+    fail.enqueue()
+    run_until_empty()
+    assert abs(Execution.objects.get().finished_at - datetime.now(UTC)) < HOUR
+
+
+def test_the_screens_show_and_take_times(naive, operator, schedules, declare, run_until_empty):
+    @declare(max_attempts=1)
+    def fail():
+        raise ValueError("broken")
+
+    fail.enqueue()
+    run_until_empty()
+    create_schedule("naive", WORDS, actor="ada")
+    for model in ("queue", "worker", "deadletter", "schedule", "jobtype"):
+        screen = f"admin:django_pgbroker_{model}"
+        page = operator.get(reverse(f"{screen}_changelist")).content.decode()
+        [link, *_] = re.findall(rf'href="(/admin/django_pgbroker/{model}/[^"?]*/change/)', page)
+        assert operator.get(link).status_code == 200
+
+    queue = Queue.objects.get(name="default")
+    form = {"confirmed": "1", "reason": "their maintenance", "until": "2099-07-01T08:00"}
+    operator.post(verb_url("queue", queue, "pause"), form)
+    queue.refresh_from_db()
+    assert queue.resume_at == datetime(2099, 7, 1, 8, tzinfo=ZoneInfo(NEW_YORK))
+
+
+@pytest.mark.parametrize("words", ["pgbroker_schedules list", "pgbroker_audit --since 2h"])
+def test_commands_tell_the_time(naive, schedules, words, capsys):
+    create_schedule("naive", WORDS, actor="ada")
+
+    call_command(*words.split(), "--json")
+
+    times = re.findall(r'_at": "([^"]+)"', capsys.readouterr().out)
+    assert times
+    assert all(datetime.fromisoformat(time).tzinfo for time in times)

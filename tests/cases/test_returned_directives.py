@@ -1,0 +1,89 @@
+"""A handler that returns its decision, or something that has not run, as in issue 218 of celery and 343 of taskiq.
+
+There the attempt counted as a success although the task had asked to be retried, and a handler below a decorator that
+is not async returned a coroutine. ``completed`` must mean that the work was done.
+"""
+
+import asyncio
+
+import pytest
+
+from django_pgbroker import Cancel, Discard, Retry, Snooze
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.models import ArchivedJob, Execution, Job
+from tests.maintenance.waiting import wait_until
+
+pytestmark = pytest.mark.django_db
+
+HOUR = 3600
+
+
+class Later:
+    """Something to await that is no coroutine."""
+
+    def __await__(self):
+        yield
+
+
+@pytest.fixture(params=["thread", "event loop", "atomic"])
+def returning(request, declare):
+    """Declares a handler that returns what it is given."""
+
+    def returning(value):
+        if request.param == "event loop":
+
+            @declare(max_attempts=2)
+            async def give_back():
+                return value
+
+        else:
+
+            @declare(max_attempts=2, atomic=request.param == "atomic")
+            def give_back():
+                return value
+
+        return give_back
+
+    return returning
+
+
+@pytest.mark.parametrize(
+    ("directive", "state"), [(Discard("no such order"), JobState.DEAD), (Cancel("not wanted"), JobState.CANCELLED)]
+)
+def test_a_returned_discard_or_cancel_ends_the_job_as_a_raised_one(returning, run_until_empty, directive, state):
+    handle = returning(directive).enqueue()
+
+    run_until_empty()
+
+    assert handle.status() is state
+    assert ArchivedJob.objects.get(pk=handle.id).reason == str(directive)
+
+
+@pytest.mark.parametrize(("directive", "attempt"), [(Snooze(HOUR), 0), (Retry(HOUR), 1)])
+def test_a_returned_snooze_or_retry_puts_the_job_off(returning, start, directive, attempt):
+    handle = returning(directive).enqueue()
+
+    worker = start()
+    wait_until(lambda: handle.status() is JobState.SCHEDULED, "the job is put off")
+    worker.drain()
+
+    assert Job.objects.get(pk=handle.id).attempt == attempt
+    assert Execution.objects.get(job_id=handle.id).outcome != Outcome.COMPLETED
+
+
+@pytest.mark.parametrize("make", [Later, lambda: map(print, [1]), lambda: filter(print, [1]), asyncio.Future])
+def test_what_has_not_run_is_no_success(declare, run_until_empty, make):
+    @declare(max_attempts=1)
+    def forget_to_run():
+        loop = asyncio.new_event_loop()
+        asyncio.set_event_loop(loop)
+        try:
+            return make()
+        finally:
+            loop.close()
+
+    handle = forget_to_run.enqueue()
+    run_until_empty()
+
+    assert handle.status() is JobState.DEAD
+    assert "whose body has not run" in ArchivedJob.objects.get(pk=handle.id).error_message

@@ -1,0 +1,100 @@
+"""Which errors are retried: the nearest named class decides, and the job type before the settings."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, read_error_rules
+from tests.domain.errors import CardRefused, Odd, Refused, StolenCard
+
+NOTHING = ErrorRules("the settings")
+
+
+def explain(error, *, retry_on=(), no_retry_on=(), project=NOTHING):
+    return explain_no_retry(error, (ErrorRules("the job type", retry_on, no_retry_on), project))
+
+
+def test_without_words_everything_is_retried():
+    assert explain(StolenCard()) is None
+
+
+def test_a_class_that_is_named_is_not_retried_and_neither_are_its_subclasses():
+    assert explain(Refused(), no_retry_on=(Refused,)) == "not retried: Refused is in no_retry_on of the job type"
+    assert explain(StolenCard(), no_retry_on=(Refused,)) == (
+        "not retried: StolenCard is a Refused, which is in no_retry_on of the job type"
+    )
+    assert explain(ValueError(), no_retry_on=(Refused,)) is None
+
+
+def test_the_nearest_class_decides_either_way():
+    words = {"retry_on": (CardRefused,), "no_retry_on": (Refused, StolenCard)}
+    assert explain(Refused(), **words) is not None
+    assert explain(CardRefused(), **words) is None
+    assert explain(StolenCard(), **words) is not None
+
+
+def test_of_two_bases_the_first_in_the_order_of_classes_decides():
+    class Both(CardRefused, ConnectionError):
+        pass
+
+    assert explain(Both(), retry_on=(CardRefused,), no_retry_on=(ConnectionError,)) is None
+    assert explain(Both(), retry_on=(ConnectionError,), no_retry_on=(CardRefused,)) is not None
+
+
+def test_for_one_class_the_job_type_wins_and_for_a_nearer_class_the_settings_do():
+    never = ErrorRules("the settings", no_retry_on=(CardRefused,))
+    assert explain(CardRefused(), retry_on=(CardRefused,), project=never) is None
+    assert explain(CardRefused(), retry_on=(Refused,), project=never) == (
+        "not retried: CardRefused is in no_retry_on of the settings"
+    )
+
+
+def test_where_some_are_to_be_retried_others_are_not():
+    assert explain(KeyError(), retry_on=(ValueError,)) == "not retried: KeyError is not in retry_on of the job type"
+    project = ErrorRules("the settings", retry_on=("builtins.OSError",))
+    assert explain(KeyError(), project=project) == "not retried: KeyError is not in retry_on of the settings"
+    assert explain(ConnectionError(), project=project) is None
+
+
+def test_an_exception_group_goes_by_its_own_class():
+    group = ExceptionGroup("two", [Refused(), Refused()])
+    assert explain(group, no_retry_on=(Refused,)) is None
+    assert explain(group, no_retry_on=(ExceptionGroup,)) is not None
+
+
+def test_a_class_that_hides_itself_is_classified_all_the_same():
+    assert explain(Odd(), no_retry_on=(Exception,)) is not None
+
+
+@pytest.mark.parametrize(
+    ("retry_on", "no_retry_on"),
+    [
+        (ValueError, ValueError),
+        (ValueError, "builtins.ValueError"),
+        ("builtins.ValueError", [KeyError, ValueError]),
+        ("not_there.Error", "not_there.Error"),
+    ],
+)
+def test_the_same_class_in_both_lists_of_one_place_is_refused(retry_on, no_retry_on):
+    with pytest.raises(ConfigurationError, match="both in retry_on and in no_retry_on"):
+        read_error_rules("the job type", retry_on, no_retry_on)
+
+
+KINDS = st.sampled_from([StolenCard, CardRefused, Refused, Exception, BaseException, ValueError])
+NAMES = st.frozensets(KINDS, max_size=4)
+
+
+@given(st.sampled_from([StolenCard, CardRefused, Refused, ValueError]), NAMES, NAMES, NAMES, NAMES)
+def test_the_first_class_of_the_order_that_is_named_decides(kind, own_yes, own_no, all_yes, all_no):
+    own_no, all_no = own_no - own_yes, all_no - all_yes
+    project = ErrorRules("the settings", tuple(all_yes), tuple(all_no))
+    is_retried = explain(kind(), retry_on=tuple(own_yes), no_retry_on=tuple(own_no), project=project) is None
+
+    named = [each for each in kind.__mro__ if each in own_yes | own_no | all_yes | all_no]
+    if not named:
+        assert is_retried == (not own_yes and not all_yes)
+    elif named[0] in own_yes | own_no:
+        assert is_retried == (named[0] in own_yes)
+    else:
+        assert is_retried == (named[0] in all_yes)

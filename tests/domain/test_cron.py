@@ -1,0 +1,305 @@
+"""Cron expressions: what the dialect takes, what it refuses and how it says so, and which wall times match."""
+
+import pickle
+import threading
+from datetime import datetime, timedelta
+from itertools import pairwise
+
+import pytest
+from hypothesis import assume, given, settings
+from hypothesis import strategies as st
+
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.cron import ALIASES, LONGEST_EXPRESSION, CronExpression, DayRule, parse_cron
+from tests.domain.cron_expressions import expressions
+from tests.domain.cron_walker import Walker
+
+START = datetime(2024, 1, 1)
+
+
+def days_of(expression: str, count: int, start: datetime = START, **options: object) -> list[str]:
+    parsed = parse_cron(expression, **options)
+    found, wall = [], start - timedelta(seconds=1)
+    for _ in range(count):
+        wall = parsed.next_after(wall)
+        found.append(f"{wall:%m-%d}")
+    return found
+
+
+REFUSED = [
+    ("", "cron", "is empty"),
+    ("   ", "cron", "is empty"),
+    ("* * * *", "cron", "has 4 fields; write 5: minute, hour, day of month, month, day of week"),
+    ("* * * * * * *", "cron", "has 7 fields"),
+    ("*/30 * * * * *", "cron", "declare seconds, which come first"),
+    ("@reboot", "cron", "write one of @yearly"),
+    ("@every 5m", "cron", "give the schedule an interval"),
+    ("@daily 5", "cron", "is no alias"),
+    ("0 7 * * *\u00a0", "day of week", "is none of the numbers 0 to 7"),
+    ("0 7 * * *\n", "day of week", "is none of the numbers 0 to 7"),
+    ("60 * * * *", "minute", "60 is out of bounds; use 0 to 59"),
+    ("-1 * * * *", "minute", "is none of the numbers 0 to 59"),
+    ("٣ * * * *", "minute", "is none of the numbers"),
+    ("1.5 * * * *", "minute", "is none of the numbers"),
+    ("? * * * *", "minute", "write *"),
+    ("L * * * *", "minute", "is none of the numbers"),
+    ("5, * * * *", "minute", "an item of the list is empty"),
+    ("*/0 * * * *", "minute", "the step of '*/0' is zero; write 1 or more"),
+    ("5-5/0 * * * *", "minute", "is zero"),
+    ("*/61 * * * *", "minute", "only 0 is left; write 0"),
+    ("5-10/6 * * * *", "minute", "only 5 is left; write 5"),
+    ("59/1 * * * *", "minute", "only 59 is left; write 59"),
+    ("*/x * * * *", "minute", "the step of '*/x' is no whole number"),
+    ("*/ * * * *", "minute", "is no whole number"),
+    ("*/5/5 * * * *", "minute", "is no whole number"),
+    ("*-5 * * * *", "minute", "is none of the numbers"),
+    ("5-10-15 * * * *", "minute", "is none of the numbers"),
+    ("H * * * *", "minute", "give the schedule a jitter"),
+    ("R/15 * * * *", "minute", "give the schedule a jitter"),
+    ("0 24 * * *", "hour", "24 is out of bounds; use 0 to 23"),
+    ("0 22-2 * * *", "hour", "'22-2' runs backwards; write 22-23,0-2"),
+    ("0 23-0 * * *", "hour", "'23-0' runs backwards; write 23,0"),
+    ("0 0 0 * *", "day of month", "0 is out of bounds; use 1 to 31"),
+    ("0 0 32 * *", "day of month", "32 is out of bounds"),
+    ("0 0 LW * *", "day of month", "write L for the last day"),
+    ("0 0 L-3 * *", "day of month", "write L for the last day"),
+    ("0 0 32W * *", "day of month", "32 is out of bounds"),
+    ("0 0 W15 * *", "day of month", "15W for the weekday nearest"),
+    ("0 0 1#2 * *", "day of month", "# is for the day of week"),
+    ("0 0 * 13 *", "month", "13 is out of bounds; use 1 to 12"),
+    ("0 0 * january *", "month", "or of the names jan to dec"),
+    ("0 0 * nov-feb *", "month", "write nov-dec,jan-feb"),
+    ("0 0 * * 8", "day of week", "8 is out of bounds; use 0 to 7"),
+    ("0 0 * * jan", "day of week", "or of the names sun to sat"),
+    ("0 0 * * fri-mon", "day of week", "write fri-sun,mon"),
+    ("0 0 * * 5-1", "day of week", "write 5-7,1"),
+    ("0 0 * * 6-2", "day of week", "write 6-7,1-2"),
+    ("0 0 * * sat-0", "day of week", "write sat-sun"),
+    ("0 0 * * mon#6", "day of week", "write 1 to 5 behind #"),
+    ("0 0 * * mon#0", "day of week", "write 1 to 5 behind #"),
+    ("0 0 * * 5L", "day of week", "write L5 for the last Friday"),
+    ("0 0 * * L", "day of week", "write L5 for the last Friday"),
+    ("0 0 30 2 *", "day of month", "30 never comes in month 2"),
+    ("0 0 31 apr,jun *", "day of month", "31 never comes in month apr,jun"),
+    ("0 0 31 2 mon", "day of month", "31 never comes in month 2"),
+    ("* * * * " + "1," * 300, "cron", "use 500 at most"),
+]  # fmt: skip
+
+
+@pytest.mark.parametrize(("expression", "field", "hint"), REFUSED)
+def test_what_is_not_in_the_dialect_is_refused_with_the_field_and_what_to_write(expression, field, hint):
+    with pytest.raises(InvalidSchedule) as refused:
+        parse_cron(expression)
+
+    assert refused.value.field == field
+    assert hint in refused.value.reason
+
+
+@pytest.mark.parametrize("value", [None, 5, b"* * * * *", ["*"] * 5])
+def test_what_is_no_text_is_refused(value):
+    with pytest.raises(InvalidSchedule, match="is no text"):
+        parse_cron(value)
+
+
+def test_a_date_that_the_rule_both_makes_impossible_is_refused_and_either_would_take_it():
+    with pytest.raises(InvalidSchedule, match="day of month and day of week: 1 and mon#2 never fall on one date"):
+        parse_cron("0 0 1 * mon#2", day_rule="both")
+
+    assert days_of("0 0 1 * mon#2", 3) == ["01-01", "01-08", "02-01"]
+
+
+def test_five_fields_are_refused_where_seconds_were_declared():
+    with pytest.raises(InvalidSchedule, match="put the second first"):
+        parse_cron("0 7 * * *", has_seconds=True)
+    with pytest.raises(InvalidSchedule, match="second: 60 is out of bounds"):
+        parse_cron("60 0 7 * * *", has_seconds=True)
+
+
+def test_an_unknown_day_rule_is_refused():
+    with pytest.raises(InvalidSchedule, match="day_rule: 'or' is unknown; write 'either' or 'both'"):
+        parse_cron("* * * * *", day_rule="or")
+
+
+@pytest.mark.parametrize("alias", ALIASES)
+def test_an_alias_is_what_it_stands_for_in_any_case_and_with_seconds_too(alias):
+    parsed = parse_cron(alias.upper())
+
+    assert parsed.fields == parse_cron(ALIASES[alias]).fields
+    assert parse_cron(alias, has_seconds=True).next_after(START) == parsed.next_after(START)
+
+
+@pytest.mark.parametrize(
+    ("one", "other"),
+    [
+        ("0 7 * * MON-Fri", "0 7 * * 1-5"),
+        ("  0   7\t* *  * ", "0 7 * * *"),
+        ("0 7 ? * ?", "0 7 * * *"),
+        ("0 0 * JAN,feb *", "0 0 * 1,2 *"),
+        ("0 0 * * 0", "0 0 * * 7"),
+        ("0 0 * * sun", "0 0 * * 7"),
+        ("0 0 * * sun-tue", "0 0 * * 0-2"),
+        ("0 0 * * sat-sun", "0 0 * * 6,0"),
+        ("5/15 * * * *", "5,20,35,50 * * * *"),
+        ("10-30/10 * * * *", "10,20,30 * * * *"),
+        ("05 07 * * *", "5 7 * * *"),
+        ("0 0 * * 1/2", "0 0 * * 1,3,5"),
+        ("0 0 * * */2", "0 0 * * 0,2,4,6"),
+        ("0 0 1-31 * mon", "0 0 * * *"),
+        ("0 0 1,L,15W * *", "0 0 15W,L,1 * *"),
+        ("0 0 * * Lfri", "0 0 * * L5"),
+    ],
+)
+def test_two_ways_to_write_the_same_have_the_same_times(one, other):
+    times = []
+    for text in (one, other):
+        parsed, wall = parse_cron(text), START
+        times.append([wall := parsed.next_after(wall) for _ in range(40)])
+
+    assert times[0] == times[1]
+
+
+@pytest.mark.parametrize(
+    ("expression", "days"),
+    [
+        ("0 0 L * *", ["01-31", "02-29", "03-31", "04-30"]),
+        ("0 0 15,L * *", ["01-15", "01-31", "02-15", "02-29"]),
+        ("0 0 15W * *", ["01-15", "02-15", "03-15", "04-15", "05-15", "06-14", "07-15"]),
+        ("0 0 1W * *", ["01-01", "02-01", "03-01", "04-01", "05-01", "06-03", "07-01"]),
+        ("0 0 31W * *", ["01-31", "02-29", "03-29", "04-30", "05-31", "06-28"]),
+        ("0 0 1,15W * *", ["01-01", "01-15", "02-01", "02-15", "03-01"]),
+        ("0 0 * * mon#2", ["01-08", "02-12", "03-11"]),
+        ("0 0 * * fri#5", ["03-29", "05-31", "08-30"]),
+        ("0 0 * * L5", ["01-26", "02-23", "03-29"]),
+        ("0 0 * * mon#1,L5", ["01-01", "01-26", "02-05", "02-23"]),
+        ("0 0 * * sat,mon#1", ["01-01", "01-06", "01-13", "01-20", "01-27", "02-03", "02-05"]),
+        ("0 0 13 * fri", ["01-05", "01-12", "01-13", "01-19"]),
+        ("0 0 L * L5", ["01-26", "01-31", "02-23", "02-29"]),
+        ("0 0 31 * *", ["01-31", "03-31", "05-31", "07-31"]),
+        ("0 0 30,31 2,3 *", ["03-30", "03-31", "03-30"]),
+    ],
+)
+def test_letters_of_the_days_mean_what_the_page_says(expression, days):
+    assert days_of(expression, len(days)) == days
+
+
+@pytest.mark.parametrize(
+    ("expression", "days"),
+    [
+        ("0 0 13 * fri", ["09-13", "12-13"]),
+        ("0 0 L * fri", ["05-31"]),
+        ("0 0 15W * mon-wed", ["01-15", "04-15", "05-15", "07-15"]),
+        ("0 0 29 2 thu", ["02-29"]),
+        ("0 0 1-7,L * mon#1,L5", ["01-01", "02-05", "03-04", "04-01", "05-06", "05-31"]),
+        ("0 0 */2 * mon", ["01-01", "01-15", "01-29", "02-05"]),
+    ],
+)
+def test_with_the_rule_both_a_day_must_fit_both_fields(expression, days):
+    assert days_of(expression, len(days), day_rule=DayRule.BOTH) == days
+
+
+@pytest.mark.parametrize(
+    ("hour", "is_elapsed"),
+    [
+        ("*", True),
+        ("*/2", True),
+        ("*/6", True),
+        ("0-23", False),
+        ("0-23/2", False),
+        ("*/6,3", False),
+        ("0,6,12,18", False),
+        ("7", False),
+    ],
+)
+def test_an_hour_of_a_star_or_its_step_runs_on_elapsed_time_and_no_other(hour, is_elapsed):
+    assert parse_cron(f"0 {hour} * * *").runs_on_elapsed_time is is_elapsed
+
+
+def test_the_rarest_dates_are_found_in_both_directions():
+    leap_monday = parse_cron("0 0 29 2 mon", day_rule="both")
+
+    assert leap_monday.next_after(datetime(2072, 3, 1)) == datetime(2112, 2, 29)
+    assert leap_monday.previous_before(datetime(2112, 2, 29)) == datetime(2072, 2, 29)
+
+
+def test_where_the_calendar_ends_there_is_nothing_more():
+    daily = parse_cron("0 7 * * *")
+
+    assert daily.next_after(datetime(9999, 12, 31, 12)) is None
+    assert daily.previous_before(datetime(1, 1, 1, 6)) is None
+
+
+@settings(max_examples=40, deadline=None)
+@given(expression=expressions, rule=st.sampled_from(["either", "both"]), day=st.integers(0, 20_000))
+def test_wall_times_forward_and_backward_are_those_of_the_walker(expression, rule, day):
+    try:
+        parsed = parse_cron(expression, day_rule=rule)
+    except InvalidSchedule as error:
+        assume("never" not in error.reason)
+        raise
+    first = datetime(1980, 1, 1) + timedelta(days=day)
+    walker = Walker(expression, "UTC", day_rule=rule)
+    dates = [each for each in (first + timedelta(days=number) for number in range(60)) if walker.has_day(each.date())]
+    expected = [each + time for each in dates for time in walker.times][:50]
+
+    wall, forward = first - timedelta(seconds=1), []
+    for _ in expected:
+        wall = parsed.next_after(wall)
+        forward.append(wall)
+    assert forward == expected
+    assert all(parsed.previous_before(later) == earlier for earlier, later in pairwise(expected))
+    assert all(parsed.matches(each) for each in expected[:5])
+
+
+TEXTS = st.one_of(st.text(max_size=30), st.text(alphabet="0123456789*/-,LW#?@ monfri", max_size=30))
+
+
+def read(text: str) -> CronExpression | InvalidSchedule:
+    try:
+        return parse_cron(text)
+    except InvalidSchedule as error:
+        return error
+
+
+@settings(max_examples=300, deadline=None)
+@given(text=TEXTS)
+def test_u5_any_text_is_an_expression_with_a_next_time_or_the_documented_error(text):
+    answer = read(text)
+
+    if isinstance(answer, InvalidSchedule):
+        assert str(answer) == f"{answer.field}: {answer.reason}"
+    else:
+        assert answer.previous_before(START) < START < answer.next_after(START)
+
+
+def test_threads_may_share_an_expression():
+    parsed = parse_cron("*/7 3,4 * * mon#2,L5")
+    expected = parsed.next_after(START)
+    wrong, go = [], threading.Barrier(4)
+
+    def ask(offset: int) -> None:
+        go.wait()
+        for number in range(300):
+            parsed.previous_before(START + timedelta(days=number * offset))
+            if parsed.next_after(START) != expected:
+                wrong.append(number)
+
+    threads = [threading.Thread(target=ask, args=(offset,)) for offset in range(1, 5)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join()
+    assert wrong == []
+
+
+def test_an_expression_survives_the_way_to_another_process():
+    parsed = parse_cron("0 7 * * mon-fri")
+
+    assert pickle.loads(pickle.dumps(parsed)) == parsed
+    assert pickle.loads(pickle.dumps(parsed)).next_after(START) == parsed.next_after(START)
+
+
+def test_the_longest_expression_is_taken():
+    every_minute = ",".join(map(str, range(60)))
+
+    assert len(f"{every_minute} * * * *") < LONGEST_EXPRESSION
+    assert parse_cron(f"{every_minute} * * * *").next_after(START) == START + timedelta(minutes=1)

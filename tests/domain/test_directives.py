@@ -1,0 +1,128 @@
+"""What a handler decides by Retry, Snooze, Cancel and Discard, and which errors make a dead letter at once."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
+from django_pgbroker.domain.failures.backoff import Constant
+from django_pgbroker.domain.failures.classification import ErrorRules
+from django_pgbroker.domain.failures.retry_by_error import ByError
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.stops import Stop, StopKind
+from django_pgbroker.domain.verdicts import judge_error, judge_stop
+from tests.worker.claims import make_claim
+
+HALF_A_MINUTE = Constant(30, jitter=0)
+
+
+def judge(error, policy=HALF_A_MINUTE, *, no_retry_on=(), most_snoozes=None, **columns):
+    rules = (ErrorRules("the job type", (), no_retry_on), ErrorRules("the settings"))
+    claim = make_claim(**columns)
+    return judge_error(claim, error, 500, policy, lambda: 0.5, rules=rules, most_snoozes=most_snoozes)
+
+
+def raised(error, cause):
+    try:
+        try:
+            raise cause
+        except type(cause) as caught:
+            raise error from caught
+    except type(error) as again:
+        return again
+
+
+def test_a_discard_is_a_dead_letter_at_once_with_its_error():
+    verdict = judge(Discard("the account is closed"))
+    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
+    assert verdict.reason == verdict.error.message == "the account is closed"
+    assert judge(Discard()).reason == "discarded by its handler"
+
+
+@pytest.mark.parametrize("directive", [Discard("closed"), Retry(5)])
+def test_a_failure_that_was_raised_from_an_error_keeps_the_traceback_of_that_error(directive):
+    verdict = judge(raised(directive, KeyError("the cause")))
+    assert "KeyError: 'the cause'" in verdict.error.traceback
+    assert type(directive).__name__ in verdict.error.traceback
+
+
+def test_a_retry_may_wait_a_timedelta_and_is_a_failure():
+    verdict = judge(Retry(timedelta(minutes=2), "busy"))
+    assert (verdict.outcome, verdict.delay_seconds, verdict.reason) == (Outcome.FAILED, 120, "busy")
+
+
+def test_a_retry_without_a_wait_asks_the_policy_about_the_error_it_was_raised_from():
+    policy = ByError({KeyError: Constant(7, jitter=0)}, default=HALF_A_MINUTE)
+    assert judge(raised(Retry(), KeyError()), policy).delay_seconds == 7
+    assert judge(Retry(), policy).delay_seconds == 30
+
+
+class Throttled(Exception):
+    retry_after = 100
+
+
+def test_a_request_to_wait_is_kept_with_jitter_above_it_and_also_through_a_retry():
+    assert judge(Throttled()).delay_seconds == pytest.approx(105)
+    assert judge(raised(Retry(), Throttled())).delay_seconds == pytest.approx(105)
+    assert judge(raised(Retry(5), Throttled())).delay_seconds == 5
+
+
+def test_a_snooze_may_wait_until_an_aware_moment_and_a_second_if_that_has_passed():
+    later = judge(Snooze(until=datetime.now(UTC) + timedelta(hours=1)))
+    assert later.delay_seconds == pytest.approx(3600, abs=60)
+    assert judge(Snooze(until=datetime(2000, 1, 1, tzinfo=UTC))).delay_seconds == 1
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda: Snooze(until=datetime(2100, 1, 1)),
+        lambda: Snooze(until="2100-01-01"),
+        lambda: Snooze(5, until=datetime.now(UTC)),
+        Snooze,
+    ],
+)
+def test_a_snooze_without_one_clear_moment_is_an_error_in_the_handler(make):
+    with pytest.raises(ValueError, match="give"):
+        make()
+
+
+def test_one_more_snooze_than_allowed_is_a_dead_letter():
+    assert judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=1).next_state is JobState.SCHEDULED
+    verdict = judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
+    assert (verdict.outcome, verdict.next_state) == (Outcome.SNOOZED, JobState.DEAD)
+    assert verdict.reason == "snoozed 3 times, 2 allowed; not yet"
+    assert judge(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason == "snoozed 10,001 times, 10,000 allowed"
+
+
+def test_an_error_that_is_not_retried_is_a_dead_letter_whatever_attempts_are_left():
+    verdict = judge(KeyError("no"), no_retry_on=(LookupError,))
+    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
+    assert verdict.reason == "not retried: KeyError is a LookupError, which is in no_retry_on of the job type"
+    assert verdict.error.error_class == "builtins.KeyError"
+
+
+@pytest.mark.parametrize(
+    ("directive", "state"), [(Retry(5), "SCHEDULED"), (Snooze(5), "SCHEDULED"), (Cancel(), "CANCELLED")]
+)
+def test_a_directive_is_obeyed_whatever_the_words_say_of_exceptions(directive, state):
+    assert judge(directive, no_retry_on=(Exception,)).next_state is JobState[state]
+
+
+def test_a_time_out_is_no_error_of_the_handler_but_a_timeout_error_that_it_raises_is():
+    stop = Stop(StopKind.TIMED_OUT, "longer than 5 s")
+    assert judge_stop(make_claim(), stop, 500, HALF_A_MINUTE, error=TimeoutError()).next_state is JobState.SCHEDULED
+    assert judge(TimeoutError(), no_retry_on=(TimeoutError,)).next_state is JobState.DEAD
+
+
+def test_a_time_out_whose_policy_breaks_waits_and_says_so():
+    stop = Stop(StopKind.TIMED_OUT, "longer than 5 s")
+    broken = Broken()
+    verdict = judge_stop(make_claim(), stop, 500, broken, choose=lambda: 0.5)
+    assert verdict.delay_seconds == 0.5
+    assert verdict.reason == "longer than 5 s; the retry policy failed (ZeroDivisionError); waits as by Exponential()"
+
+
+class Broken:
+    def delay_seconds(self, attempt, random):
+        raise ZeroDivisionError

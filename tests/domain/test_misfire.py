@@ -1,0 +1,241 @@
+"""Misfires: which missed occurrences run, what is told of the others, and that no outage makes a burst."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.misfire import MOST_DUE, Due, MisfirePolicy, MisfireRule, Missed, decide
+from django_pgbroker.domain.schedules.recurrence import Recurrence
+
+HOURLY = Recurrence(cron="0 * * * *", zone="UTC")
+EVERY_SECOND = Recurrence(cron="* * * * * *", has_seconds=True, zone="UTC")
+GRACE = timedelta(minutes=5)
+
+
+def at(text: str) -> datetime:
+    return datetime.fromisoformat(text)
+
+
+def hours(decision) -> list[int]:
+    return [each.scheduled_for.hour for each in decision.due]
+
+
+def after_outage(policy: str, now: str = "2026-05-05T13:30Z", **options):
+    """The hourly schedule, last looked at when 10:00 was next."""
+    rule = MisfireRule(MisfirePolicy(policy), grace=GRACE, **options)
+    return decide(HOURLY, rule, at("2026-05-05T10:00Z"), at(now))
+
+
+@pytest.mark.parametrize("policy", MisfirePolicy)
+def test_an_occurrence_within_its_grace_runs_under_every_policy_and_nothing_is_told(policy):
+    decision = after_outage(policy, now="2026-05-05T10:05:00Z")
+
+    assert decision[:3] == ((Due(at("2026-05-05T10:00Z")),), None, at("2026-05-05T11:00Z"))
+
+
+@pytest.mark.parametrize("policy", MisfirePolicy)
+def test_nothing_is_due_before_its_time(policy):
+    decision = after_outage(policy, now="2026-05-05T09:59:59.999999Z")
+
+    assert decision[:3] == ((), None, at("2026-05-05T10:00Z"))
+
+
+def test_skip_runs_nothing_that_was_missed_and_says_what_it_was():
+    decision = after_outage("skip")
+
+    missed = Missed(4, True, at("2026-05-05T10:00Z"), at("2026-05-05T13:00Z"))
+    assert decision[:3] == ((), missed, at("2026-05-05T14:00Z"))
+
+
+def test_skip_still_runs_what_is_on_time():
+    decision = after_outage("skip", now="2026-05-05T13:03Z")
+
+    assert hours(decision) == [13]
+    assert decision.dropped == Missed(3, True, at("2026-05-05T10:00Z"), at("2026-05-05T12:00Z"))
+
+
+def test_run_once_runs_the_last_that_was_missed_and_tells_it_of_all():
+    decision = after_outage("run_once")
+
+    missed = Missed(4, True, at("2026-05-05T10:00Z"), at("2026-05-05T13:00Z"))
+    assert decision[:3] == ((Due(at("2026-05-05T13:00Z"), True, missed),), None, at("2026-05-05T14:00Z"))
+
+
+def test_run_once_lets_a_run_that_is_on_time_stand_for_what_was_missed():
+    decision = after_outage("run_once", now="2026-05-05T13:03Z")
+
+    missed = Missed(3, True, at("2026-05-05T10:00Z"), at("2026-05-05T12:00Z"))
+    assert decision.due == (Due(at("2026-05-05T13:00Z"), False, missed),)
+    assert decision.dropped is None
+
+
+def test_catch_up_runs_the_latest_up_to_its_count_in_order_and_says_what_it_left():
+    decision = after_outage("catch_up", count=2)
+
+    assert decision.due == (Due(at("2026-05-05T12:00Z"), True), Due(at("2026-05-05T13:00Z"), True))
+    assert decision.dropped == Missed(2, True, at("2026-05-05T10:00Z"), at("2026-05-05T11:00Z"))
+    assert decision.next_run_at == at("2026-05-05T14:00Z")
+
+
+def test_catch_up_runs_nothing_that_is_older_than_its_window():
+    decision = after_outage("catch_up", window=timedelta(hours=2))
+
+    assert hours(decision) == [12, 13]
+    assert decision.dropped == Missed(2, True, at("2026-05-05T10:00Z"), at("2026-05-05T11:00Z"))
+
+
+def test_catch_up_with_room_for_all_leaves_nothing():
+    decision = after_outage("catch_up", now="2026-05-05T13:03Z")
+
+    assert [(each.scheduled_for.hour, each.is_missed) for each in decision.due] == [
+        (10, True), (11, True), (12, True), (13, False),
+    ]  # fmt: skip
+    assert decision.dropped is None
+
+
+def test_catch_up_with_a_window_shorter_than_the_age_of_all_leaves_all():
+    decision = after_outage("catch_up", window=timedelta(minutes=6))
+
+    assert decision.due == ()
+    assert decision.dropped == Missed(4, True, at("2026-05-05T10:00Z"), at("2026-05-05T13:00Z"))
+
+
+@pytest.mark.parametrize("policy", MisfirePolicy)
+@pytest.mark.parametrize(
+    "recurrence",
+    [EVERY_SECOND, Recurrence(every=timedelta(seconds=1), zone="UTC")],
+    ids=["cron", "interval"],
+)  # fmt: skip
+def test_ten_years_of_outage_of_an_every_second_schedule_end_in_a_bounded_decision(policy, recurrence):
+    now = at("2026-05-05T10:00:00Z")
+    rule = MisfireRule(policy, grace=timedelta(seconds=1), count=1000, window=timedelta(days=366))
+
+    decision = decide(recurrence, rule, at("2016-05-05T10:00:00Z"), now)
+
+    expected = MOST_DUE if policy is MisfirePolicy.CATCH_UP else 2
+    assert len(decision.due) == expected
+    missed = decision.dropped or decision.due[0].missed
+    assert missed.first == at("2016-05-05T10:00:00Z")
+    left = now - timedelta(seconds=1001 if policy is MisfirePolicy.CATCH_UP else 1)
+    seconds = int((left - missed.first).total_seconds())
+    assert (missed.count, missed.is_exact) == ((1000, False) if recurrence is EVERY_SECOND else (seconds, True))
+    assert decision.next_run_at <= now + timedelta(seconds=1)
+
+
+def test_a_long_catch_up_goes_on_where_the_last_decision_ended_until_all_are_made():
+    rule = MisfireRule(MisfirePolicy.CATCH_UP, grace=timedelta(seconds=1), count=250)
+    now, next_run_at = at("2026-05-05T10:00:00Z"), at("2026-05-05T09:00:00Z")
+
+    made, dropped = [], []
+    while next_run_at <= now:
+        decision = decide(EVERY_SECOND, rule, next_run_at, now)
+        assert 0 < len(decision.due) <= MOST_DUE
+        made += [each.scheduled_for for each in decision.due]
+        dropped += [decision.dropped] if decision.dropped else []
+        next_run_at = decision.next_run_at
+
+    # 250 that were missed, and the two that are not older than their grace
+    assert made == [now - timedelta(seconds=number) for number in range(251, -1, -1)]
+    assert [each.last for each in dropped] == [now - timedelta(seconds=252)]
+
+
+def test_a_schedule_that_has_ended_makes_its_last_and_has_no_next():
+    ending = Recurrence(cron="0 * * * *", zone="UTC", end=at("2026-05-05T11:30Z"))
+
+    decision = decide(ending, MisfireRule(grace=GRACE), at("2026-05-05T10:00Z"), at("2026-05-06T00:00Z"))
+
+    assert [each.scheduled_for for each in decision.due] == [at("2026-05-05T11:00Z")]
+    assert decision.due[0].missed == Missed(2, True, at("2026-05-05T10:00Z"), at("2026-05-05T11:00Z"))
+    assert decision.next_run_at is None
+
+
+def test_a_time_that_is_no_occurrence_any_more_is_not_made():
+    changed = Recurrence(cron="30 * * * *", zone="UTC")
+
+    decision = decide(changed, MisfireRule(grace=GRACE), at("2026-05-05T10:00Z"), at("2026-05-05T10:02Z"))
+
+    assert decision[:3] == ((), None, at("2026-05-05T10:30Z"))
+
+
+MOMENTS = st.datetimes(datetime(2026, 3, 20), datetime(2026, 4, 10), timezones=st.just(UTC))
+RULES = st.builds(
+    MisfireRule,
+    policy=st.sampled_from(MisfirePolicy),
+    grace=st.timedeltas(timedelta(seconds=1), timedelta(hours=3)),
+    count=st.integers(1, 20),
+    window=st.timedeltas(timedelta(seconds=1), timedelta(days=5)),
+)
+
+
+@settings(max_examples=100, deadline=None)
+@given(
+    expression=st.sampled_from(["*/20 * * * *", "0 7 * * *", "30 2 * * *", "0 0 * * mon"]),
+    rule=RULES,
+    since=MOMENTS,
+    outage=st.timedeltas(timedelta(0), timedelta(days=9)),
+)
+def test_every_occurrence_is_made_or_told_exactly_once(expression, rule, since, outage):
+    recurrence = Recurrence(cron=expression, zone="Europe/Berlin")
+    next_run_at = recurrence.next_after(since)
+    now = next_run_at + outage
+    owed = recurrence.list_between(next_run_at, now + timedelta(microseconds=1))
+
+    accounted: list[datetime] = []
+    looked_at = next_run_at
+    while looked_at <= now:
+        decision = decide(recurrence, rule, looked_at, now)
+        for each in decision.due:
+            assert each.is_missed is (each.scheduled_for < now - rule.grace)
+            told = each.missed
+            if told is not None:
+                span = recurrence.list_between(told.first, told.last + timedelta(microseconds=1))
+                assert len(span) == told.count
+                accounted += [slot for slot in span if slot != each.scheduled_for]
+            accounted.append(each.scheduled_for)
+        if decision.dropped is not None:
+            span = recurrence.list_between(decision.dropped.first, decision.dropped.last + timedelta(microseconds=1))
+            assert len(span) == decision.dropped.count
+            assert all(slot < now - rule.grace for slot in span)
+            accounted += span
+        assert decision.next_run_at > looked_at
+        looked_at = decision.next_run_at
+
+    assert sorted(accounted) == owed
+    assert looked_at == recurrence.next_after(now)
+
+
+@pytest.mark.parametrize(
+    ("missed", "words"),
+    [
+        (Missed(1, True, at("2026-05-05T10:00Z"), at("2026-05-05T10:00Z")),
+         "1 occurrence was missed, at 2026-05-05 10:00:00 UTC"),
+        (Missed(3, True, at("2026-05-05T10:00Z"), at("2026-05-05T12:00Z")),
+         "3 occurrences were missed, from 2026-05-05 10:00:00 to 2026-05-05 12:00:00 UTC"),
+        (Missed(1000, False, at("2025-05-05T10:00Z"), at("2026-05-05T12:00Z")),
+         "at least 1000 occurrences were missed, from 2025-05-05 10:00:00 to 2026-05-05 12:00:00 UTC"),
+    ],
+)  # fmt: skip
+def test_what_was_missed_is_told_in_words(missed, words):
+    assert str(missed) == words
+
+
+@pytest.mark.parametrize(
+    ("options", "field"),
+    [
+        ({"policy": "twice"}, "misfire"),
+        ({"grace": timedelta(0)}, "grace"),
+        ({"grace": 60}, "grace"),
+        ({"window": timedelta(days=400)}, "window"),
+        ({"count": 0}, "count"),
+        ({"count": True}, "count"),
+        ({"count": 1001}, "count"),
+    ],
+)
+def test_numbers_out_of_bounds_are_refused_by_name(options, field):
+    with pytest.raises(InvalidSchedule) as refused:
+        MisfireRule(**options)
+
+    assert refused.value.field == field

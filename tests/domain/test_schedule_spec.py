@@ -1,0 +1,280 @@
+"""Definitions of schedules: what is written is read back the same, and whatever is wrong is told by its name."""
+
+import json
+import string
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.group_template import MOST_JOBS, GroupTemplate
+from django_pgbroker.domain.schedules.job_plan import JobPlan
+from django_pgbroker.domain.schedules.misfire import MisfirePolicy
+from django_pgbroker.domain.schedules.overlap import Overlap
+from django_pgbroker.domain.schedules.schedule_spec import WORDS, read_schedule, read_stored
+from django_pgbroker.domain.workflows.completion import at_least, share
+
+BASE = {"job": "shop.report", "cron": "0 7 * * mon-fri", "tz": "Europe/Berlin"}
+INSTANT = datetime(2026, 5, 5, 12, tzinfo=UTC)
+
+names = st.text(string.ascii_lowercase, min_size=1, max_size=8)
+spans = st.integers(1, 86_400)
+MEMBER_WORDS = st.sampled_from(["job", "arguments", "depends_on", "on_failure", "timeout"])
+# a negative zero would not come back as one, and is refused
+FLOATS = st.floats(allow_nan=False, allow_infinity=False).map(lambda number: number + 0.0)
+values = st.recursive(
+    st.none() | st.booleans() | st.integers(-(2**70), 2**70) | FLOATS
+    | st.text(st.characters(exclude_categories=["Cs"], exclude_characters="\0")),
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(names, inner, max_size=3),
+    max_leaves=6,
+)  # fmt: skip
+jobs = st.fixed_dictionaries(
+    {"job": names.map("shop.{}".format)},
+    optional={
+        "arguments": st.dictionaries(names, values, max_size=3), "queue": names,
+        "priority": st.integers(-100, 100) | names,
+        "max_attempts": st.integers(1, 1000), "timeout": spans, "expires": spans.map(lambda n: n + 86_400),
+        "deadline": spans.map(lambda n: timedelta(seconds=n + 86_400)),
+    },
+)  # fmt: skip
+instants = st.datetimes(datetime(2000, 1, 1), datetime(2090, 1, 1), timezones=st.just(UTC))
+
+
+@st.composite
+def groups(draw):
+    members = draw(st.dictionaries(names, jobs, min_size=1, max_size=5))
+    order = list(members)
+    for position, name in enumerate(order):
+        if position:
+            members[name]["depends_on"] = draw(st.lists(st.sampled_from(order[:position]), max_size=3))
+            members[name]["on_failure"] = draw(st.sampled_from(["cancel", "release", "hold"]))
+    template = {"jobs": dict(draw(st.permutations(list(members.items()))))}
+    template["completion"] = draw(
+        st.sampled_from(["all", "any", "all_finished", at_least(3), share(0.5), {"at_least": 2}, {"share": 0.1}])
+    )
+    for name in ("on_completed", "on_failed", "on_ended"):
+        if draw(st.booleans()):
+            template[name] = draw(jobs)
+    return template
+
+
+@st.composite
+def definitions(draw):
+    given = draw(jobs) if draw(st.booleans()) else {"run_group": draw(groups())}
+    given |= draw(
+        st.sampled_from([
+            {"cron": "0 7 * * mon-fri"}, {"cron": "*/5 * * * * *", "has_seconds": True}, {"cron": "@daily"},
+            {"every": 90}, {"every": timedelta(hours=6), "anchor": INSTANT},
+            {"cron": "0 0 13 * fri", "day_rule": "both"},
+        ])
+    )  # fmt: skip
+    given |= draw(
+        st.fixed_dictionaries(
+            {"tz": st.sampled_from(["UTC", "Europe/Berlin", "Australia/Lord_Howe"])},
+            optional={
+                "missing": st.sampled_from(["skip", "next_valid"]),
+                "repeated": st.sampled_from(["first", "second", "both"]),
+                "start": instants, "jitter": st.integers(0, 86_400), "misfire": st.sampled_from(list(MisfirePolicy)),
+                "grace": spans, "catch_up_count": st.integers(1, 1000), "catch_up_window": spans,
+                "overlap": st.sampled_from(list(Overlap)),
+            },
+        )
+    )  # fmt: skip
+    return given
+
+
+def as_the_table_has_it(written):
+    """jsonb keeps no order of keys."""
+    return json.dumps(written, sort_keys=True)
+
+
+@given(definitions())
+def test_what_is_written_is_read_back_the_same(given):
+    spec = read_schedule(given)
+    written = spec.as_json()
+    assert read_schedule(written) == spec
+    assert read_stored(json.dumps(written)) == spec
+    assert read_stored(as_the_table_has_it(written)) == spec
+    assert read_schedule(written).as_json() == written
+    assert set(written) <= set(WORDS)
+
+
+odd = (
+    values
+    | st.sampled_from([
+        float("nan"), float("inf"), 10**400, -1, 0, True, b"bytes", object(), datetime(2026, 1, 1), INSTANT, "x\0y",
+        "\udcff", {1: 2}, {"jobs": {}}, {"jobs": {"a": {"job": "x"}}}, {"at_least": 10**400}, {"share": float("nan")},
+        timedelta.max, timedelta.min, timedelta(microseconds=1), "9" * 5000, set(), [[[]]], "* * * * *", "UTC",
+    ])
+)  # fmt: skip
+words = st.sampled_from(WORDS) | names | st.integers() | st.none()
+
+
+@given(st.dictionaries(words, odd, max_size=8))
+def test_hostile_definitions_are_refused_by_the_one_error(given):
+    refused_or_read(given)
+
+
+@given(st.dictionaries(st.sampled_from(WORDS), odd, max_size=3))
+def test_a_good_definition_with_hostile_words_is_refused_by_the_one_error_or_can_be_stored(given):
+    refused_or_read(BASE | given)
+
+
+@given(
+    st.dictionaries(st.sampled_from(["jobs", "completion", "on_completed", "on_failed", "on_ended", "x"]), odd)
+    | st.dictionaries(
+        st.just("jobs"),
+        st.dictionaries(
+            names | st.integers() | st.just("\udcff"),
+            odd | st.dictionaries(MEMBER_WORDS, odd | names),
+        ),
+    )
+)  # fmt: skip
+def test_hostile_templates_are_refused_by_the_one_error_or_can_be_stored(template):
+    refused_or_read({"run_group": template, "cron": "@daily", "tz": "UTC"})
+
+
+def refused_or_read(given):
+    try:
+        spec = read_schedule(given)
+    except InvalidSchedule as error:
+        str(error).encode("utf-8", "backslashreplace")
+        assert error.field  # noqa: PT017 - it may be refused, and then it names the word
+        return
+    stored = json.dumps(spec.as_json(), allow_nan=False)
+    stored.encode()
+    assert "\\u0000" not in stored
+    assert read_stored(stored) == spec
+
+
+@given(values)
+def test_whatever_the_table_has_is_read_or_refused_by_the_one_error(value):
+    try:
+        read_stored(json.dumps(value))
+    except InvalidSchedule:
+        return
+    raise AssertionError("no such value is a schedule")
+
+
+@pytest.mark.parametrize(
+    ("changes", "field", "said"),
+    [
+        ({"tz": None}, "tz", "Europe/Berlin"),
+        ({"tz": "EST"}, "tz", "America"),
+        ({"cron": None}, "cron, every, at", "exactly one"),
+        ({"every": 60}, "cron, every, at", "exactly one"),
+        ({"crno": "* * * * *"}, "crno", "cron"),
+        ({"job": None}, "job", "job is missing"),
+        ({"job": "pgbroker.change_jobs"}, "job", "the broker's own"),
+        ({"run_group": {"jobs": {"a": {"job": "x"}}}}, "job", "run_group"),
+        ({"arguments": {"a": object()}}, "arguments", "arguments"),
+        ({"arguments": [1]}, "job", "mapping"),
+        ({"priority": 101}, "job", "100"),
+        ({"priority": "no such\0level"}, "job", "priority"),
+        ({"max_attempts": 0}, "job", "max_attempts"),
+        ({"timeout": 1.5}, "job", "timeout"),
+        ({"overlap": "wait"}, "overlap", "queue_behind"),
+        ({"misfire": "ignore"}, "misfire", "run_once"),
+        ({"grace": 0}, "grace", "0:00:01"),
+        ({"grace": "1h"}, "grace", "seconds"),
+        ({"grace": 1.5}, "grace", "whole"),
+        ({"catch_up_count": 0}, "catch_up_count", "1000"),
+        ({"catch_up_window": timedelta(days=400)}, "catch_up_window", "366"),
+        ({"start": "2026-05-05T12:00:00"}, "start", "zone"),
+        ({"start": "tomorrow"}, "start", "2026-05-05"),
+        ({"start": INSTANT, "end": INSTANT}, "end", "after"),
+        ({"has_seconds": "yes"}, "has_seconds", "True nor False"),
+        ({"jitter": 100, "expires": 100}, "expires", "jitter"),
+        ({"jitter": 100, "deadline": 60}, "deadline", "jitter"),
+    ],
+)
+def test_what_is_wrong_is_told_by_its_word_with_what_to_write(changes, field, said):
+    with pytest.raises(InvalidSchedule) as caught:
+        read_schedule(BASE | changes)
+    assert caught.value.field == field
+    assert said in str(caught.value)
+
+
+def group(**changes):
+    jobs = {"a": {"job": "x"}, "b": {"job": "y", "depends_on": "a"}}
+    return {"run_group": {"jobs": jobs, **changes}, "cron": "@daily", "tz": "UTC"}
+
+
+@pytest.mark.parametrize(
+    ("template", "said"),
+    [
+        ({"jobs": {}}, "no jobs"),
+        ({"jobs": {"a": {"job": "x", "depends_on": "b"}}}, "none of its jobs"),
+        ({"jobs": {"a": {"job": "x", "depends_on": "a"}}}, "circle"),
+        (
+            {"jobs": {"a": {"job": "x", "depends_on": "b"}, "b": {"job": "x", "depends_on": ["a"]}}},
+            "circle",
+        ),
+        ({"jobs": {"a": {"job": "x", "on_failure": "explode"}}}, "on_failure"),
+        ({"jobs": {"a": {"job": "x", "cron": "@daily"}}}, "'cron' is unknown"),
+        ({"jobs": {"a": {}}}, "job is missing"),
+        ({"jobs": {"": {"job": "x"}}}, "the name of a job"),
+        ({"jobs": {str(n): {"job": "x"} for n in range(MOST_JOBS + 1)}}, "201 jobs"),
+        ({"completion": {"at_least": -1}}, "at_least"),
+        ({"completion": {"at_least": float("inf")}}, "at_least"),
+        ({"completion": {"share": 7}}, "share"),
+        ({"completion": {"share": 0.5, "at_least": 1}}, "completion"),
+        ({"completion": "most"}, "completion"),
+        ({"on_ended": {"job": "x", "depends_on": "a"}}, "'depends_on' is unknown"),
+        ({"on_completed": "x"}, "mapping"),
+    ],
+)
+def test_what_is_wrong_with_a_template_is_told(template, said):
+    with pytest.raises(InvalidSchedule) as caught:
+        read_schedule(group(**template))
+    assert caught.value.field == "run_group"
+    assert said in str(caught.value)
+
+
+def test_members_that_start_too_late_for_their_own_limit_are_refused_too():
+    with pytest.raises(InvalidSchedule, match="jitter"):
+        read_schedule(group(jobs={"a": {"job": "x", "expires": 60}}) | {"jitter": 60})
+
+
+def test_a_template_puts_each_job_behind_those_it_waits_for():
+    jobs = {"c": {"job": "x", "depends_on": ["b", "b"]}, "b": {"job": "x", "depends_on": "a"}, "a": {"job": "x"}}
+    target = read_schedule(group(jobs=jobs)).target
+    assert isinstance(target, GroupTemplate)
+    assert [(each.name, each.depends_on) for each in target.jobs] == [("a", ()), ("b", ("a",)), ("c", ("b",))]
+
+
+def test_defaults_are_written_out_so_that_a_later_release_changes_no_schedule():
+    assert read_schedule(BASE).as_json() == {
+        "job": "shop.report", "cron": "0 7 * * mon-fri", "tz": "Europe/Berlin", "has_seconds": False,
+        "day_rule": "either", "missing": "next_valid", "repeated": "first", "jitter": 0, "misfire": "run_once",
+        "grace": 60, "catch_up_count": 10, "catch_up_window": 86400, "overlap": "allow",
+    }  # fmt: skip
+
+
+def test_an_option_that_is_left_out_is_left_to_the_job_type():
+    target = read_schedule(BASE).target
+    assert isinstance(target, JobPlan)
+    assert target.options(tenant="acme").queue is None
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        {"arguments": {10**5000: 1}},
+        {10**5000: 1},
+        {"\udc00": 1},
+        {"x" * 5000: 1},
+        {"job": None, "run_group": {"jobs": {10**5000: {"job": "a.b"}}}},
+        {"job": None, "run_group": {"jobs": {"\udc00": {"job": "a.b"}}}},
+        {"job": None, "run_group": {"jobs": {"a": {"job": "a.b", "x" * 5000: 1}}}},
+        {"job": None, "run_group": {"jobs": {"a": {"job": "a.b", "depends_on": ["\udc00" * 5000]}}}},
+    ],
+)
+def test_what_cannot_be_shown_is_told_in_a_line_that_can(words):
+    with pytest.raises(InvalidSchedule) as refused:
+        read_schedule({"job": "a.b", "cron": "0 7 * * *", "tz": "UTC", **words})
+
+    str(refused.value).encode()
+    assert len(str(refused.value)) < 500

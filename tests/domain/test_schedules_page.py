@@ -1,0 +1,149 @@
+"""docs/reference/schedules.md says what is so: its examples are read from the page and tried."""
+
+import re
+from datetime import datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.cron import ALIASES, DayRule, parse_cron
+from django_pgbroker.domain.schedules.cron_words import describe_cron
+from django_pgbroker.domain.schedules.group_template import read_template
+from django_pgbroker.domain.schedules.misfire import MOST_DUE, MisfirePolicy, MisfireRule, Missed, decide
+from django_pgbroker.domain.schedules.recurrence import Recurrence
+from django_pgbroker.domain.schedules.schedule_spec import WORDS, read_schedule
+from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
+
+CALLBACKS = {name: {"job": "x"} for name in ("on_completed", "on_failed", "on_ended")}
+PAGE = (Path(__file__).parents[2] / "docs/reference/schedules.md").read_text(encoding="utf-8")
+
+
+def rows(*titles: str) -> list[list[str]]:
+    """The cells of all tables with these titles."""
+    header = "| " + " | ".join(titles) + " |"
+    found = []
+    for table in PAGE.split(header)[1:]:
+        for line in table.strip().split("\n\n")[0].splitlines()[1:]:
+            found.append([cell.strip() for cell in line.strip("|").split("|")])
+    assert found, f"the page has no table {header}"
+    return found
+
+
+def code(cell: str) -> list[str]:
+    return re.findall(r"`([^`]+)`", cell)
+
+
+@pytest.mark.parametrize("row", rows("cron", "zone", "policies", "asked at", "is due at"), ids=" ".join)
+def test_an_example_is_due_when_the_page_says(row):
+    (cron,), (zone,), (asked,), due = code(row[0]), code(row[1]), code(row[3]), code(row[4])
+    policies = dict(policy.split("=") for policy in code(row[2]))
+    expected = [datetime.fromisoformat(each) for each in due]
+
+    assert Recurrence(cron=cron, zone=zone, **policies).list_next(datetime.fromisoformat(asked), len(due)) == expected
+
+
+@pytest.mark.parametrize("row", rows("expression", "in words"), ids=" ".join)
+def test_an_expression_has_the_words_of_the_page(row):
+    assert describe_cron(parse_cron(*code(row[0]))) == row[1]
+
+
+@pytest.mark.parametrize("row", rows("expression", "error"), ids=" ".join)
+def test_an_expression_is_refused_as_the_page_says(row):
+    with pytest.raises(InvalidSchedule) as refused:
+        parse_cron(*code(row[0]))
+
+    assert str(refused.value) == row[1]
+
+
+def test_every_word_for_a_policy_is_on_the_page():
+    for word in (*DayRule, *MissingTime, *RepeatedTime, *MisfirePolicy):
+        assert f"`{word.value}`" in PAGE
+    for word in ("`next_valid` (default)", "`first` (default)", "`run_once` (default)", "`either` (the default"):
+        assert word in PAGE
+    defaults = Recurrence(cron="* * * * *", zone="UTC")
+    assert (defaults.missing, defaults.repeated, defaults.day_rule) == ("next_valid", "first", "either")
+    assert MisfireRule().policy == "run_once"
+
+
+def test_the_aliases_are_those_of_the_page():
+    text = " ".join(PAGE.split())
+    for alias, expression in ALIASES.items():
+        assert re.search(rf"`{alias}`[^(]*\(`{re.escape(expression)}`\)", text), alias
+
+
+def test_the_numbers_of_misfires_are_those_of_the_page():
+    rule = MisfireRule()
+    assert (rule.grace, rule.count, rule.window) == (timedelta(minutes=1), 10, timedelta(days=1))
+    assert "(default a minute, from a second to 31 days)" in PAGE
+    assert "(default 10, at most 1,000)" in PAGE
+    assert "(default a day, at most 366 days)" in PAGE
+    assert f"makes {MOST_DUE} occurrences at most" in PAGE
+    MisfireRule(grace=timedelta(seconds=1), count=1000, window=timedelta(days=366))
+    MisfireRule(grace=timedelta(days=31))
+    for beyond in ({"grace": timedelta(days=32)}, {"count": 1001}, {"window": timedelta(days=367)}):
+        with pytest.raises(InvalidSchedule):
+            MisfireRule(**beyond)
+
+
+def hours_of(hourly: Recurrence, missed: Missed | None) -> list[str]:
+    if missed is None:
+        return []
+    return [f"{each:%H:%M}" for each in hourly.list_between(missed.first, missed.last + timedelta(seconds=1))]
+
+
+OUTAGES = rows("policy", "runs", "missed, in the history", "told to a run")
+
+
+@pytest.mark.parametrize("row", OUTAGES, ids=" ".join)
+def test_an_outage_ends_as_the_page_says(row):
+    policy, _, count = row[0].partition(", count ")
+    hourly = Recurrence(cron="0 * * * *", zone="UTC")
+    rule = MisfireRule(MisfirePolicy(*code(policy)), grace=timedelta(minutes=5), count=int(count or 10))
+
+    decision = decide(
+        hourly, rule, datetime.fromisoformat("2026-05-05T10:00Z"), datetime.fromisoformat("2026-05-05T13:30Z")
+    )
+
+    runs, dropped, told = (cell.split() for cell in row[1:])
+    assert [f"{each.scheduled_for:%H:%M}" for each in decision.due] == runs
+    assert hours_of(hourly, decision.dropped) == dropped
+    assert [hour for each in decision.due for hour in hours_of(hourly, each.missed)] == told
+
+
+WORD_ROWS = rows("word", "default", "says")
+
+
+def test_the_words_of_a_definition_are_on_the_page_in_their_order():
+    told = [code(row[0])[0] for row in WORD_ROWS]
+    assert told == [*WORDS, "jobs", "completion", "on_completed", "on_failed", "on_ended"]
+    assert set(read_template({"jobs": {"a": {"job": "x"}}, **CALLBACKS}).as_json()) == {"jobs", *CALLBACKS}
+
+
+def test_the_defaults_of_a_definition_are_those_of_the_page():
+    stored = read_schedule({"job": "x", "cron": "* * * * *", "tz": "UTC"}).as_json()
+    told = {code(row[0])[0]: code(row[1]) for row in WORD_ROWS[: len(WORDS)]}
+    given = {"job", "cron", "tz"}
+    assert {word: [str(value)] for word, value in stored.items() if word not in given} == {
+        word: default for word, default in told.items() if default
+    }
+
+
+@pytest.mark.parametrize(
+    ("word", "allowed", "refused"),
+    [
+        ("every", timedelta(days=3660), timedelta(days=3661)),
+        ("every", 1, 0),
+        ("jitter", timedelta(days=1), timedelta(days=1, seconds=1)),
+        ("grace", timedelta(days=31), timedelta(days=31, seconds=1)),
+        ("catch_up_count", 1000, 1001),
+        ("catch_up_window", timedelta(days=366), timedelta(days=366, seconds=1)),
+        ("expires", timedelta(days=366), timedelta(days=366, seconds=1)),
+        ("deadline", timedelta(days=366), timedelta(days=366, seconds=1)),
+    ],
+)
+def test_a_word_may_be_at_the_bounds_of_the_page_and_not_beyond(word, allowed, refused):
+    words = {"job": "x", "every": 60, "tz": "UTC"}
+    read_schedule({**words, word: allowed})
+    with pytest.raises(InvalidSchedule):
+        read_schedule({**words, word: refused})

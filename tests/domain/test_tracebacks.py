@@ -1,0 +1,134 @@
+"""Tracebacks are those of Python, also the second time, and whatever led to the error."""
+
+import sys
+from traceback import format_exception
+
+import pytest
+
+from django_pgbroker.domain.failures import stack_memory
+from django_pgbroker.domain.failures.stack_memory import StackMemory
+from django_pgbroker.domain.failures.tracebacks import format_traceback
+
+
+def fail(error):
+    raise error
+
+
+def raised(function, *args):
+    try:
+        function(*args)
+    except BaseException as error:
+        return error
+    raise AssertionError("nothing was raised")
+
+
+def caused():
+    try:
+        fail(KeyError("x"))
+    except KeyError as error:
+        raise ValueError("no such order") from error
+
+
+def while_handling():
+    try:
+        caused()
+    except ValueError:
+        fail(RuntimeError("worse\nand longer"))
+
+
+def suppressed():
+    try:
+        fail(KeyError("x"))
+    except KeyError:
+        raise ValueError("alone") from None
+
+
+def recurse(depth):
+    if depth:
+        return recurse(depth - 1)
+    return {}["missing"]
+
+
+def noted():
+    error = ValueError("noted")
+    error.add_note("first\nsecond")
+    fail(error)
+
+
+def grouped():
+    fail(ExceptionGroup("both", [raised(caused), raised(recurse, 1)]))
+
+
+def in_a_circle():
+    first, second = ValueError("a"), ValueError("b")
+    first.__cause__, second.__cause__ = second, first
+    fail(first)
+
+
+def caused_by_a_group():
+    try:
+        grouped()
+    except ExceptionGroup as error:
+        raise ValueError("of a group") from error
+
+
+def misspelt():
+    return sys.verion
+
+
+def not_python():
+    compile("def (", "<orders>", "exec")
+
+
+ERRORS = [
+    (fail, ValueError("plain")), (caused,), (while_handling,), (suppressed,), (recurse, 0), (recurse, 50), (noted,),
+    (grouped,), (in_a_circle,), (caused_by_a_group,), (misspelt,), (not_python,), (fail, SystemExit(3)),
+]  # fmt: skip
+
+
+@pytest.mark.parametrize("call", ERRORS, ids=lambda call: call[0].__name__)
+def test_it_is_what_python_writes_the_first_time_and_later(call):
+    for _ in range(2):
+        error = raised(*call)
+        assert format_traceback(error) == "".join(format_exception(error))
+
+
+def test_an_error_that_was_never_raised_has_no_stack():
+    assert format_traceback(ValueError("made")) == "ValueError: made\n"
+
+
+def test_a_chain_that_is_too_long_is_left_to_python():
+    error = ValueError(0)
+    for number in range(1, 40):
+        following = ValueError(number)
+        following.__context__ = error
+        error = following
+    assert format_traceback(error) == "".join(format_exception(error))
+
+
+def test_two_ways_to_one_line_and_two_columns_of_one_line_are_told_apart():
+    def either(first, second):
+        return fail(first) if first else fail(second)
+
+    left, right = raised(either, ValueError("x"), None), raised(either, None, ValueError("x"))
+    assert format_traceback(left) == "".join(format_exception(left))
+    assert format_traceback(right) == "".join(format_exception(right))
+    assert format_traceback(left) != format_traceback(right)
+
+
+def test_only_so_many_stacks_are_remembered_and_one_that_was_forgotten_is_read_anew():
+    read = []
+    memory = StackMemory(lambda traceback: read.append(traceback) or traceback.tb_next.tb_frame.f_code.co_filename)
+    failures = []
+    for number in range(stack_memory._MOST_KNOWN + 10):
+        namespace = {}
+        exec(compile("def fail():\n    raise ValueError", f"<made {number}>", "exec"), namespace)
+        failures.append(namespace["fail"])
+        assert memory.recall(raised(failures[-1]).__traceback__) == f"<made {number}>"
+    assert len(memory._known) == stack_memory._MOST_KNOWN
+
+    read.clear()
+    assert memory.recall(raised(failures[-1]).__traceback__) == f"<made {number}>"
+    assert not read
+    assert memory.recall(raised(failures[0]).__traceback__) == "<made 0>"
+    assert len(read) == 1

@@ -1,0 +1,120 @@
+"""Wall times and instants: where clocks change, and what a wall time means that is missing or comes twice."""
+
+from datetime import UTC, datetime, timedelta
+from itertools import islice
+from zoneinfo import ZoneInfo
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from django_pgbroker.domain.schedules.time_zones import list_zones
+from django_pgbroker.domain.schedules.wall_time import (
+    MissingTime,
+    RepeatedTime,
+    find_stretch,
+    list_changes,
+    resolve,
+    stretches_back_from,
+    stretches_from,
+)
+from tests.domain.cron_expressions import ZONES, zones_and_instants
+from tests.domain.cron_walker import Walker
+
+
+def at(text: str) -> datetime:
+    return datetime.fromisoformat(text)
+
+
+def hours(number: float) -> timedelta:
+    return timedelta(hours=number)
+
+
+@pytest.mark.parametrize(
+    ("zone", "year", "expected"),
+    [
+        ("America/New_York", 2026, [("2026-03-08T07:00Z", -5, -4), ("2026-11-01T06:00Z", -4, -5)]),
+        ("Australia/Lord_Howe", 2026, [("2026-04-04T15:00Z", 11, 10.5), ("2026-10-03T15:30Z", 10.5, 11)]),
+        ("Antarctica/Troll", 2026, [("2026-03-29T01:00Z", 0, 2), ("2026-10-25T01:00Z", 2, 0)]),
+        ("Pacific/Apia", 2011,
+         [("2011-04-02T14:00Z", -10, -11), ("2011-09-24T14:00Z", -11, -10), ("2011-12-30T10:00Z", -10, 14)]),
+        ("UTC", 2026, [("2026-07-01T00:00Z", 0, 0)]),
+        ("Africa/Johannesburg", 2026, [("2026-07-01T00:00Z", 2, 2)]),
+    ],
+)  # fmt: skip
+def test_the_changes_of_a_year_are_found_to_the_second_and_a_quiet_year_has_one_that_changes_nothing(
+    zone, year, expected
+):
+    assert list(list_changes(zone, year)) == [
+        (at(when), hours(before), hours(after)) for when, before, after in expected
+    ]
+
+
+def test_a_change_at_the_turn_of_a_year_is_found_once():
+    # Bangladesh left its only summer time as the year 2009 ended
+    changes = [change for year in (2008, 2009, 2010) for change in list_changes("Asia/Dhaka", year)]
+
+    assert [change.at for change in changes if change.before != change.after] == [
+        at("2009-06-19T17:00Z"), at("2009-12-31T17:00Z"),
+    ]  # fmt: skip
+
+
+@settings(max_examples=80, deadline=None)
+@given(zone=st.sampled_from(sorted(list_zones())), year=st.integers(1975, 2060), share=st.floats(0, 1))
+def test_in_every_zone_a_stretch_has_the_offset_that_zoneinfo_says(zone, year, share):
+    stretches = list(islice(stretches_from(zone, datetime(year, 1, 1, tzinfo=UTC)), 4))
+
+    for stretch in stretches:
+        inside = stretch.start + (stretch.end - stretch.start - timedelta(seconds=1)) * share
+        assert inside.astimezone(ZoneInfo(zone)).utcoffset() == stretch.offset
+        assert (stretch.end).astimezone(ZoneInfo(zone)).utcoffset() == stretch.after
+    backward = list(islice(stretches_back_from(zone, stretches[-1].end), 4))
+    assert backward[::-1] == stretches
+
+
+@settings(max_examples=80, deadline=None)
+@given(place=zones_and_instants())
+def test_an_instant_lies_in_its_stretch(place):
+    zone, instant = place
+    stretch = find_stretch(zone, instant)
+
+    assert stretch.start <= instant < stretch.end
+    assert stretch.offset == instant.astimezone(ZoneInfo(zone)).utcoffset()
+
+
+@pytest.mark.parametrize(
+    ("wall", "zone", "missing", "repeated", "expected"),
+    [
+        ("2026-06-01T12:00", "America/New_York", "skip", "first", ["2026-06-01T16:00Z"]),
+        ("2026-03-08T02:30", "America/New_York", "skip", "first", []),
+        ("2026-03-08T02:30", "America/New_York", "next_valid", "first", ["2026-03-08T07:00Z"]),
+        ("2026-03-08T03:00", "America/New_York", "next_valid", "first", ["2026-03-08T07:00Z"]),
+        ("2026-11-01T01:30", "America/New_York", "skip", "first", ["2026-11-01T05:30Z"]),
+        ("2026-11-01T01:30", "America/New_York", "skip", "second", ["2026-11-01T06:30Z"]),
+        ("2026-11-01T01:30", "America/New_York", "skip", "both", ["2026-11-01T05:30Z", "2026-11-01T06:30Z"]),
+        ("2026-11-01T02:00", "America/New_York", "skip", "both", ["2026-11-01T07:00Z"]),
+        ("2011-12-30T12:00", "Pacific/Apia", "next_valid", "first", ["2011-12-30T10:00Z"]),
+        ("2011-12-30T12:00", "Pacific/Apia", "skip", "first", []),
+        ("2026-04-05T01:45", "Australia/Lord_Howe", "skip", "both", ["2026-04-04T14:45Z", "2026-04-04T15:15Z"]),
+    ],
+)
+def test_a_wall_time_means_what_the_policies_say(wall, zone, missing, repeated, expected):
+    found = resolve(datetime.fromisoformat(wall), zone, MissingTime(missing), RepeatedTime(repeated))
+
+    assert list(found) == [at(each) for each in expected]
+
+
+@settings(max_examples=100, deadline=None)
+@given(
+    place=zones_and_instants(), missing=st.sampled_from(MissingTime), repeated=st.sampled_from(RepeatedTime),
+)  # fmt: skip
+def test_a_wall_time_means_what_the_walker_says(place, missing, repeated):
+    zone, instant = place
+    wall = instant.replace(tzinfo=None, microsecond=0)
+    walker = Walker("0 0 1 1 *", zone, missing.value, repeated.value)
+
+    assert list(resolve(wall, zone, missing, repeated)) == sorted(walker.meanings(wall))
+
+
+def test_the_zones_of_the_property_tests_exist():
+    assert set(ZONES) <= list_zones()

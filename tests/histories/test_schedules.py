@@ -1,0 +1,187 @@
+"""Random histories of schedules: time passes, schedulers tick and die, people edit, disable and run by hand.
+
+The model keeps, for each schedule, since when its definition counts; what is owed comes from the walker of the tests.
+"""
+
+from dataclasses import dataclass, field
+from datetime import datetime, timedelta
+from itertools import count
+
+import pytest
+from hypothesis import HealthCheck, settings
+from hypothesis import strategies as st
+from hypothesis.stateful import RuleBasedStateMachine, initialize, precondition, rule, run_state_machine_as_test
+
+from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
+from django_pgbroker.domain.schedules.recurrence import Recurrence
+from tests.domain.cron_walker import Walker
+from tests.fixtures.schedules import JOB, NOON, Schedules
+from tests.scenarios.killed_scheduler import tick_and_die, wait_until_buried
+
+pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
+
+MINUTE = timedelta(minutes=1)
+MICROSECOND = timedelta(microseconds=1)
+ZONE = "America/New_York"
+#: An hour before New York goes back from two to one.
+BEGIN = datetime.fromisoformat("2026-11-01T04:30:00+00:00")
+
+CRONS = ["*/20 * * * *", "30 1-3 * * *", "0 * * * *", "*/5 * * * *", "45 0-23 * * *"]
+POLICIES = ["skip", "run_once", "catch_up"]
+GRACES = [60, 900, 7200]
+TARGETS = [{}, {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": "a"}}}}]
+OVERLAPS = ["allow", "skip", "queue_behind"]
+
+
+@dataclass
+class Modelled:
+    """What a person knows of one schedule.
+
+    Args:
+        since: from when on its definition counts.
+        dues: of each look at it, the occurrences that it owed then.
+    """
+
+    words: dict
+    since: datetime
+    is_enabled: bool = True
+    #: Occurrences that somebody looked at while they were on time: they are made whatever the policy says.
+    on_time: set = field(default_factory=set)
+    #: All that were owed at some look, on time or missed.
+    owed: set = field(default_factory=set)
+    by_hand: set = field(default_factory=set)
+
+    @property
+    def walker(self):
+        return Walker(self.words["cron"], ZONE)
+
+    def look(self, now):
+        """A tick has come to it: it owes all since the last one."""
+        found = self.walker.between(self.since, now + MICROSECOND)
+        grace = timedelta(seconds=self.words["grace"])
+        self.owed |= set(found)
+        self.on_time |= {each for each in found if each >= now - grace}
+        self.since = now + MICROSECOND
+
+
+class Histories(RuleBasedStateMachine):
+    """See the module; ``schedules`` is set by the test."""
+
+    schedules: Schedules
+
+    @initialize()
+    def begin(self):
+        for table in ("schedule", "schedule_run", "job", "job_payload", "job_name", "job_dependency", "run_group"):
+            self.schedules.rows.run(f"delete from pgbroker.{table}")
+        self.now = BEGIN
+        self.schedules.set_clock(BEGIN)
+        self.known: dict[int, Modelled] = {}
+        self.names = count()
+
+    words = st.fixed_dictionaries({
+        "cron": st.sampled_from(CRONS), "misfire": st.sampled_from(POLICIES), "grace": st.sampled_from(GRACES),
+        "overlap": st.sampled_from(OVERLAPS), "catch_up_count": st.integers(1, 5),
+    })  # fmt: skip
+
+    @precondition(lambda self: len(self.known) < 4)
+    @rule(words=words, what=st.sampled_from(TARGETS))
+    def create(self, words, what):
+        schedule = self.schedules.add(f"s{next(self.names)}", tz=ZONE, since=self.now + MICROSECOND, **words, **what)
+        self.known[schedule] = Modelled({**words, **what}, self.now + MICROSECOND)
+
+    @rule(minutes=st.one_of(st.integers(0, 20), st.integers(0, 600)), seconds=st.integers(0, 59))
+    def wait(self, minutes, seconds):
+        self.now += minutes * MINUTE + timedelta(seconds=seconds)
+        self.schedules.set_clock(self.now)
+
+    @rule()
+    def tick(self):
+        self.schedules.tick_until_done()
+        for modelled in self.known.values():
+            if modelled.is_enabled:
+                modelled.look(self.now)
+        self.check()
+
+    @precondition(lambda self: self.known)
+    @rule(last=st.integers(1, 60))
+    def tick_and_die(self, last):
+        """Whatever the dead one has left undone is done at the same moment by the next."""
+        tick_and_die(last)
+        wait_until_buried(self.schedules.rows)
+        self.tick()
+
+    @precondition(lambda self: self.known)
+    @rule(data=st.data(), words=words)
+    def edit(self, data, words):
+        schedule = data.draw(st.sampled_from(list(self.known)))
+        modelled = self.known[schedule]
+        what = {word: value for word, value in modelled.words.items() if word == "run_group"}
+        self.schedules.edit(schedule, tz=ZONE, **words, **what)
+        modelled.words = {**words, **what}
+        modelled.since = self.now + MICROSECOND
+
+    @precondition(lambda self: self.known)
+    @rule(data=st.data())
+    def disable_or_enable(self, data):
+        schedule = data.draw(st.sampled_from(list(self.known)))
+        modelled = self.known[schedule]
+        modelled.is_enabled = not modelled.is_enabled
+        first = self.recurrence(modelled).next_after(self.now)
+        self.schedules.rows.run(
+            "update pgbroker.schedule set is_enabled = %s, counts_from = pgbroker.clock(), next_run_at = %s,"
+            " wake_at = %s where id = %s",
+            modelled.is_enabled, first, first, schedule,
+        )  # fmt: skip
+        modelled.since = self.now + MICROSECOND
+
+    @precondition(lambda self: self.known)
+    @rule(data=st.data())
+    def run_by_hand(self, data):
+        """A job beside the rhythm, at a moment that is no occurrence."""
+        schedule = data.draw(st.sampled_from(list(self.known)))
+        at = self.now + timedelta(microseconds=7)
+        self.schedules.rows.run(
+            "insert into pgbroker.schedule_run (schedule_id, scheduled_for, cause, job_id) values (%s, %s, 2, -1)"
+            " on conflict do nothing",
+            schedule, at,
+        )  # fmt: skip
+        self.known[schedule].by_hand.add(at)
+
+    def recurrence(self, modelled):
+        return Recurrence(cron=modelled.words["cron"], zone=ZONE)
+
+    def check(self):
+        for schedule, modelled in self.known.items():
+            runs = [run for run in self.schedules.runs(schedule) if run.cause != Cause.MANUAL]
+            made = {run.scheduled_for for run in runs if run.state == OccurrenceState.MADE}
+            skipped = {run.scheduled_for for run in runs if run.state == OccurrenceState.SKIPPED}
+            told = [run.details["missed"] for run in runs if run.details]
+            # nothing is made, skipped or told that was not owed: nothing of before the creation, the edit, the enabling
+            assert made | skipped <= modelled.owed
+            # what somebody looked at in time ran, or was skipped because another one had not ended
+            assert modelled.on_time <= made | skipped
+            # the others ran, were skipped, or are told of
+            spans = [[datetime.fromisoformat(each[name]) for name in ("first", "last")] for each in told]
+            for each in modelled.owed - made - skipped:
+                assert any(first <= each <= last for first, last in spans), each
+            assert self.schedules.state(schedule, "made_count", "skipped_count", "conflict_count") == (
+                len(made), len(skipped), 0,
+            )  # fmt: skip
+            waiting = self.schedules.state(schedule, "next_run_at")
+            assert waiting == self.recurrence(modelled).next_after(self.now) or not modelled.is_enabled
+            assert all((run.job_id is None) != (run.run_group_id is None) for run in runs if run.scheduled_for in made)
+
+
+@pytest.mark.parametrize(
+    ("examples", "length"), [(60, 40), pytest.param(150, 60, marks=pytest.mark.drill)], ids=["some", "many"]
+)
+def test_in_random_histories_nothing_is_made_twice_and_nothing_that_is_owed_is_lost(schedules, examples, length):
+    schedules.set_clock(NOON)
+    Histories.schedules = schedules
+    run_state_machine_as_test(
+        Histories,
+        settings=settings(
+            max_examples=examples, stateful_step_count=length, deadline=None,
+            suppress_health_check=list(HealthCheck),
+        ),
+    )  # fmt: skip

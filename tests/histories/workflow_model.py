@@ -1,0 +1,198 @@
+"""What workflows come to, in plain Python: jobs, edges and groups, evaluated until nothing changes any more."""
+
+from dataclasses import dataclass, field
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, CompletionPolicy, GroupState, OnFailure
+
+type Node = tuple[str, int]
+
+
+@dataclass
+class ModelEdge:
+    """One thing that a job waits for."""
+
+    parent: Node
+    on_failure: OnFailure = OnFailure.CANCEL
+    callback: Callback | None = None
+    satisfied: bool = False
+    failed: bool = False
+
+    @property
+    def cancels(self) -> bool:
+        return self.failed and not self.satisfied and self.on_failure is OnFailure.CANCEL
+
+
+@dataclass
+class ModelJob:
+    """One job. ``fell`` says that it was cancelled because of an edge, and by nobody."""
+
+    id: int
+    edges: list[ModelEdge]
+    group: int | None
+    state: JobState = JobState.BLOCKED
+    fell: bool = False
+    runs: int = 0
+
+
+@dataclass
+class ModelGroup:
+    """One run group."""
+
+    id: int
+    policy: CompletionPolicy
+    threshold: float | None
+    parent: int | None
+    fails_when_empty: bool
+    sealed: bool = False
+    state: GroupState = GroupState.OPEN
+    ended: bool = False
+
+
+@dataclass
+class Model:
+    """All of them, by their ids in the database."""
+
+    jobs: dict[int, ModelJob] = field(default_factory=dict)
+    groups: dict[int, ModelGroup] = field(default_factory=dict)
+
+    def settle(self) -> None:
+        """Carry every ending through to the last dependant."""
+        while self._decide_groups() | self._decide_jobs():
+            pass
+
+    def counts(self, group_id: int) -> dict[str, int]:
+        """Members by how they ended; a nested group counts as one."""
+        states = [job.state for job in self.jobs.values() if job.group == group_id]
+        nested = [group.state for group in self.groups.values() if group.parent == group_id]
+        return {
+            "members": len(states) + len(nested),
+            "completed": states.count(JobState.COMPLETED) + nested.count(GroupState.COMPLETED),
+            "failed": states.count(JobState.DEAD) + nested.count(GroupState.FAILED),
+            "cancelled": states.count(JobState.CANCELLED),
+            "expired": states.count(JobState.EXPIRED),
+        }
+
+    def waits_for(self, node: Node) -> set[Node]:
+        """Everything that has to end before this one, itself included; what has failed may come back."""
+        seen, left = set[Node](), [node]
+        while left:
+            kind, each = current = left.pop()
+            if current in seen:
+                continue
+            seen.add(current)
+            if kind == "job":
+                left += [edge.parent for edge in self.jobs[each].edges if not edge.satisfied]
+            else:
+                left += [
+                    ("job", job.id)
+                    for job in self.jobs.values()
+                    if job.group == each and job.state is not JobState.COMPLETED
+                ]
+                left += [("group", group.id) for group in self.groups.values() if group.parent == each]
+        return seen
+
+    def ancestors(self, group_id: int | None) -> set[Node]:
+        """A group and those that it is nested in."""
+        found = set[Node]()
+        while group_id is not None:
+            found.add(("group", group_id))
+            group_id = self.groups[group_id].parent
+        return found
+
+    def hopeless(self, job_id: int) -> bool:
+        """Whether a finished job would wait in vain if it came back alone."""
+        return any(not edge.satisfied and not self._may_be_met(edge) for edge in self.jobs[job_id].edges)
+
+    def redrive(self, job_id: int) -> None:
+        """A finished job comes back as the same job."""
+        job = self.jobs[job_id]
+        job.fell = False
+        for edge in job.edges:
+            edge.failed = edge.failed and edge.satisfied
+        job.state = JobState.PENDING if all(edge.satisfied for edge in job.edges) else JobState.BLOCKED
+
+    def release(self, job_id: int) -> None:
+        """A blocked job waits for nothing any more."""
+        job = self.jobs[job_id]
+        for edge in job.edges:
+            edge.satisfied = True
+        job.state = JobState.PENDING
+
+    # ---------------------------------------------------------------------------------------- rules
+
+    def _decide_groups(self) -> bool:
+        changed = False
+        for group in self.groups.values():
+            before = (group.state, group.ended)
+            self._decide_group(group)
+            changed |= before != (group.state, group.ended)
+        return changed
+
+    def _decide_group(self, group: ModelGroup) -> None:
+        if not group.sealed:
+            return
+        counts = self.counts(group.id)
+        members, completed = counts["members"], counts["completed"]
+        lost = counts["failed"] + counts["cancelled"] + counts["expired"]
+        left = members - completed - lost
+        wanted = {
+            CompletionPolicy.ALL: left == 0 and lost == 0,
+            CompletionPolicy.ANY: completed >= 1,
+            CompletionPolicy.AT_LEAST: completed >= (group.threshold or 0),
+            CompletionPolicy.SHARE: completed >= (group.threshold or 0) * members,
+            CompletionPolicy.ALL_FINISHED: left == 0,
+        }[group.policy]
+        if members == 0:
+            wanted = not group.fails_when_empty
+        if group.state is GroupState.COMPLETED or wanted:
+            group.state = GroupState.COMPLETED
+            group.ended = group.ended or left == 0
+        else:
+            group.state = GroupState.OPEN if left else GroupState.FAILED
+            group.ended = not left
+
+    def _decide_jobs(self) -> bool:
+        return sum(self._decide_job(job) for job in self.jobs.values()) > 0
+
+    def _decide_job(self, job: ModelJob) -> bool:
+        if job.state is not JobState.BLOCKED and not job.fell:
+            return False
+        before = (job.state, [(edge.satisfied, edge.failed) for edge in job.edges])
+        for edge in job.edges:
+            self._decide_edge(edge, is_blocked=job.state is JobState.BLOCKED)
+        if job.fell and not any(edge.cancels for edge in job.edges):
+            job.fell, job.state = False, JobState.BLOCKED
+        if job.state is JobState.BLOCKED and any(edge.cancels for edge in job.edges):
+            job.fell, job.state = True, JobState.CANCELLED
+        elif job.state is JobState.BLOCKED and all(edge.satisfied for edge in job.edges):
+            job.state = JobState.PENDING
+        return before != (job.state, [(edge.satisfied, edge.failed) for edge in job.edges])
+
+    def _decide_edge(self, edge: ModelEdge, *, is_blocked: bool) -> None:
+        if edge.satisfied:
+            return
+        if edge.failed:
+            edge.failed = not self._may_be_met(edge)
+        if self._is_met(edge):
+            edge.satisfied = True
+        elif is_blocked and not self._may_be_met(edge):
+            edge.failed = True
+            edge.satisfied = edge.on_failure is OnFailure.RELEASE
+
+    def _is_met(self, edge: ModelEdge) -> bool:
+        kind, parent = edge.parent
+        if kind == "job":
+            return self.jobs[parent].state is JobState.COMPLETED
+        group = self.groups[parent]
+        if edge.callback is Callback.ENDED:
+            return group.ended
+        wanted = GroupState.FAILED if edge.callback is Callback.FAILED else GroupState.COMPLETED
+        return group.state is wanted
+
+    def _may_be_met(self, edge: ModelEdge) -> bool:
+        kind, parent = edge.parent
+        if kind == "job":
+            state = self.jobs[parent].state
+            return not state.is_finished or state is JobState.COMPLETED
+        return self._is_met(edge) or edge.callback is Callback.ENDED or self.groups[parent].state is GroupState.OPEN

@@ -1,0 +1,117 @@
+"""What older code or a lost write left behind is mended, and said; what is right is left alone."""
+
+import logging
+
+import pytest
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
+from django_pgbroker.maintenance.blocked_sweeper import BlockedSweeper
+from tests.store.workflow_scene import Workflow
+
+
+@pytest.fixture
+def flow(rows) -> Workflow:
+    return Workflow(rows)
+
+
+def tick(gateway, duty=None, batch=100):
+    with gateway.transaction():
+        return (duty or BlockedSweeper()).tick(gateway, batch)
+
+
+def test_blocked_jobs_that_wait_for_live_ones_are_left_alone(gateway, flow):
+    parent, group = flow.job(), flow.group()
+    flow.member(group)
+    flow.fold(gateway, group)
+    child = flow.child(parent)
+    flow.edge(child, group=group)
+    flow.edge(child, signal="s")
+    before = flow.everything()
+    assert tick(gateway).moved == 0
+    assert (flow.everything(), flow.notices()) == (before, 0)
+
+
+@pytest.mark.parametrize(("due_in", "state"), [(-60, JobState.PENDING), (3600, JobState.SCHEDULED)])
+def test_a_job_whose_edges_are_all_satisfied_is_blocked_no_longer(gateway, flow, due_in, state):
+    parent = flow.job()
+    child = flow.child(parent, due_in=due_in)
+    flow.rows.run("update pgbroker.job_dependency set satisfied = true")
+    swept = tick(gateway)
+    assert swept.woken_queues == ({"default"} if state is JobState.PENDING else set())
+    assert (flow.state(child), flow.unmet(child)) == (state, 0)
+
+
+def test_a_wrong_count_is_put_right(gateway, flow):
+    child = flow.child(flow.job(), flow.job())
+    flow.rows.run("update pgbroker.job set unmet = 5 where id = %s", child)
+    assert tick(gateway).moved == 1
+    assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 2)
+
+
+@pytest.mark.parametrize("ending", [JobState.COMPLETED, JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED])
+def test_an_ending_that_nobody_tells_of_is_told(gateway, flow, ending):
+    parent = flow.job()
+    child = flow.child(parent)
+    flow.end(parent, ending, told=False)
+    assert tick(gateway).moved == 1
+    assert tick(gateway).moved == 0, "somebody tells of it now"
+    flow.settle(gateway)
+    assert flow.state(child) is (JobState.PENDING if ending is JobState.COMPLETED else JobState.CANCELLED)
+
+
+def test_a_parent_that_is_nowhere_fails_its_edge(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent)
+    flow.rows.run("delete from pgbroker.job where id = %s", parent)
+    tick(gateway)
+    flow.settle(gateway)
+    assert flow.archived(child)["reason"].startswith(f"job {parent} does not exist")
+
+
+def test_a_group_that_was_decided_or_is_nowhere_is_told_of(gateway, flow):
+    group = flow.group()
+    first, second, third = flow.job(), flow.job(), flow.job()
+    flow.edge(first, group=group)
+    flow.edge(second, group=group, callback=Callback.ENDED)
+    flow.edge(third, group=4711)
+    flow.fold(gateway, group)
+    flow.rows.run("delete from pgbroker.parent_ending")
+    assert tick(gateway).moved == 2
+    flow.settle(gateway)
+    assert flow.states(first, second, third) == [JobState.PENDING, JobState.PENDING, JobState.CANCELLED]
+
+
+def test_a_sealed_group_that_nobody_decided_is_decided(gateway, flow, caplog):
+    group = flow.group()
+    flow.rows.run("delete from pgbroker.run_group_delta")
+    swept = tick(gateway)
+    assert flow.group_state(group) is GroupState.COMPLETED
+    with caplog.at_level(logging.WARNING):
+        for report in swept.reports:
+            report()
+    assert "workflow.mended" in caplog.text
+
+
+def test_a_group_that_is_about_to_be_folded_is_no_fault(gateway, flow):
+    flow.group()
+    assert flow.deltas() == 1
+    assert not tick(gateway).reports
+
+
+def test_it_goes_round_in_windows(gateway, flow):
+    parent = flow.job()
+    children = [flow.child(parent) for _ in range(5)]
+    flow.rows.run("update pgbroker.job set unmet = 9 where id = any(%s)", [children[1], children[4]])
+    duty = BlockedSweeper()
+    assert [tick(gateway, duty, 2).moved for _ in range(4)] == [1, 0, 1, 0]
+
+
+def test_a_job_that_somebody_holds_is_left_for_the_next_round(gateway, rival, flow):
+    child = flow.child(flow.job())
+    flow.rows.run("update pgbroker.job set unmet = 9 where id = %s", child)
+    with rival.transaction():
+        rival.connection.execute("select 1 from pgbroker.job where id = %s for key share", [child])
+        gateway.connection.execute("set lock_timeout = '500ms'")
+        assert tick(gateway).moved == 0
+    assert tick(gateway).moved == 1

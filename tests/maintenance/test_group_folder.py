@@ -1,0 +1,55 @@
+"""The folder counts what no worker has counted, and tells those who wait for the groups it decides."""
+
+import pytest
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
+from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.store.expire import expire_jobs
+from tests.store.workflow_scene import Workflow
+
+
+@pytest.fixture
+def flow(rows) -> Workflow:
+    return Workflow(rows)
+
+
+def tick(gateway, duty, batch=100):
+    with gateway.transaction():
+        return duty.tick(gateway, batch)
+
+
+def test_members_that_expired_are_counted_and_the_callback_of_the_failure_runs(gateway, flow):
+    group = flow.group()
+    flow.member(group, expires_in=-1)
+    callback = flow.job()
+    flow.edge(callback, group=group, callback=Callback.FAILED)
+    expire_jobs(gateway, 10)
+
+    swept = tick(gateway, GroupFolder())
+
+    assert (swept.moved, swept.woken_queues) == (3, {"default"})
+    assert (flow.group_state(group), flow.group_row(group)["expired_count"]) == (GroupState.FAILED, 1)
+    assert flow.state(callback) is JobState.PENDING
+
+
+def test_groups_are_taken_in_batches_and_a_held_one_is_counted_later(gateway, rival, flow):
+    groups = [flow.group(f"g{number}", sealed=False) for number in range(5)]
+    for group in groups:
+        flow.member(group)
+    duty = GroupFolder()
+    with rival.transaction():
+        rival.connection.execute("select 1 from pgbroker.run_group where id = %s for share", [groups[0]])
+        while tick(gateway, duty, batch=2).has_more:
+            pass
+        counts = [flow.group_row(group)["member_count"] for group in groups]
+        assert counts == [0, 1, 1, 1, 1]
+    while tick(gateway, duty, batch=2).moved == 0:
+        pass
+    assert flow.group_row(groups[0])["member_count"] == 1
+
+
+def test_it_has_nothing_to_do_when_nothing_was_appended(gateway, flow):
+    flow.rows.run("delete from pgbroker.run_group_delta")
+    swept = tick(gateway, GroupFolder())
+    assert (swept.moved, swept.has_more) == (0, False)

@@ -1,0 +1,121 @@
+"""Run groups that nobody seals in time end all the same: sealed, or with their waiting members cancelled."""
+
+from datetime import timedelta
+
+import pytest
+
+from django_pgbroker import job, open_group
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance.group_sealer import GroupSealer
+from django_pgbroker.models import ArchivedJob, Job, RunGroup, RunGroupDelta
+from django_pgbroker.registry import registry
+
+
+@pytest.fixture(autouse=True)
+def pack(broker_database):
+    yield job("tests.pack")(lambda: None)
+    registry.forget("tests.pack")
+
+
+def overdue(at_deadline, members=0, name="stream"):
+    group = open_group(name, seal_by=timedelta(hours=1), at_deadline=at_deadline)
+    for _ in range(members):
+        group.enqueue("tests.pack")
+    make_overdue(group)
+    RunGroupDelta.objects.all().delete()
+    return group
+
+
+def make_overdue(group):
+    RunGroup.objects.filter(id=group.id).update(seal_by="2026-01-02T03:04:05Z")
+
+
+def tick(gateway, batch=100):
+    with gateway.transaction():
+        return GroupSealer().tick(gateway, batch)
+
+
+def test_a_group_is_sealed_and_says_by_whom_and_its_members_run_on(gateway):
+    group = overdue("seal", 2)
+    swept = tick(gateway)
+    row = RunGroup.objects.get()
+    assert (swept.moved, row.sealed_at is not None) == (1, True)
+    assert row.reason == "sealed by pgbroker: nobody had sealed it by 2026-01-02 03:04:05 UTC"
+    assert set(Job.objects.values_list("state", flat=True)) == {JobState.PENDING}
+    assert list(RunGroupDelta.objects.values_list("run_group_id", "members")) == [(group.id, 0)]
+    assert not row.fails_when_empty
+    assert tick(gateway).moved == 0
+
+
+def test_the_members_of_a_cancelled_group_that_wait_are_cancelled_in_batches_and_then_it_is_sealed(gateway):
+    overdue("cancel", 5)
+    running = Job.objects.earliest("id")
+    Job.objects.filter(id=running.id).update(state=JobState.RUNNING, lease_token=7)
+
+    assert (tick(gateway, 3).has_more, Job.objects.count(), RunGroup.objects.get().sealed_at) == (True, 2, None)
+    tick(gateway, 3)
+
+    row = RunGroup.objects.get()
+    assert row.sealed_at is not None
+    assert row.reason == "cancelled by pgbroker: nobody had sealed it by 2026-01-02 03:04:05 UTC"
+    assert list(Job.objects.values_list("id", flat=True)) == [running.id]
+    assert set(ArchivedJob.objects.values_list("state", "reason")) == {
+        (JobState.CANCELLED, "cancelled by pgbroker: run group 'stream' was not sealed by 2026-01-02 03:04:05 UTC")
+    }
+    assert sum(RunGroupDelta.objects.values_list("cancelled", flat=True)) == 4
+
+
+def test_a_cancelled_group_without_members_fails(gateway):
+    overdue("cancel")
+    tick(gateway)
+    assert RunGroup.objects.get().fails_when_empty
+
+
+def test_a_group_whose_time_has_not_come_or_that_is_sealed_stays_as_it_is(gateway):
+    open_group("later")
+    sealed = overdue("cancel", 1)
+    sealed.seal()
+    assert tick(gateway).moved == 0
+    assert Job.objects.count() == 1
+
+
+def test_a_group_that_takes_a_member_just_now_is_left_for_the_next_tick(gateway, rival):
+    group = overdue("cancel", 1)
+    with rival.transaction():
+        rival.connection.execute("select from pgbroker.run_group where id = %s for key share", [group.id])
+        assert tick(gateway).moved == 0
+    assert tick(gateway).moved == 2
+
+
+def test_a_busy_member_keeps_the_group_open(gateway, rival):
+    group = overdue("cancel", 2)
+    with rival.transaction():
+        rival.connection.execute(
+            "select from pgbroker.job where id = %s for update", [Job.objects.filter(run_group_id=group.id)[0].id]
+        )
+        assert tick(gateway).moved == 1
+        assert RunGroup.objects.get().sealed_at is None
+    tick(gateway)
+    assert (Job.objects.count(), RunGroup.objects.get().sealed_at is None) == (0, False)
+
+
+def test_it_is_told_after_the_commit(gateway, caplog):
+    overdue("seal")
+    swept = tick(gateway)
+    assert not caplog.records
+    for report in swept.reports:
+        report()
+    assert caplog.messages == [
+        "group.overdue: sealed by pgbroker: nobody had sealed it by 2026-01-02 03:04:05 UTC (run_group=stream)"
+    ]
+
+
+def test_the_groups_within_one_that_is_cancelled_are_sealed_and_cancelled_with_it(gateway):
+    outer = open_group("outer")
+    inner = open_group("inner", parent=outer, seal_by=timedelta(days=9))
+    for group in (outer, inner):
+        group.enqueue("tests.pack")
+    make_overdue(outer)
+    tick(gateway)
+    assert not Job.objects.exists()
+    assert not RunGroup.objects.filter(sealed_at=None).exists()

@@ -1,0 +1,70 @@
+"""The settler tells what nobody else has told, ends waits that took too long, and passes by what others hold."""
+
+import pytest
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import OnFailure
+from django_pgbroker.maintenance.settler import Settler
+from tests.store.workflow_scene import Workflow
+
+
+@pytest.fixture
+def flow(rows) -> Workflow:
+    return Workflow(rows)
+
+
+def tick(gateway, duty, batch=100):
+    with gateway.transaction():
+        return duty.tick(gateway, batch)
+
+
+def test_it_cancels_releases_and_holds_and_names_the_queues_to_wake(gateway, flow):
+    parent = flow.job()
+    cancelled, released, held = (flow.child(parent, on_failure=policy) for policy in OnFailure)
+    flow.kill(parent)
+
+    swept = tick(gateway, Settler())
+
+    assert (swept.moved, swept.woken_queues) == (3, {"default"})
+    assert flow.states(cancelled, released, held) == [JobState.CANCELLED, JobState.PENDING, JobState.BLOCKED]
+
+
+def test_it_ends_waits_whose_deadline_has_passed(gateway, flow):
+    child = flow.job()
+    flow.edge(child, signal="s", deadline_in=-1)
+    assert tick(gateway, Settler()).moved == 1
+    assert flow.state(child) is JobState.CANCELLED
+
+
+def test_it_comes_again_at_once_until_a_chain_is_told_to_its_end(gateway, flow):
+    chain = [flow.job()]
+    for _ in range(5):
+        chain.append(flow.child(chain[-1]))
+    flow.kill(chain[0])
+    duty, ticks = Settler(), 1
+    while tick(gateway, duty).has_more:
+        ticks += 1
+    assert ticks == 6
+    assert set(flow.states(*chain[1:])) == {JobState.CANCELLED}
+
+
+def test_it_has_nothing_to_do_on_an_idle_database(gateway, flow):
+    assert flow.queue
+    swept = tick(gateway, Settler())
+    assert (swept.moved, swept.has_more) == (0, False)
+
+
+def test_a_batch_that_others_hold_does_not_keep_what_is_behind_it(gateway, rival, flow):
+    parents = [flow.job() for _ in range(4)]
+    children = [flow.child(parent) for parent in parents]
+    for parent in parents:
+        flow.kill(parent)
+    duty = Settler()
+    with rival.transaction():
+        rival.connection.execute("select 1 from pgbroker.job where id = any(%s) for key share", [children[:2]])
+        while tick(gateway, duty, batch=2).has_more:
+            pass
+        assert flow.states(*children) == [*[JobState.BLOCKED] * 2, *[JobState.CANCELLED] * 2]
+    while tick(gateway, duty, batch=2).moved:
+        pass
+    assert set(flow.states(*children)) == {JobState.CANCELLED}

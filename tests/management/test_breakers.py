@@ -1,0 +1,123 @@
+"""What ``pgbroker_breakers`` and ``pgbroker_types`` print, and what they change."""
+
+import pytest
+from django.utils import timezone
+
+from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.models import AuditEntry, Breaker, JobType
+from tests.factories import BreakerFactory, JobTypeFactory
+from tests.management.commands import HOSTILE, has_control_characters, make_user, run
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+NAME = "type:shop.charge"
+
+
+@pytest.fixture(autouse=True)
+def breaker(broker_database):
+    job_type = JobTypeFactory(name="shop.charge")
+    return BreakerFactory(name=NAME, job_type_ids=[job_type.pk], window_failures=2, window_successes=3)
+
+
+def breakers(*arguments, **options):
+    return run("pgbroker_breakers", *arguments, **options)
+
+
+def types(*arguments, **options):
+    return run("pgbroker_types", *arguments, **options)
+
+
+def test_breakers_are_listed_with_state_figures_and_cause():
+    [row] = breakers("list").rows
+    assert row == [NAME, "closed", "2", "3", "", "", "", ""]
+    breakers("open", NAME, "--reason", "maintenance")
+    [row] = breakers("list").rows
+    assert (row[0], row[1], row[5], row[7]) == (NAME, "open", "never: held open by hand", "maintenance")
+    [shown] = breakers("list", "--json").json["breakers"]
+    assert (shown["state"], shown["is_tripped"], shown["job_types"]) == ("open", True, ["shop.charge"])
+
+
+def test_a_list_of_nothing_says_so():
+    Breaker.objects.all().delete()
+    assert breakers("list", terminal=True).out == "No breaker is declared.\n"
+    assert types("list", "--quarantined", terminal=True).out == "No job type is in quarantine.\n"
+
+
+def test_one_is_shown_with_rules_and_history():
+    breakers("open", NAME, "--reason", "maintenance")
+    out = breakers("show", NAME).out
+    assert "5 failures that are at least 50% of the calls within 1 min; open for 1 min; probes: 1" in out
+    assert "shop.charge" in out
+    [change] = breakers("show", NAME, "--json").json["history"]
+    assert (change["from_state"], change["to_state"], change["reason"]) == ("closed", "open", "maintenance")
+
+
+def test_opening_and_closing_are_audited_and_doing_it_again_is_told_as_nothing():
+    assert breakers("open", NAME).status == 0
+    assert Breaker.objects.get().state == BreakerState.OPEN
+    assert breakers("open", NAME).status == 5
+    assert breakers("close", NAME).status == 0
+    assert Breaker.objects.get().state == BreakerState.CLOSED
+    assert breakers("close", NAME).status == 5
+    assert [entry.action for entry in AuditEntry.objects.order_by("id")] == ["breaker.open", "breaker.close"]
+
+
+def test_a_trial_changes_nothing():
+    assert breakers("open", NAME, "--dry-run").status == 0
+    assert types("quarantine", "shop.charge", "--dry-run").status == 0
+    assert Breaker.objects.get().state == BreakerState.CLOSED
+    assert not JobType.objects.get().is_quarantined
+    assert not AuditEntry.objects.exists()
+
+
+@pytest.mark.parametrize(
+    "words", [("pgbroker_breakers", "show", "type:shop.chrage"), ("pgbroker_breakers", "open", "type:shop.chrage"),
+              ("pgbroker_types", "show", "shop.chrage"), ("pgbroker_types", "quarantine", "shop.chrage")],
+)  # fmt: skip
+def test_an_unknown_name_is_refused_with_the_one_that_was_meant(words):
+    ran = run(*words)
+    assert ran.status == 1
+    assert "shop.charge'" in ran.error
+
+
+def test_a_user_without_the_permission_is_refused():
+    make_user("ada")
+    assert breakers("open", NAME, "--as", "ada").status == 4
+    assert types("quarantine", "shop.charge", "--as", "ada").status == 4
+    make_user("grace", "trip_breaker", "quarantine_job_type")
+    assert breakers("open", NAME, "--as", "grace").status == 0
+    assert types("quarantine", "shop.charge", "--as", "grace").status == 0
+
+
+def test_types_are_quarantined_listed_and_released():
+    JobTypeFactory(name="a.plain")
+    assert types("quarantine", "shop.charge", "--reason", "it charges twice").status == 0
+    assert types("quarantine", "shop.charge").status == 5
+    rows = types("list").rows
+    assert [row[0] for row in rows] == ["shop.charge", "a.plain"]
+    assert (rows[0][3], rows[0][5]) == ("it charges twice", NAME)
+    [only] = types("list", "--quarantined", "--json").json["job_types"]
+    assert (only["name"], only["is_quarantined"], only["breakers"]) == ("shop.charge", True, [NAME])
+    assert "it charges twice" in types("show", "shop.charge").out
+    assert types("release", "shop.charge").status == 0
+    assert not JobType.objects.get(name="shop.charge").is_quarantined
+
+
+def test_the_status_names_what_holds_jobs_back():
+    breakers("open", NAME)
+    types("quarantine", "shop.charge")
+    out = run("pgbroker_status").out
+    assert f"Breakers that hold jobs back (pgbroker_breakers): {NAME}" in out
+    assert "Job types in quarantine (pgbroker_types): shop.charge" in out
+    shown = run("pgbroker_status", "--json").json
+    assert (shown["tripped_breakers"], shown["quarantined_types"]) == ([NAME], ["shop.charge"])
+
+
+@pytest.mark.parametrize("text", HOSTILE)
+def test_no_word_is_obeyed_by_the_terminal(text):
+    Breaker.objects.update(name=text, state=1, changed_by=text, change_reason=text)
+    JobType.objects.update(quarantined_at=timezone.now(), quarantined_by=text, quarantine_reason=text, name=text)
+    for terminal in (True, False):
+        for ran in (breakers("list", terminal=terminal), types("list", terminal=terminal), run("pgbroker_status")):
+            assert ran.status == 0
+            assert not has_control_characters(ran.out.replace("\n", ""))

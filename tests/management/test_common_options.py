@@ -1,0 +1,24 @@
+"""Options of every command of Django may stand behind a subcommand as well as before it."""
+
+import pytest
+from django.core.management import load_command_class
+
+PARSER = load_command_class("django_pgbroker", "pgbroker_jobs").create_parser("manage.py", "pgbroker_jobs")
+
+
+@pytest.mark.parametrize(
+    ("option", "name", "value"),
+    [
+        (["--settings", "shop.settings"], "settings", "shop.settings"),
+        (["--pythonpath", "/srv"], "pythonpath", "/srv"),
+        (["--traceback"], "traceback", True),
+        (["--no-color"], "no_color", True),
+        (["--skip-checks"], "skip_checks", True),
+    ],
+)
+def test_an_option_counts_on_either_side_of_the_subcommand(option: list[str], name: str, value: object):
+    before, behind = (
+        PARSER.parse_args(words) for words in ([*option, "show", "7"], ["show", "7", *option])
+    )  # fmt: skip
+    assert (getattr(before, name), getattr(behind, name)) == (value, value)
+    assert getattr(PARSER.parse_args(["show", "7"]), name) != value

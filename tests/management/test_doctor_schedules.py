@@ -1,0 +1,299 @@
+"""The doctor on schedules: late, failing, making jobs that wait, unlike the code."""
+
+import json
+from datetime import timedelta
+from io import StringIO
+
+import pytest
+from django.core.management import call_command
+
+from django_pgbroker import create_schedule, cron, disable_schedule, job, pause_queue, sync_schedules
+from django_pgbroker.operations.doctor import schedules as examinations
+from django_pgbroker.operations.doctor.examination import EXAMINATIONS
+from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.registry import registry
+from tests.fixtures.schedules import JOB, NOON
+from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
+
+MINUTE = timedelta(minutes=1)
+SECOND = timedelta(seconds=1)
+HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
+
+
+@pytest.fixture(autouse=True)
+def noon(schedules):
+    schedules.set_clock(NOON)
+
+
+@pytest.fixture
+def look(schedules):
+    return lambda topic: EXAMINATIONS[topic](Subject("default", schedules.rows.gateway))
+
+
+@pytest.fixture
+def declare(settings):
+    """Sets ``PGBROKER["SCHEDULES"]``."""
+
+    def declare(schedules, **more):
+        settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": schedules, **more}
+
+    return declare
+
+
+@pytest.fixture
+def take(schedules):
+    """A worker that lives, serves these queues and takes jobs of these types."""
+
+    def take(*names, queues=("default", "slow")):
+        knows = [schedules.rows.job_type(name) for name in names]
+        worker = schedules.rows.worker(knows=knows)
+        schedules.rows.run(
+            "update pgbroker.worker set heartbeat_at = pgbroker.clock(), queues = %s::jsonb where id = %s",
+            json.dumps(dict.fromkeys(queues, 1)),
+            worker,
+        )
+        return worker
+
+    return take
+
+
+def test_where_no_schedule_is_there_all_topics_are_well(look):
+    assert look("schedules").summary == "No schedule yet."
+    for topic in ("schedules", "failing_schedules", "schedule_targets", "declared_schedules"):
+        assert look(topic).level is Level.OK
+
+
+@pytest.mark.parametrize(
+    ("seconds", "level"), [(15, Level.OK), (16, Level.WARNING), (299, Level.WARNING), (300, Level.ALARM)]
+)
+def test_a_schedule_that_waits_for_a_scheduler_is_a_warning_and_then_an_alarm(schedules, look, seconds, level):
+    schedule = schedules.add("nightly", cron="0 * * * *")
+    schedules.set_clock(NOON + seconds * SECOND)
+    found = look("schedules")
+    assert found.level is level
+    if level is not Level.OK:
+        assert "1 wait for a scheduler, 'nightly' for" in found.summary
+        assert "pgbroker_scheduler" in found.remedy
+        assert "--no-maintenance" in found.remedy
+        assert found.figures["late"] == [
+            {"id": schedule, "name": "nightly", "tenant": "default", "seconds": float(seconds)}
+        ]
+
+
+def test_those_that_nobody_is_to_come_for_are_not_late(schedules, look):
+    schedules.add("disabled", cron="0 * * * *")
+    disable_schedule("disabled", actor="ada")
+    removed = schedules.add("removed", cron="0 * * * *")
+    schedules.rows.run("update pgbroker.schedule set removed_at = pgbroker.clock() where id = %s", removed)
+    schedules.add("later", cron="0 * * * *", since=NOON + MINUTE)
+    schedules.set_clock(NOON + 10 * MINUTE)
+    found = look("schedules")
+    assert (found.level, found.summary) == (Level.OK, "No schedule is late: 1 removed, 1 disabled, 1 enabled.")
+
+
+def test_one_that_fails_is_told_with_its_reason_and_is_late_only_when_nobody_tries_it_again(schedules, look):
+    schedule = schedules.add("broken", cron="0 * * * *", job="nobody.knows")
+    schedules.tick()
+
+    found = look("failing_schedules")
+    assert found.level is Level.WARNING
+    assert "1 cannot make what is due, as 'broken' (failures in a row: 1): no job type is registered" in found.summary
+    [told] = found.figures["failing"]
+    assert (told["id"], told["tenant"], told["failures"], told["failed_at"]) == (schedule, "default", 1, NOON)
+
+    again = schedules.state(schedule, "wake_at")
+    schedules.set_clock(again)
+    assert look("schedules").level is Level.OK
+    schedules.set_clock(again + MINUTE)
+    assert look("schedules").figures["late"][0]["seconds"] == 60.0
+
+
+def test_a_type_that_no_live_worker_takes_is_told_with_its_schedules(schedules, look, take):
+    schedules.add("a", cron="0 * * * *")
+    schedules.add("b", cron="0 * * * *")
+    schedules.add("c", cron="0 * * * *", job="shop.other")
+    assert look("schedule_targets").level is Level.OK  # no worker lives: `workers` says so
+
+    worker = take("shop.other")
+    found = look("schedule_targets")
+    assert found.level is Level.WARNING
+    assert f"no live worker takes {JOB} (schedule 'a' and 1 more)." in found.summary
+    assert found.figures == {
+        "unknown_types": {JOB: ["a", "b"]}, "paused_queues": {}, "unserved_queues": {}, "untaken": []
+    }  # fmt: skip
+
+    take(JOB)
+    assert look("schedule_targets").level is Level.OK
+    schedules.rows.run(
+        "update pgbroker.worker set heartbeat_at = pgbroker.clock() - interval '1 h' where id = %s", worker
+    )
+    assert look("schedule_targets").figures["unknown_types"] == {"shop.other": ["c"]}
+
+
+def test_the_jobs_and_callbacks_of_a_run_group_are_looked_at_and_disabled_schedules_are_not(schedules, look, take):
+    take(JOB)
+    create_schedule(
+        "group",
+        {
+            "run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "queue": "slow"}}, "on_failed": {"job": JOB}},
+            "cron": "0 * * * *",
+            "tz": "UTC",
+        },
+        actor="ada",
+    )
+    schedules.rows.run(
+        "update pgbroker.schedule set definition = jsonb_set(definition, '{run_group,on_failed,job}', '\"shop.sorry\"')"
+    )
+    assert look("schedule_targets").figures["unknown_types"] == {"shop.sorry": ["group"]}
+    disable_schedule("group", actor="ada")
+    assert look("schedule_targets").level is Level.OK
+
+
+def test_a_paused_queue_is_told_whether_the_definition_or_the_settings_name_it(schedules, look, take):
+    take(JOB)
+    schedules.add("by default", cron="0 * * * *")
+    schedules.add("slow", cron="0 * * * *", queue="slow")
+    schedules.rows.queue("slow")
+    schedules.rows.queue("default")
+    assert look("schedule_targets").level is Level.OK
+
+    pause_queue("slow", actor="ada")
+    found = look("schedule_targets")
+    assert found.level is Level.WARNING
+    assert "the queue slow is paused (schedule 'slow')." in found.summary
+    pause_queue("default", actor="ada")
+    assert look("schedule_targets").figures["paused_queues"] == {"default": ["by default"], "slow": ["slow"]}
+
+
+def test_a_queue_that_no_live_worker_serves_is_told_before_a_job_waits_in_it(schedules, look, take):
+    schedules.add("nightly", cron="0 3 * * *", queue="mial")
+    assert look("schedule_targets").level is Level.OK  # no worker lives: `workers` says so
+
+    take(JOB, queues=["default"])
+    found = look("schedule_targets")
+    assert found.level is Level.WARNING
+    assert "no live worker serves the queue mial (schedule 'nightly')." in found.summary
+    assert "pgbroker_worker --queues" in found.remedy
+    assert found.figures["unserved_queues"] == {"mial": ["nightly"]}
+
+    worker = take(JOB, queues=["mial"])
+    assert look("schedule_targets").level is Level.OK
+    schedules.rows.run("update pgbroker.worker set paused_queues = '[\"mial\"]' where id = %s", worker)
+    assert look("schedule_targets").figures["unserved_queues"] == {"mial": ["nightly"]}
+
+
+def test_queues_of_a_run_group_are_looked_at_and_a_paused_one_waits_for_its_pause(schedules, look, take):
+    take(JOB, queues=["default"])
+    members = {"a": {"job": JOB}, "b": {"job": JOB, "queue": "slow"}}
+    group = {"jobs": members, "on_ended": {"job": JOB, "queue": "mail"}}
+    schedules.add("group", cron="0 * * * *", run_group=group)
+    assert look("schedule_targets").figures["unserved_queues"] == {"mail": ["group"], "slow": ["group"]}
+
+    schedules.rows.queue("mail")
+    pause_queue("mail", actor="ada")
+    found = look("schedule_targets").figures
+    assert (set(found["unserved_queues"]), set(found["paused_queues"])) == ({"slow"}, {"mail"})
+    disable_schedule("group", actor="ada")
+    assert look("schedule_targets").level is Level.OK
+
+
+def test_who_serves_a_queue_counts_for_what_is_due_within_a_day(schedules, look, take):
+    schedules.add("monthly", cron="0 12 2 12 *", queue="rare")
+    take(JOB)
+    assert look("schedule_targets").level is Level.OK
+    schedules.set_clock(NOON + timedelta(days=1))
+    take(JOB)
+    assert look("schedule_targets").figures["unserved_queues"] == {"rare": ["monthly"]}
+
+
+def test_a_type_that_is_taken_in_other_queues_only_is_told_with_its_queue(schedules, look, take):
+    schedules.add("nightly", cron="0 3 * * *", queue="slow")
+    take(JOB, queues=["default"])
+    take("shop.other", queues=["slow"])
+    found = look("schedule_targets")
+    assert f"no live worker takes {JOB} in the queue slow (schedule 'nightly')." in found.summary
+    assert found.figures["untaken"] == [{"queue": "slow", "job_type": JOB, "schedules": ["nightly"]}]
+    take(JOB, queues=["slow"])
+    assert look("schedule_targets").level is Level.OK
+
+
+def test_a_synced_schedule_is_as_the_code_says(look, declare):
+    declare({"hourly": HOURLY})
+    found = look("declared_schedules")
+    assert found.level is Level.WARNING
+    assert found.figures["faults"] == [{"tenant": "default", "name": "hourly", "why": "it is not in the database"}]
+    assert "pgbroker_schedules sync" in found.remedy
+
+    sync_schedules()
+    found = look("declared_schedules")
+    assert (found.level, found.summary) == (Level.OK, "The database has all 1 as they are declared.")
+    disable_schedule("hourly", actor="ada")
+    assert look("declared_schedules").level is Level.OK
+
+
+def test_every_difference_is_told(look, declare):
+    declare({"other": HOURLY, "gone": HOURLY, "back": HOURLY})
+    sync_schedules()
+    declare({"other": HOURLY, "gone": HOURLY})
+    sync_schedules()
+    create_schedule("mine", HOURLY, actor="ada")
+    declare({
+        "other": HOURLY | {"cron": "5 * * * *"},
+        "back": HOURLY,
+        "mine": HOURLY,
+        "wrong": HOURLY | {"job": "nobody.knows"},
+    })  # fmt: skip
+
+    faults = {each["name"]: each["why"] for each in look("declared_schedules").figures["faults"]}
+
+    assert faults.pop("wrong").startswith("PGBROKER['SCHEDULES']['wrong']: no job type is registered")
+    assert faults == {
+        "other": "the database has another definition",
+        "back": "it was removed from the code, and is there again",
+        "mine": "the database has one of this name that somebody made",
+        "gone": "code does not declare it any more, and it still runs",
+    }
+    sync_schedules()
+    assert {each["name"] for each in look("declared_schedules").figures["faults"]} == {"mine", "wrong"}
+
+
+def test_two_of_one_name_and_another_database_are_told(look, declare):
+    declare({"shop.report": HOURLY})
+    job("shop.report", schedule=cron("0 * * * *", tz="UTC"))(lambda: None)
+    try:
+        found = look("declared_schedules")
+        assert found.level is Level.WARNING
+        assert "is declared twice" in found.summary
+    finally:
+        registry.forget("shop.report")
+    found = EXAMINATIONS["declared_schedules"](Subject("elsewhere", None))
+    assert (found.level, found.summary) == (Level.OK, "The schedules of the code belong to another database.")
+
+
+def test_the_report_of_the_doctor_and_its_json_have_them(schedules, declare):
+    schedules.add("broken", cron="0 * * * *", job="nobody.knows")
+    schedules.tick()
+    output = StringIO()
+    with pytest.raises(SystemExit):
+        call_command("pgbroker_doctor", "--json", stdout=output)
+    found = {each["topic"]: each for each in json.loads(output.getvalue())["findings"]}
+    assert found["failing_schedules"]["figures"]["failing"][0]["name"] == "broken"
+    assert found["schedules"]["figures"]["standings"]["failing"] == 1
+
+
+@pytest.mark.parametrize("is_analysed", [False, True])
+def test_those_that_are_due_are_found_by_their_index_among_thousands(schedules, is_analysed):
+    schedules.rows.run(
+        "insert into pgbroker.schedule (tenant_id, name, definition, counts_from, next_run_at, wake_at)"
+        " select (select min(id) from pgbroker.tenant), 's' || number, '{}', moment, moment, moment"
+        " from generate_series(1, 20000) as number"
+        " cross join lateral (select pgbroker.clock() + (number - 10) * interval '1 minute' as moment) as at"
+    )
+    forget_statistics()
+    if is_analysed:
+        analyse_broker_tables()
+    plan = examinations._list_late("default").explain(analyze=True)
+    assert "schedule_due" in plan
+    assert "Seq Scan on schedule" not in plan
+    assert len(examinations._list_late("default")) == 9
+    forget_statistics()

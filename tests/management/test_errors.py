@@ -1,0 +1,191 @@
+"""``pgbroker_errors``: which faults there are, everything about one, and what operators do about it."""
+
+import re
+
+import pytest
+from django.utils import timezone
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.management.error_rows import ERROR_HEAD
+from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
+from tests import factories
+from tests.management.commands import HOSTILE, has_control_characters, jobs, make_user, run
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+HEX = f"{42:016x}"
+
+
+@pytest.fixture(autouse=True)
+def empty(broker_database: None) -> None:
+    """Every test counts from nothing."""
+
+
+def errors(*arguments: str, **options: bool):
+    return run("pgbroker_errors", *arguments, **options)
+
+
+def make(number: int = 42, **fields: object):
+    group = factories.ErrorGroupFactory(fingerprint=number, **fields)
+    factories.ErrorGroupMemberFactory(fingerprint=number)
+    return group
+
+
+def make_dead(**fields: object):
+    return factories.ArchivedJobFactory(dead=True, **fields)
+
+
+def test_a_list_tells_what_who_how_often_and_since_when():
+    make(dead_count=2, muted_at=timezone.now(), note="known")
+
+    ran = errors("list")
+
+    assert ran.out.splitlines()[0].split("\t") == list(ERROR_HEAD)
+    [row] = ran.rows
+    assert row[:7] == [HEX, "CardRefused", "the bank refused card 7", "3", "2", "1", "1"]
+    assert row[9] == "muted, noted"
+
+
+def test_filters_and_pages():
+    make(1, dead_count=1), make(2, message="other", muted_at=timezone.now()), make(3)
+
+    def found(*words: str):
+        return [int(each["fingerprint"], 16) for each in errors("list", "--json", *words).json["errors"]]
+
+    assert sorted(found()) == [1, 2, 3]
+    assert found("--dead") == [1]
+    assert sorted(found("--no-dead")) == [2, 3]
+    assert found("--muted") == found("--text", "OTHER") == [2]
+    assert found("--queue", "default", "--type", "shop.send_receipt", "--tenant", "default", "--dead") == [1]
+    assert found("--since", "1s") == []
+    first = errors("list", "--limit", "2")
+    position = re.search(r"--after (\S+)", first.error)[1]
+    rest = errors("list", "--after", position, "--json").json
+    assert len(first.rows) == 2
+    assert {row[0] for row in first.rows} | {rest["errors"][0]["fingerprint"]} == {f"{n:016x}" for n in (1, 2, 3)}
+    assert rest["next_after"] is None
+
+
+def test_everything_about_one_with_what_to_do_next():
+    make(dead_count=1, note="see the runbook\nask the bank", noted_by="ada")
+    dead = make_dead()
+    errors("mute", HEX, "--reason", "being fixed")
+
+    ran = errors("show", HEX, terminal=True)
+
+    for words in (
+        HEX, "shop.payments.CardRefused", "in charge", "see the runbook", "by system", "being fixed", str(dead.pk),
+        "audit, newest first", f"manage.py pgbroker_errors redrive {HEX} --dry-run",
+        f"manage.py pgbroker_errors unmute {HEX}",
+    ):  # fmt: skip
+        assert words in ran.out
+    shown = errors("show", HEX.upper(), "--json").json
+    assert (shown["fingerprint"], shown["dead"], shown["members"][0]["seen"]) == (HEX, 1, 3)
+    assert [job["id"] for job in shown["dead_letters"]] == [dead.pk]
+
+
+def test_the_commands_that_show_names_can_be_run():
+    make(dead_count=1)
+    make_dead()
+    for words in re.findall(r"^  manage.py pgbroker_errors (\w+) (\w+)(.*)$", errors("show", HEX).out, re.M):
+        assert errors(words[0], words[1], *(["--dry-run", "--yes"])).status == 0, words
+
+
+@pytest.mark.parametrize("name", HOSTILE)
+def test_no_stored_text_is_obeyed_by_a_terminal(name):
+    make(message=name, traceback=name, error_class=name, note=name)
+    make_dead(error_message=name)
+    for words in (["list"], ["show", HEX]):
+        for is_terminal in (True, False):
+            ran = errors(*words, terminal=is_terminal)
+            assert ran.status == 0
+            assert not has_control_characters(ran.out)
+
+
+def test_an_error_that_is_not_there_changes_nothing():
+    for words in (["show", HEX], ["mute", HEX], ["note", HEX, "x"]):
+        ran = errors(*words)
+        assert ran.status == 5
+        assert f"no error {HEX}" in ran.error
+
+
+@pytest.mark.parametrize("word", ["42", "xyz", "0" * 16, "f" * 16, ""])
+def test_what_is_no_fingerprint_is_wrong_usage(word):
+    ran = errors("show", word)
+    assert ran.status == 1
+    assert "16 hexadecimal digits" in ran.error
+
+
+def test_mute_and_unmute_and_what_they_say_the_second_time():
+    make()
+    assert errors("mute", HEX, "--reason", "known", terminal=True).out == f"1 error muted: {HEX}.\n"
+    again = errors("mute", HEX, "--reason", "known")
+    assert (again.status, "is muted for this reason already" in again.error) == (5, True)
+    assert errors("unmute", HEX, "--json").json["changed"] == 1
+    assert errors("unmute", HEX).status == 5
+    assert [entry.action for entry in AuditEntry.objects.order_by("pk")] == ["error.mute", "error.unmute"]
+
+
+def test_a_dry_run_mutes_nothing():
+    make()
+    assert errors("mute", HEX, "--dry-run").rows == [[HEX, "would change", ""]]
+    assert ErrorGroup.objects.get().muted_at is None
+
+
+def test_a_note_is_written_and_taken_away():
+    make()
+    errors("note", HEX, "known")
+    assert ErrorGroup.objects.get().note == "known"
+    errors("note", HEX, "")
+    assert ErrorGroup.objects.get().note is None
+    assert errors("note", HEX, "x" * 2_001).status == 1
+
+
+def test_its_dead_letters_are_redriven_and_no_others():
+    make()
+    mine, other = [make_dead().pk for _ in range(2)], make_dead(fingerprint=43)
+
+    tried = errors("redrive", HEX, "--dry-run", terminal=True)
+    assert tried.out == f"2 jobs would be redriven: {mine[0]}, {mine[1]}.\n"
+    ran = errors("redrive", HEX, "--keep-attempts", "--reason", "fixed", "--yes", "--json")
+
+    assert ran.json["ids"] == mine
+    assert [job.max_attempts for job in Job.objects.all()] == [4, 4]
+    assert ArchivedJob.objects.get() == ArchivedJob(pk=other.pk)
+    assert AuditEntry.objects.get().target["filter"] == {"fingerprint": HEX}
+
+
+def test_a_paced_redrive_is_left_to_a_job_of_the_broker():
+    make()
+    make_dead()
+    ran = errors("redrive", HEX, "--per-second", "5", "--yes", "--json")
+    shown = jobs("show", str(ran.json["background_job_id"]), "--json").json
+    assert shown["arguments"]["chosen"] == {"states": ["dead"], "fingerprint": HEX}
+
+
+def test_its_dead_letters_are_discarded():
+    make()
+    make_dead(), make_dead(fingerprint=43)
+    assert errors("discard", HEX, "--reason", "ordered twice", "--yes").status == 0
+    assert ArchivedJob.objects.filter(state=JobState.CANCELLED).get().fingerprint == 42
+
+
+def test_jobs_are_listed_by_fingerprint():
+    mine = make_dead()
+    make_dead(fingerprint=43)
+    assert [job["id"] for job in jobs("list", "--fingerprint", HEX, "--json").json["jobs"]] == [mine.pk]
+
+
+def test_who_has_not_the_permission_is_refused():
+    make()
+    make_dead()
+    make_user("ada", "cancel_job")
+    for words in (
+        ["mute", HEX],
+        ["unmute", HEX],
+        ["note", HEX, "x"],
+        ["redrive", HEX, "--yes"],
+        ["discard", HEX, "--yes"],
+    ):
+        assert errors(*words, "--as", "ada").status == 4
+    assert not AuditEntry.objects.exists()

@@ -1,0 +1,257 @@
+"""What ``pgbroker_groups`` prints, and what it changes."""
+
+from datetime import timedelta
+from itertools import pairwise
+
+import pytest
+from django.utils import timezone
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
+from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup
+from tests import factories
+from tests.management.commands import HOSTILE, Typed, has_control_characters, make, make_user, run
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+@pytest.fixture(autouse=True)
+def group(broker_database):
+    return factories.RunGroupFactory(name="daily", member_count=3, completed_count=1)
+
+
+def groups(*arguments, **options):
+    return run("pgbroker_groups", *arguments, **options)
+
+
+def blocked(**fields):
+    return factories.JobFactory(state=JobState.BLOCKED, unmet=1, **fields)
+
+
+def wait_for(child, **fields):
+    return factories.JobDependencyFactory(job_id=child.pk, **fields)
+
+
+@pytest.fixture
+def diamond(group):
+    """extract, then load and check, then report; a mail about the group; a signal."""
+    extract = factories.JobFactory(run_group=group)
+    load, check, report = (blocked(run_group=group) for _ in range(3))
+    mail = blocked()
+    for job, name in ((extract, "extract"), (load, "load"), (check, "check"), (report, "report")):
+        factories.JobNameFactory(job_id=job.pk, run_group=group, name=name)
+    wait_for(load, depends_on_job_id=extract.pk, on_failure=OnFailure.HOLD)
+    wait_for(check, depends_on_job_id=extract.pk)
+    wait_for(report, depends_on_job_id=load.pk)
+    wait_for(report, depends_on_job_id=check.pk, failed_at=timezone.now(), reason="job 3 (shop.check) is dead")
+    wait_for(mail, depends_on_group=group, callback=Callback.FAILED)
+    return group
+
+
+def test_groups_are_listed_with_how_far_they_are():
+    factories.RunGroupFactory(
+        name="hourly", unsealed=True, seal_by=timezone.now() - timedelta(minutes=1), failed_count=1, member_count=1,
+        culprit_id=7,
+    )  # fmt: skip
+
+    first, second = groups("list").rows
+
+    assert first[1:6] == ["hourly", "default", "open", "100%", "0 of 1 completed, 1 dead, needs all"]
+    assert first[7:] == ["overdue", "job 7"]
+    assert second[1:6] == ["daily", "default", "open", "33%", "1 of 3 completed, needs all"]
+    assert [row[1] for row in groups("list", "--overdue").rows] == ["hourly"]
+    assert [row[1] for row in groups("list", "--no-unsealed").rows] == ["daily"]
+    assert groups("list", "--state", "failed", terminal=True).out == "No run group matches.\n"
+    assert [each["is_overdue"] for each in groups("list", "--json").json["groups"]] == [True, False]
+
+
+def test_a_list_goes_on_after_the_last_of_the_page_before(group):
+    factories.RunGroupFactory(name="hourly")
+
+    ran = groups("list", "--limit", "1", "--json")
+
+    assert (ran.json["next_after"], "--after" in ran.error) == (group.pk + 1, True)
+    assert [row[1] for row in groups("list", "--after", str(group.pk + 1)).rows] == ["daily"]
+
+
+def test_one_is_shown_with_members_edges_and_what_to_do_next(diamond):
+    factories.ArchivedJobFactory(dead=True, run_group=diamond)
+    RunGroup.objects.update(failed_count=1)
+
+    out = groups("show", "daily").out
+
+    assert "1 of 3 completed, 1 dead, needs all" in out
+    assert "1 pending, 3 blocked" in out
+    assert "ValueError: no such order" in out
+    assert f"manage.py pgbroker_groups redrive '#{diamond.pk}'" in out
+    shown = groups("show", f"#{diamond.pk}", "--json").json
+    assert shown["open_by_state"] == {"pending": 1, "blocked": 3}
+    assert [edge["callback"] for edge in shown["callbacks"]] == ["failed"]
+    assert groups("show", "weekly").status == 5
+
+
+def test_the_graph_is_drawn_with_shared_jobs_once(diamond):
+    extract, load, check, report, mail = Job.objects.order_by("pk")
+
+    assert groups("graph", "daily").out.splitlines() == [
+        f"extract (job {extract.pk}, shop.send_receipt) pending",
+        f"├─ load (job {load.pk}, shop.send_receipt) blocked [waiting, else hold]",
+        f"│  └─ report (job {report.pk}, shop.send_receipt) blocked [waiting]",
+        f"└─ check (job {check.pk}, shop.send_receipt) blocked [waiting]",
+        "   └─ report ↑ above [failed, job 3 (shop.check) is dead]",
+        f"group daily (#{diamond.pk}, 1 of 3 completed) open",
+        f"↓ job {mail.pk} (shop.send_receipt) blocked [on failed, waiting]",
+    ]
+    plain = groups("graph", "daily", "--ascii").out
+    assert plain.isascii()
+    assert f"|- load (job {load.pk}," in plain
+    assert "report ^ above" in plain
+    assert groups("graph", "--job", str(check.pk)).out.splitlines()[0].startswith("extract")
+    shown = groups("graph", "daily", "--json").json
+    assert (len(shown["nodes"]), len(shown["edges"]), shown["left_out"]) == (6, 5, 0)
+    assert groups("graph").status == groups("graph", "daily", "--job", "7").status == 1
+    assert groups("graph", "--job", "99").status == 5
+
+
+def test_a_long_chain_does_not_run_off_the_screen(group):
+    jobs = [blocked(run_group=group) for _ in range(150)]
+    for parent, child in pairwise(jobs):
+        wait_for(child, depends_on_job_id=parent.pk)
+
+    lines = groups("graph", "daily").out.splitlines()
+
+    assert len(lines) == 150
+    assert max(map(len, lines)) < 80
+    assert lines[-1].startswith("↓ job")
+
+
+def test_the_graph_draws_groups_within_the_group_and_their_dead_members(group):
+    factories.JobFactory(run_group=group)
+    inner = factories.RunGroupFactory(name="billing", parent=group, member_count=3, failed_count=2)
+    deepest = factories.RunGroupFactory(name="mails", parent=inner, member_count=1)
+    dead = [make(JobState.DEAD, run_group=inner) for _ in range(2)]
+    make(JobState.CANCELLED, run_group=inner)
+
+    lines = groups("graph", "daily").out.splitlines()
+
+    top = next(line for line in lines if line.startswith("group daily"))
+    below = lines[lines.index(top) + 1 :]
+    assert below[0].startswith(f"└─ group billing (#{inner.pk}, 0 of 3 completed, 2 dead) ")
+    assert {line.split(" (")[0].split("─ ")[1] for line in below[1:]} == {
+        "group mails", *(f"job {job.pk}" for job in dead)
+    }  # fmt: skip
+    assert all("[member]" in line for line in below)
+    edges = groups("graph", "daily", "--json").json["edges"]
+    [edge] = [edge for edge in edges if edge["child"] == f"group:{deepest.pk}"]
+    assert (edge["parent"], edge["standing"]) == (f"group:{inner.pk}", "member")
+
+
+def test_a_signal_stands_as_sent_only_where_it_was_sent(group):
+    tenant = group.tenant
+    freed, waiting = blocked(run_group=group), blocked(run_group=group)
+    wait_for(freed, signal="paid", tenant=tenant, satisfied=True, reason="released by ada: by hand")
+    wait_for(waiting, signal="approved", tenant=tenant)
+    wait_for(waiting, signal="late", tenant=tenant, failed_at=timezone.now(), reason="no signal by its deadline")
+    factories.SignalFactory(name="late", tenant=tenant)
+
+    lines = groups("graph", "daily").out.splitlines()
+
+    assert [line for line in lines if line.startswith("signal")] == [
+        "signal approved awaited", "signal late sent", "signal paid not sent",
+    ]  # fmt: skip
+    [link] = [line for line in lines if f"job {freed.pk}" in line]
+    assert link.endswith("blocked [released by ada: by hand]")
+    edges = groups("graph", "daily", "--json").json["edges"]
+    assert {edge["parent"]: edge["standing"] for edge in edges} == {
+        "signal:paid": "released", "signal:approved": "waiting", "signal:late": "failed",
+    }  # fmt: skip
+
+
+def test_the_open_edges_of_a_job_that_has_ended_are_not_met(group):
+    other = factories.JobFactory(run_group=group)
+    gone = make(JobState.CANCELLED, run_group=group)
+    wait_for(gone, depends_on_job_id=other.pk)
+
+    assert "[not met]" in groups("graph", "daily").out
+    assert "waiting" not in groups("graph", "daily").out
+
+
+def test_a_graph_that_is_too_large_says_what_is_left_out(group):
+    RunGroup.objects.update(member_count=250)
+    factories.JobFactory.create_batch(250, run_group=group, payload=None)
+
+    lines = groups("graph", "daily").out.splitlines()
+
+    assert len(lines) == 200
+    assert lines[-1] == "… and at least 51 more"
+    assert groups("graph", "daily", "--ascii").out.splitlines()[-1] == "... and at least 51 more"
+
+
+def test_a_cancel_and_a_redrive_tell_how_many_and_are_audited(diamond):
+    assert "4 jobs would be cancelled" in groups("cancel", "daily", "--dry-run", terminal=True).out
+    assert not AuditEntry.objects.exists()
+    assert groups("cancel", "daily", "--reason", "wrong data").status == 4, "nobody can be asked"
+
+    ran = groups("cancel", "daily", "--reason", "wrong data", "--yes")
+
+    assert (ran.status, len(ran.rows)) == (0, 4)
+    assert ArchivedJob.objects.filter(state=JobState.CANCELLED, run_group=diamond).count() == 4
+    assert groups("cancel", "daily", "--yes").status == 5
+    assert groups("redrive", "daily", "--yes", "--json").json["changed"] == 4
+    assert set(AuditEntry.objects.values_list("action", "reason")) == {
+        ("run_group.cancel", "wrong data"),
+        ("job.cancel", "wrong data"),
+        ("job.redrive", None),
+        ("run_group.redrive", None),
+    }
+    entry = AuditEntry.objects.get(action="run_group.redrive")
+    assert (entry.count, entry.after) == (4, {"jobs": 4})
+    assert "run_group.redrive" in groups("show", "daily").out
+
+
+def test_a_person_confirms_the_number(diamond, monkeypatch):
+    monkeypatch.setattr("sys.stdin", Typed("n"))
+    ran = groups("cancel", "daily")
+    assert (ran.status, "4 jobs would be cancelled" in ran.error) == (4, True)
+    monkeypatch.setattr("sys.stdin", Typed("y"))
+    assert groups("cancel", "daily").status == 0
+
+
+def test_a_group_without_open_members_is_only_sealed(group):
+    RunGroup.objects.update(sealed_at=None, member_count=0, completed_count=0)
+
+    ran = groups("cancel", "daily", "--yes", terminal=True)
+
+    assert (ran.status, ran.out) == (0, "1 run group cancelled: daily.\n")
+    group.refresh_from_db()
+    assert group.sealed_at is not None
+
+
+def test_sealing_is_told_once():
+    RunGroup.objects.update(sealed_at=None)
+    assert groups("seal", "daily", terminal=True).out == "1 run group sealed: daily.\n"
+    assert groups("seal", "daily").status == 5
+
+
+def test_a_user_without_the_permission_is_refused(diamond):
+    make_user("ada")
+    for verb in ("cancel", "redrive", "seal"):
+        assert groups(verb, "daily", "--as", "ada", "--yes").status == 4
+    make_user("grace", "cancel_run_group")
+    assert groups("cancel", "daily", "--as", "grace", "--yes").status == 0
+
+
+@pytest.mark.parametrize("text", HOSTILE)
+def test_no_name_is_obeyed_by_the_terminal(diamond, text):
+    job = Job.objects.first()
+    factories.JobNameFactory(job_id=job.pk, run_group=factories.RunGroupFactory(name="other"), name=text)
+    wait_for(job, signal=text, failed_at=timezone.now(), reason=text)
+    RunGroup.objects.filter(pk=diamond.pk).update(
+        name=text, created_by=text, reason=text, state=GroupState.FAILED, culprit_id=7
+    )
+    for terminal in (True, False):
+        for words in (["list"], ["show", f"#{diamond.pk}"], ["graph", f"#{diamond.pk}"]):
+            ran = groups(*words, terminal=terminal)
+            assert ran.status == 0
+            coloured = ran.out.replace("\x1b[", "") if words[0] == "graph" and "\x1b" not in text else ran.out
+            assert not has_control_characters(coloured.replace("\n", ""))

@@ -1,0 +1,139 @@
+"""What ``pgbroker_signals`` prints and sends, and what ``pgbroker_jobs`` tells of jobs that wait."""
+
+from datetime import timedelta
+
+import pytest
+from django.utils import timezone
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import OnFailure
+from django_pgbroker.models import AuditEntry, Job, Signal, Tenant
+from tests import factories
+from tests.management.commands import HOSTILE, has_control_characters, jobs, make, make_user, run
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+@pytest.fixture(autouse=True)
+def tenant(broker_database):
+    return factories.TenantFactory()
+
+
+def signals(*arguments, **options):
+    return run("pgbroker_signals", *arguments, **options)
+
+
+def wait_for(signal, tenant, **fields):
+    job = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
+    factories.JobDependencyFactory(job_id=job.pk, signal=signal, tenant=tenant, **fields)
+    return job
+
+
+def test_awaited_signals_are_listed_with_their_jobs_and_the_nearest_deadline(tenant):
+    soon = timezone.now() + timedelta(hours=1)
+    wait_for("paid", tenant, deadline_at=soon + timedelta(hours=1))
+    wait_for("paid", tenant, deadline_at=soon)
+    wait_for("approved", tenant)
+    wait_for("over", tenant, satisfied=True)
+    factories.SignalFactory(name="sent", tenant=tenant)
+
+    ran = signals("list")
+
+    assert [row[:4] for row in ran.rows] == [
+        ["approved", "default", "awaited", "1"],
+        ["paid", "default", "awaited", "2"],
+        ["sent", "default", "sent", ""],
+    ]
+    assert ran.rows[1][4] == f"{soon:%Y-%m-%dT%H:%M:%SZ}"
+    assert ran.rows[2][6] == "ada"
+    assert len(signals("list", "--state", "awaited").rows) == 2
+    shown = signals("list", "--state", "sent", "--json").json
+    assert ([each["name"] for each in shown["sent"]], shown["awaited"]) == (["sent"], [])
+
+
+def test_one_that_is_sent_lets_jobs_go_on_and_is_audited(tenant):
+    job = wait_for("paid", tenant)
+
+    assert signals("send", "paid", "--dry-run").rows == [["paid", "would change", ""]]
+    assert not Signal.objects.exists()
+    ran = signals("send", "paid", "--payload", '{"by": "finance"}', "--reason", "by phone", "--json")
+
+    assert (ran.status, ran.json["verb"], ran.json["changed"]) == (0, "signal.send", 1)
+    assert Job.objects.get(pk=job.pk).state == JobState.PENDING
+    assert Signal.objects.get().payload == {"by": "finance"}
+    entry = AuditEntry.objects.get()
+    assert (entry.action, entry.source, entry.reason) == ("signal.send", "command", "by phone")
+
+
+def test_one_that_was_sent_says_when_and_by_whom(tenant):
+    sent = factories.SignalFactory(name="paid", tenant=tenant, payload=1)
+
+    ran = signals("send", "paid", "--payload", "2")
+
+    assert ran.status == 5
+    assert f"sent at {sent.sent_at:%Y-%m-%d %H:%M:%S} UTC by ada" in ran.error
+    assert Signal.objects.get().payload == 1
+    assert not AuditEntry.objects.exists()
+
+
+def test_what_cannot_be_sent_is_refused(tenant):
+    make_user("ben")
+    assert signals("send", "paid", "--as", "ben").status == 4
+    unknown = signals("send", "paid", "--tenant", "acme")
+    assert (unknown.status, "no tenant 'acme'" in unknown.error) == (1, True)
+    assert "no JSON" in signals("send", "paid", "--payload", "{").error
+    assert not Signal.objects.exists()
+    assert Tenant.objects.count() == 1
+
+
+def test_a_job_shows_what_it_waits_for_and_what_to_do_next(tenant):
+    # what is waited for has the lower id
+    before = factories.JobFactory()
+    Job.objects.filter(pk=before.pk).delete()
+    dead = make(JobState.DEAD, pk=before.pk)
+    job = wait_for("paid order", tenant, deadline_at=timezone.now())
+    Job.objects.filter(pk=job.pk).update(unmet=2)
+    factories.JobDependencyFactory(
+        job_id=job.pk,
+        depends_on_job_id=dead.pk,
+        on_failure=OnFailure.HOLD,
+        failed_at=timezone.now(),
+        reason="it is dead",
+    )
+    after = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
+    factories.JobDependencyFactory(job_id=after.pk, depends_on_job_id=job.pk, on_failure=OnFailure.RELEASE)
+
+    text = jobs("show", str(job.pk)).out
+
+    assert f"waits for\t2 of 2: signal paid order (not sent), job {dead.pk} (dead)" in text
+    assert f"job {dead.pk}\tdead\theld\thold\t\tit is dead" in text
+    assert "  manage.py pgbroker_signals send 'paid order'\n" in text
+    assert f"  manage.py pgbroker_jobs retry {dead.pk}" in text
+    assert f"job {after.pk}\t{after.job_type.name}\tblocked\twaiting\trelease" in text
+    shown = jobs("show", str(job.pk), "--json").json
+    assert [edge["signal"] for edge in shown["waits_for"]] == ["paid order", None]
+    assert [edge["job"] for edge in shown["waited_for_by"]] == [after.pk]
+
+
+def test_the_members_of_a_group_are_listed():
+    group = factories.RunGroupFactory(name="daily")
+    members = [factories.JobFactory(run_group=group) for _ in range(3)]
+    dead = make(JobState.DEAD, run_group=group)
+    factories.JobFactory()
+
+    page = jobs("list", "--group", "daily", "--limit", "2", "--json").json
+    assert [job["id"] for job in page["jobs"]] == [members[2].pk, members[1].pk]
+    rest = jobs("list", "--group", f"#{group.pk}", "--after", str(page["next_after"]), "--json").json
+    assert [job["id"] for job in rest["jobs"]] == [members[0].pk]
+    assert [row[0] for row in jobs("list", "--group", "daily", "--state", "dead").rows] == [str(dead.pk)]
+    assert jobs("list", "--group", "daily", "--queue", members[0].queue.name, "--json").json["jobs"]
+    assert jobs("list", "--group", "hourly").status == 5
+
+
+@pytest.mark.parametrize("name", [text for text in HOSTILE if text.strip()])
+def test_no_name_is_obeyed_by_the_terminal(name, tenant):
+    job = wait_for(name, tenant)
+    for terminal in (False, True):
+        for ran in (signals("list", terminal=terminal), jobs("show", str(job.pk), terminal=terminal)):
+            assert ran.status == 0
+            assert not has_control_characters(ran.out)

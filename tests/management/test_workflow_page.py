@@ -1,0 +1,88 @@
+"""The how-to about operating workflows: every command on it is run in its order, and its drawing is what is drawn."""
+
+import re
+import shlex
+from datetime import timedelta
+from pathlib import Path
+
+import pytest
+from django.utils import timezone
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
+from django_pgbroker.models import ArchivedJob, Job, RunGroup
+from tests import factories
+from tests.management.commands import run
+
+PAGE = (Path(__file__).parents[2] / "docs/how-to/workflow-operations.md").read_text(encoding="utf-8")
+
+pytestmark = pytest.mark.django_db(transaction=True)
+
+
+@pytest.fixture
+def scene(broker_database):
+    """The workflow of the page: load has died, and report is held because of it."""
+    daily = factories.RunGroupFactory(name="daily-2026-11-30", member_count=4, completed_count=1, failed_count=1)
+    late = timezone.now() - timedelta(minutes=1)
+    factories.RunGroupFactory(name="import-2026-11-30", unsealed=True, seal_by=late)
+    names = ("extract", "load", "check", "report", "page_somebody")
+    states = (JobState.PENDING, JobState.PENDING, JobState.PENDING, JobState.BLOCKED, JobState.BLOCKED)
+    jobs = [
+        factories.JobFactory(
+            job_type=factories.JobTypeFactory(name=f"shop.{name}"),
+            run_group=None if name == "page_somebody" else daily,
+            state=state,
+        )
+        for name, state in zip(names, states, strict=True)
+    ]
+    extract, load, check, report, page_somebody = jobs
+    for job, name in zip(jobs[:4], names, strict=False):
+        factories.JobNameFactory(job_id=job.pk, run_group=daily, name=name)
+    edges = [
+        (load, {"depends_on_job_id": extract.pk, "satisfied": True}),
+        (check, {"depends_on_job_id": extract.pk, "satisfied": True}),
+        (report, {"depends_on_job_id": load.pk, "on_failure": OnFailure.HOLD, "failed_at": late,
+                  "reason": "job 2 (shop.load) is dead"}),
+        (report, {"depends_on_job_id": check.pk}),
+        (page_somebody, {"depends_on_group": daily, "callback": Callback.FAILED}),
+    ]  # fmt: skip
+    for child, fields in edges:
+        factories.JobDependencyFactory(job_id=child.pk, **fields)
+    for job, fields in ((extract, {}), (load, {"dead": True})):
+        job.payload.delete()
+        number = job.pk
+        job.delete()
+        factories.ArchivedJobFactory(id=number, job_type=job.job_type, run_group=daily, **fields)
+    return daily
+
+
+def test_every_command_of_the_page_does_what_it_says(scene):
+    commands = re.findall(r"^\$ python manage.py (.*)$", PAGE, re.MULTILINE)
+    assert len(commands) == 13
+
+    for line in commands:
+        command, *words = shlex.split(line)
+        ran = run(command, *words)
+        assert ran.status == 0, (line, ran.error)
+
+    assert not Job.objects.filter(run_group=scene).exists()
+    assert not RunGroup.objects.filter(sealed_at=None).exists()
+    assert set(ArchivedJob.objects.filter(run_group=scene).values_list("state", flat=True)) == {
+        JobState.COMPLETED,
+        JobState.CANCELLED,
+    }
+
+
+def test_the_drawing_of_the_page_is_what_is_drawn(scene):
+    drawing = re.search(r"```\n(extract .*?)```", PAGE, re.DOTALL)
+
+    assert drawing is not None
+    assert run("pgbroker_groups", "graph", "daily-2026-11-30").out == drawing[1]
+
+
+def test_the_code_of_the_page_runs(scene):
+    code = re.search(r"```python\n(.*?)```", PAGE, re.DOTALL)
+
+    assert code is not None
+    exec(compile(code[1], "the page", "exec"), {})
+    assert not Job.objects.filter(run_group=scene).exists()

@@ -1,0 +1,139 @@
+"""Nobody waits in a circle: what would is refused, or, where it comes later, its dependency fails with that reason."""
+
+from datetime import timedelta
+
+import pytest
+
+from django_pgbroker import CyclicDependency, Dependency, SelfDependency, cancel_jobs, open_group
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance.deferred import DeferredResolver
+from django_pgbroker.models import Job, JobDependency
+from operations.jobs import add
+from tests.operations.ties import edges_of, finish
+
+pytestmark = pytest.mark.usefixtures("broker_database")
+
+
+def member(group, depends_on=None, **options):
+    return add.using(group=group, depends_on=depends_on, **options).enqueue(1)
+
+
+def job(depends_on=None, **options):
+    return add.using(depends_on=depends_on, **options).enqueue(1)
+
+
+def test_a_member_cannot_wait_for_its_own_group():
+    group = open_group("a")
+    with pytest.raises(SelfDependency, match="a member of run group .* cannot wait for this group"):
+        member(group, group)
+
+
+def test_a_member_cannot_wait_for_a_group_around_its_own():
+    outer = open_group("outer")
+    middle = open_group("middle", parent=outer)
+    inner = open_group("inner", parent=middle)
+    with pytest.raises(SelfDependency, match="member of run group 'inner' cannot wait for run group 'outer'"):
+        member(inner, outer)
+    assert not Job.objects.exists()
+
+
+def test_a_member_cannot_wait_for_a_job_that_waits_for_the_group():
+    group = open_group("a")
+    waiter = job(group)
+    with pytest.raises(CyclicDependency, match=rf"cannot wait for job {waiter.id} \(tests.add\), which waits for this"):
+        member(group, waiter)
+
+
+def test_a_circle_is_found_through_jobs_and_groups_however_long_it_is():
+    first, last = open_group("first"), open_group("last")
+    chain = job(first)
+    for _ in range(20):
+        chain = job(chain)
+    for number in range(5):
+        between = open_group(f"between {number}")
+        member(open_group(f"inside {number}", parent=between), chain)
+        chain = job(between)
+    member(last, chain)
+    with pytest.raises(CyclicDependency, match="run group 'first' cannot wait for run group 'last'"):
+        member(first, last)
+
+
+def test_a_group_may_wait_for_its_inner_group_and_for_what_does_not_wait_for_it():
+    outer = open_group("outer")
+    inner = open_group("inner", parent=outer)
+    member(inner)
+    other = job()
+    assert member(outer, [inner, other]).status() is JobState.BLOCKED
+    assert job([outer, inner]).status() is JobState.BLOCKED
+    assert member(open_group("next"), [outer, inner]).status() is JobState.BLOCKED
+
+
+def test_a_circle_through_a_job_in_the_archive_is_refused_for_it_may_come_back():
+    first, second = open_group("first"), open_group("second")
+    waiter = member(second, first)
+    cancel_jobs([waiter.id], actor="ada", reason="later")
+    with pytest.raises(CyclicDependency):
+        member(first, second)
+
+
+def test_what_is_met_closes_no_circle():
+    group = open_group("a")
+    member(group)
+    waiter = job(group)
+    JobDependency.objects.filter(job_id=waiter.id).update(satisfied=True)
+    Job.objects.filter(id=waiter.id).update(state=JobState.PENDING, unmet=0)
+    finish(waiter)
+    assert member(group, waiter).status() is JobState.PENDING
+
+
+def later(key):
+    return Dependency({"kind": "job", "key": key}, deferred=True, deadline=timedelta(days=1))
+
+
+def resolve(gateway):
+    with gateway.transaction():
+        return DeferredResolver().tick(gateway, 10).moved
+
+
+@pytest.mark.parametrize("way", ["itself", "direct", "through a group"])
+def test_a_deferred_dependency_that_closes_a_circle_is_over_with_the_reason(way, gateway, rows):
+    match way:
+        case "itself":
+            waiter = job(later("k"), key="k")
+            reason = f"cyclic: job {waiter.id} (tests.add) is the job itself, or a run group that it is in"
+        case "direct":
+            waiter = job(later("k"))
+            closing = job(waiter, key="k")
+            reason = f"cyclic: job {closing.id} (tests.add) waits for this job, or its run group"
+        case _:
+            group = open_group("a")
+            waiter = member(group, later("k"))
+            closing = job(job(group), key="k")
+            reason = f"cyclic: job {closing.id} (tests.add) waits for this job, or its run group"
+
+    assert resolve(gateway) == 1
+
+    [edge] = edges_of(waiter)
+    assert (edge.reason, edge.satisfied, edge.failed_at) == (reason, False, None)
+    assert rows.one("select deadline_at <= pgbroker.clock() from pgbroker.job_dependency where id = %s", edge.id)
+    assert resolve(gateway) == 0
+
+
+def test_of_two_deferred_dependencies_that_close_a_circle_together_one_is_over(gateway):
+    first = job(later("b"), key="a")
+    second = job(Dependency({"kind": "job", "key": "a"}), key="b")
+    third = job([later("d"), first], key="c")
+    fourth = job(third, key="d")
+    assert resolve(gateway) == 2
+    reasons = {
+        each.id: [edge.reason for edge in edges_of(each) if edge.reason] for each in (first, second, third, fourth)
+    }
+    assert [len(reasons[each.id]) for each in (first, second, third, fourth)] == [1, 0, 1, 0]
+
+
+def test_a_deferred_dependency_on_a_member_of_the_own_group_is_no_circle(gateway):
+    group = open_group("a")
+    waiter = member(group, later("k"))
+    parent = member(group, key="k")
+    assert resolve(gateway) == 1
+    assert edges_of(waiter)[0].depends_on_job_id == parent.id

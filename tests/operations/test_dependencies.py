@@ -1,0 +1,202 @@
+"""A job that waits for others: blocked, pending or told, and refused without a trace where that cannot be."""
+
+from datetime import timedelta
+
+import pytest
+from django.db import connection, transaction
+from django.utils import timezone
+
+from django_pgbroker import (
+    Dependency,
+    DependencyRefused,
+    ForeignDependency,
+    InvalidOption,
+    JobHandle,
+    MissingDependency,
+    enqueue,
+)
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import OnFailure
+from django_pgbroker.models import Job, JobDependency, JobPayload, ParentEnding
+from operations.jobs import add
+from tests.operations.ties import edges_of, finish, told, unmet_of
+
+pytestmark = pytest.mark.usefixtures("broker_database")
+
+
+def test_a_job_that_depends_on_a_live_one_is_blocked_until_that_is_completed():
+    parent = add.enqueue(1)
+    child = add.using(depends_on=[parent]).enqueue(2)
+
+    assert child.status() is JobState.BLOCKED
+    assert unmet_of(child) == 1
+    [edge] = edges_of(child)
+    assert (edge.depends_on_job_id, edge.satisfied, edge.on_failure, edge.deadline_at) == (parent.id, False, 0, None)
+    assert edge.tenant.name == "default"
+
+    finish(parent)
+    assert child.status() is JobState.PENDING
+    assert told() == []
+
+
+@pytest.mark.parametrize("given", ["handle", "id", "reference", "alone", "wrapped"])
+def test_a_parent_may_be_given_in_several_ways(given):
+    parent = add.enqueue(1)
+    depends_on = {
+        "handle": [parent],
+        "id": [parent.id],
+        "reference": [{"kind": "job", "id": parent.id}],
+        "alone": parent,
+        "wrapped": [Dependency(parent, on_failure="release")],
+    }[given]
+    child = enqueue("tests.add", {"left": 1}, depends_on=depends_on)
+
+    [edge] = edges_of(child)
+    assert edge.depends_on_job_id == parent.id
+    assert edge.on_failure == (OnFailure.RELEASE if given == "wrapped" else OnFailure.CANCEL)
+
+
+def test_a_completed_parent_counts_as_met_from_the_start():
+    done, open_ = add.enqueue(1), add.enqueue(2)
+    finish(done)
+
+    ready = add.using(depends_on=[done]).enqueue(3)
+    waiting = add.using(depends_on=[done, open_]).enqueue(4)
+
+    assert ready.status() is JobState.PENDING
+    assert [edge.satisfied for edge in edges_of(ready)] == [True]
+    assert (waiting.status(), unmet_of(waiting)) == (JobState.BLOCKED, 1)
+
+
+@pytest.mark.parametrize("state", [JobState.DEAD, JobState.CANCELLED])
+def test_a_parent_that_has_failed_already_leaves_the_job_blocked_and_has_its_dependants_told_again(state):
+    parent = add.enqueue(1)
+    finish(parent, state)
+    ParentEnding.objects.all().delete()
+
+    child = add.using(depends_on=[parent]).enqueue(2)
+
+    assert (child.status(), unmet_of(child)) == (JobState.BLOCKED, 1)
+    assert told() == [(parent.id, None)]
+
+
+def test_a_job_with_a_delay_whose_parents_are_met_is_scheduled_and_keeps_its_time_while_blocked():
+    parent = add.enqueue(1)
+    blocked = add.using(depends_on=[parent], delay=3600).enqueue(2)
+    finish(parent)
+    ready = add.using(depends_on=[parent], delay=3600).enqueue(3)
+
+    assert (blocked.status(), ready.status()) == (JobState.SCHEDULED, JobState.SCHEDULED)
+    assert Job.objects.get(id=blocked.id).available_at > timezone.now() + timedelta(minutes=59)
+
+
+def test_the_same_parent_twice_is_one_edge_and_with_two_policies_it_is_refused():
+    parent = add.enqueue(1)
+    child = add.using(depends_on=[parent, parent.id, {"kind": "job", "id": parent.id}]).enqueue(2)
+    assert unmet_of(child) == len(edges_of(child)) == 1
+
+    with pytest.raises(InvalidOption, match=f"names job {parent.id} twice, with different policies"):
+        add.using(depends_on=[parent, Dependency(parent, "hold")])
+
+
+def test_the_deadline_of_an_edge_is_a_span_or_a_time():
+    parent = add.enqueue(1)
+    noon = timezone.now() + timedelta(days=3)
+    spanned = add.using(depends_on=Dependency(parent, deadline=timedelta(hours=1))).enqueue(2)
+    timed = add.using(depends_on=Dependency(parent, deadline=noon)).enqueue(2)
+
+    assert abs(edges_of(spanned)[0].deadline_at - timezone.now() - timedelta(hours=1)) < timedelta(minutes=1)
+    assert edges_of(timed)[0].deadline_at == noon
+
+
+def test_a_missing_parent_is_refused_by_its_id_and_nothing_is_stored():
+    with pytest.raises(MissingDependency, match=r"depends_on job 77: it does not exist. It was never committed"):
+        add.using(depends_on=[77]).enqueue(1)
+    assert not Job.objects.exists()
+    assert not JobPayload.objects.exists()
+    assert not JobDependency.objects.exists()
+
+
+def test_a_refusal_leaves_the_transaction_of_the_caller_as_it_was():
+    with transaction.atomic():
+        first = add.enqueue(1)
+        with pytest.raises(DependencyRefused):
+            add.using(depends_on=[first, 77]).enqueue(2)
+        second = add.using(depends_on=[first]).enqueue(3)
+    assert set(Job.objects.values_list("id", "state")) == {(first.id, 0), (second.id, 3)}
+
+
+def test_a_refusal_leaves_a_transaction_that_was_begun_by_hand_as_it_was():
+    with connection.cursor() as cursor:
+        cursor.execute("begin")
+        first = add.enqueue(1)
+        with pytest.raises(DependencyRefused):
+            add.using(depends_on=[77]).enqueue(2)
+        second = add.using(depends_on=[first]).enqueue(3)
+        cursor.execute("commit")
+    assert set(Job.objects.values_list("id", "state")) == {(first.id, 0), (second.id, 3)}
+
+
+def test_a_rollback_takes_the_job_and_its_edges():
+    parent = add.enqueue(1)
+    with transaction.atomic():
+        add.using(depends_on=[parent], key="k").enqueue(2)
+        transaction.set_rollback(True)
+    assert list(Job.objects.values_list("id", flat=True)) == [parent.id]
+    assert not JobDependency.objects.exists()
+
+
+def test_a_parent_of_another_tenant_is_refused_and_named():
+    parent = add.using(tenant="acme").enqueue(1)
+    with pytest.raises(ForeignDependency, match=rf"job {parent.id} \(tests.add\): it belongs to tenant 'acme'"):
+        add.using(depends_on=[parent]).enqueue(2)
+    child = add.using(depends_on=[parent], tenant="acme").enqueue(2)
+    assert child.status() is JobState.BLOCKED
+
+
+def test_a_parent_in_another_database_is_refused_before_its_id_is_mistaken_for_another_job(unmigrated_alias):
+    parent = add.enqueue(1)
+    with pytest.raises(ForeignDependency, match=f"in the database {unmigrated_alias!r}"):
+        add.using(depends_on=[JobHandle(parent.id, unmigrated_alias)]).enqueue(2)
+
+
+def test_a_parent_that_is_given_twice_is_in_both_databases_that_were_named(unmigrated_alias):
+    parent = add.enqueue(1)
+    with pytest.raises(ForeignDependency):
+        add.using(depends_on=[parent.id, JobHandle(parent.id, using=unmigrated_alias)]).enqueue(1)
+
+
+def test_another_alias_of_the_same_database_will_do(second_alias):
+    parent = add.enqueue(1)
+    child = add.using(depends_on=[JobHandle(parent.id, second_alias)]).enqueue(2)
+    assert child.status() is JobState.BLOCKED
+
+
+def test_a_job_waits_for_a_thousand_others_and_for_no_more():
+    parents = [add.enqueue(number) for number in range(1000)]
+    child = add.using(depends_on=parents).enqueue(1)
+    assert unmet_of(child) == 1000
+
+    with pytest.raises(InvalidOption, match="1,001 items, and a job waits for 1,000 at most. Put those"):
+        add.using(depends_on=[*range(1, 1002)])
+
+
+def test_names_used_for_the_first_time_are_created_with_the_job():
+    parent = add.using(tenant="acme", queue="new").enqueue(1)
+    with transaction.atomic():
+        child = add.using(tenant="acme", queue="newer", depends_on=[parent]).enqueue(1)
+    assert Job.objects.get(id=child.id).queue.name == "newer"
+
+
+def test_a_plain_job_runs_one_statement_as_before(django_assert_num_queries):
+    add.enqueue(1)
+    with django_assert_num_queries(1):
+        add.enqueue(1)
+    with django_assert_num_queries(1):
+        add.using(priority=3).enqueue(1)
+
+
+def test_a_blocked_job_that_expires_says_so_in_its_row():
+    parent = add.enqueue(1)
+    child = add.using(depends_on=[parent], expires=60).enqueue(2)
+    assert Job.objects.get(id=child.id).expires_at < timezone.now() + timedelta(minutes=2)

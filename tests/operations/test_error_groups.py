@@ -1,0 +1,215 @@
+"""Groups of errors: listed by what people ask for, muted and noted by who may, with every act in the audit."""
+
+from datetime import timedelta
+
+import pytest
+from django.contrib.auth import get_user_model
+from django.db import transaction
+from django.utils import timezone
+
+from django_pgbroker import (
+    ErrorFilter,
+    ErrorGroupNotFound,
+    InvalidName,
+    InvalidOption,
+    JobFilter,
+    NotPermitted,
+    UnknownJobType,
+    UnknownQueue,
+    find_error,
+    list_errors,
+    mute_error,
+    note_error,
+    redrive_jobs,
+    unmute_error,
+)
+from django_pgbroker.domain.failures.error_filter import EVERY_ERROR
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.models import AuditEntry, ErrorGroup
+from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.failures import error_groups
+from django_pgbroker.operations.listing import list_jobs
+from tests import factories
+
+pytestmark = pytest.mark.django_db
+
+MINUTE = timedelta(minutes=1)
+
+
+def make(number: int = 42, *, age: timedelta = MINUTE, queue: str = "default", **fields):
+    group = factories.ErrorGroupFactory(fingerprint=number, last_seen_at=timezone.now() - age, **fields)
+    factories.ErrorGroupMemberFactory(fingerprint=number, queue__name=queue)
+    return group
+
+
+def numbers(chosen: ErrorFilter = EVERY_ERROR, **options):
+    return [group.fingerprint for group in list_errors(chosen, **options).rows]
+
+
+def test_the_latest_seen_comes_first():
+    make(1, age=3 * MINUTE), make(2, age=MINUTE), make(3, age=2 * MINUTE)
+    assert numbers() == [2, 3, 1]
+
+
+@pytest.mark.parametrize(
+    ("chosen", "other"),
+    [
+        ({"dead": True}, {"dead": False}),
+        ({"muted": True}, {"muted": False}),
+        ({"quarantined": True}, {"quarantined": False}),
+        ({"text": "REFUSED 100%"}, {"text": "reset_"}),
+        ({"since": -MINUTE * 90}, None),
+        ({"queue": "mail"}, {"queue": "default"}),
+    ],
+    ids=lambda value: next(iter(value or {}), ""),
+)
+def test_each_part_of_a_filter_chooses(chosen, other):
+    now = timezone.now()
+    make(1, age=MINUTE, queue="mail", dead_count=2, muted_at=now, quarantined_at=now, message="refused 100% of them")
+    make(2, age=120 * MINUTE, message="reset_by peer", dead_count=0)
+
+    def asked(parts):
+        return ErrorFilter(**{key: now + each if key == "since" else each for key, each in parts.items()})
+
+    assert numbers(asked(chosen)) == [1]
+    if other:
+        assert numbers(asked(other)) == [2]
+
+
+def test_a_group_is_found_by_the_job_types_and_tenants_of_its_members():
+    make(1), make(2)
+    factories.ErrorGroupMemberFactory(fingerprint=1, job_type__name="a.b", tenant__name="acme")
+    assert numbers(ErrorFilter(job_type="a.b")) == numbers(ErrorFilter(tenant="acme")) == [1]
+    assert numbers(ErrorFilter(job_type="a.b", tenant="default")) == []
+    [group] = list_errors(ErrorFilter(tenant="acme")).rows
+    assert (group.tenant_count, group.job_type_count) == (2, 2)
+
+
+def test_names_that_do_not_exist_are_typing_errors():
+    make(queue="mail")
+    with pytest.raises(UnknownQueue, match="Did you mean 'mail'"):
+        list_errors(ErrorFilter(queue="mial"))
+    with pytest.raises(UnknownJobType):
+        list_errors(ErrorFilter(job_type="a.c"))
+    with pytest.raises(InvalidOption, match="no tenant 'acme'"):
+        list_errors(ErrorFilter(tenant="acme"))
+    with pytest.raises(InvalidName):
+        ErrorFilter(queue="no\nqueue")
+
+
+@pytest.mark.parametrize("given", [{"dead": 1}, {"text": ""}, {"since": timezone.now().replace(tzinfo=None)}])
+def test_a_filter_that_is_none_is_refused(given):
+    with pytest.raises(InvalidOption):
+        ErrorFilter(**given)
+
+
+def test_pages_lead_through_all_groups_once_even_where_they_were_seen_at_once():
+    when = timezone.now()
+    for number in range(1, 8):
+        factories.ErrorGroupFactory(fingerprint=number, last_seen_at=when - MINUTE * (number // 4))
+    found, before = [], None
+    for _ in range(4):
+        page = list_errors(before=before, limit=2)
+        found.append([group.fingerprint for group in page.rows])
+        before = page.next_before
+    assert found == [[3, 2], [1, 7], [6, 5], [4]]
+    assert before is None
+
+
+def test_a_filter_without_an_index_looks_at_a_bounded_number_of_groups(monkeypatch):
+    monkeypatch.setattr(error_groups, "WINDOW_ROWS", 3)
+    make(1, age=MINUTE * 9, message="rare")
+    for number in range(2, 6):
+        make(number)
+    page = list_errors(ErrorFilter(text="rare"))
+    assert page.rows == ()
+    assert numbers(ErrorFilter(text="rare"), before=page.next_before) == [1]
+
+
+@pytest.mark.parametrize("position", ["", "x", "1-", "-1", "1-zz", "\x00"])
+def test_a_position_that_is_none_is_refused(position):
+    with pytest.raises(InvalidOption, match="position"):
+        list_errors(before=position)
+
+
+def test_everything_about_one_group():
+    make(42, dead_count=1)
+    dead = [factories.ArchivedJobFactory(dead=True).pk for _ in range(12)]
+    factories.ArchivedJobFactory(dead=True, fingerprint=43)
+    detail = find_error(write_fingerprint(42))
+    assert (detail.group.pk, [member.queue.name for member in detail.members]) == (42, ["default"])
+    assert [job.pk for job in detail.dead_letters] == dead[:1:-1]
+
+
+def test_a_group_that_is_not_there_is_told():
+    for call in (find_error, lambda number: mute_error(number, actor="ada")):
+        with pytest.raises(ErrorGroupNotFound, match="000000000000002a"):
+            call(42)
+    assert not AuditEntry.objects.exists()
+
+
+def test_a_mute_is_kept_with_who_and_why_and_audited():
+    make()
+    assert mute_error("000000000000002a", actor="ada", reason="the bank is down")
+    group = ErrorGroup.objects.get()
+    assert (group.muted_by, group.mute_reason, group.muted_at is None) == ("ada", "the bank is down", False)
+    assert not mute_error(42, actor="grace", reason="the bank is down")
+    assert mute_error(42, actor="grace", reason="still")
+    assert unmute_error(42, actor="ada")
+    assert not unmute_error(42, actor="ada")
+    assert ErrorGroup.objects.get().muted_at is None
+    entries = AuditEntry.objects.order_by("pk")
+    assert [(each.action, each.actor, each.target) for each in entries] == [
+        ("error.mute", "ada", {"error": "000000000000002a"}),
+        ("error.mute", "grace", {"error": "000000000000002a"}),
+        ("error.unmute", "ada", {"error": "000000000000002a"}),
+    ]
+
+
+def test_a_note_replaces_the_former_one_and_an_empty_one_takes_it_away():
+    make()
+    assert note_error(42, "  see the runbook\r\nask the bank  ", actor="ada")
+    assert ErrorGroup.objects.get().note == "see the runbook\nask the bank"
+    assert not note_error(42, "see the runbook\nask the bank", actor="ada")
+    assert note_error(42, "", actor="grace")
+    assert ErrorGroup.objects.get().note is None
+    last = AuditEntry.objects.order_by("-pk").first()
+    assert (last.before, last.after) == ({"note": "see the runbook\nask the bank"}, {"note": None})
+
+
+@pytest.mark.parametrize("note", ["x" * 2_001, "a\x00b", "\x1b[2J", "\ud800", 7, None])
+def test_a_note_that_cannot_be_shown_is_refused(note):
+    make()
+    with pytest.raises(InvalidOption, match="a note is up to"):
+        note_error(42, note, actor="ada")
+
+
+@pytest.mark.parametrize("act", [mute_error, unmute_error, lambda number, **more: note_error(number, "x", **more)])
+def test_who_has_not_the_permission_changes_nothing(act):
+    make(muted_at=timezone.now())
+    before = ErrorGroup.objects.values().get()
+    with pytest.raises(NotPermitted, match=r"django_pgbroker\.(mute|note)_error"):
+        act(42, actor=get_user_model().objects.create_user("ada"))
+    assert ErrorGroup.objects.values().get() == before
+    assert not AuditEntry.objects.exists()
+
+
+def test_a_mute_goes_with_the_callers_transaction():
+    make()
+    with transaction.atomic():
+        mute_error(42, actor="ada")
+        transaction.set_rollback(True)
+    assert ErrorGroup.objects.get().muted_at is None
+    assert not AuditEntry.objects.exists()
+
+
+def test_a_group_is_redriven_and_its_acts_are_found_together():
+    make()
+    wanted, other = factories.ArchivedJobFactory(dead=True), factories.ArchivedJobFactory(dead=True, fingerprint=43)
+    mute_error(42, actor="ada")
+    report = redrive_jobs(JobFilter(fingerprint=42), actor="ada", reason="fixed")
+    assert report.ids == (wanted.pk,)
+    assert [row.pk for row in list_jobs(JobFilter(fingerprint=43)).rows] == [other.pk]
+    acts = read_audit(AuditQuery(error=write_fingerprint(42))).rows
+    assert [entry.action for entry in acts] == ["job.redrive", "error.mute"]
+    assert read_audit(AuditQuery(error=43)).rows == ()

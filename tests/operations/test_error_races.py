@@ -1,0 +1,40 @@
+"""Two people at one error: one of them comes first, and the other sees what it left."""
+
+import pytest
+from django.db import transaction
+
+from django_pgbroker import mute_error, note_error
+from django_pgbroker.models import AuditEntry, ErrorGroup
+from tests import factories
+from tests.maintenance.connections import rows
+from tests.maintenance.waiting import wait_until
+from tests.operations.beside import beside
+
+__all__ = ["rows"]
+
+
+@pytest.mark.parametrize(("reason", "is_changed"), [("the bank is down", False), ("another", True)])
+def test_a_mute_waits_for_another_one_and_is_none_where_that_said_the_same(broker_database, rows, reason, is_changed):
+    factories.ErrorGroupFactory(fingerprint=42)
+    with beside(lambda: mute_error(42, actor="grace", reason=reason)) as (thread, answers), transaction.atomic():
+        assert mute_error(42, actor="ada", reason="the bank is down")
+        thread.start()
+        wait_until(lambda: is_somebody_waiting(rows), "the second mute waits for the first")
+    assert answers == [is_changed]
+    assert AuditEntry.objects.count() == 1 + is_changed
+    assert ErrorGroup.objects.get().mute_reason == reason
+
+
+def test_two_notes_at_once_are_written_one_after_the_other_and_both_are_in_the_audit(broker_database, rows):
+    factories.ErrorGroupFactory(fingerprint=42)
+    with beside(lambda: note_error(42, "of grace", actor="grace")) as (thread, answers), transaction.atomic():
+        note_error(42, "of ada", actor="ada")
+        thread.start()
+        wait_until(lambda: is_somebody_waiting(rows), "the second note waits for the first")
+    assert answers == [True]
+    last = AuditEntry.objects.order_by("-pk").first()
+    assert (last.before, last.after) == ({"note": "of ada"}, {"note": "of grace"})
+
+
+def is_somebody_waiting(rows):
+    return rows.one("select true from pg_locks where not granted limit 1")

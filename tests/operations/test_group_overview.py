@@ -1,0 +1,247 @@
+"""Run groups as operators see them: counters to the latest commit, what failed, what waits, the graph."""
+
+from datetime import timedelta
+from itertools import pairwise
+
+import pytest
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
+from django.utils import timezone
+
+from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, JobNotFound
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, CompletionPolicy, GroupState, OnFailure
+from django_pgbroker.domain.workflows.edges import Standing
+from django_pgbroker.domain.workflows.group_filter import GroupFilter
+from django_pgbroker.models import RunGroup, RunGroupDelta
+from django_pgbroker.operations.workflows.dependency_graph import read_group_graph, read_job_graph
+from django_pgbroker.operations.workflows.dependency_overview import read_dependencies
+from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
+from tests import factories
+
+pytestmark = pytest.mark.django_db
+
+
+def blocked(**fields):
+    return factories.JobFactory(state=JobState.BLOCKED, unmet=1, **fields)
+
+
+def finished(**fields):
+    """A job in the archive whose id is lower than those of jobs to come."""
+    id_taken = factories.JobFactory()
+    number = id_taken.pk
+    id_taken.payload.delete()
+    id_taken.delete()
+    return factories.ArchivedJobFactory(id=number, **fields)
+
+
+def wait_for(child, **fields):
+    return factories.JobDependencyFactory(job_id=child.pk, **fields)
+
+
+def names_of(page):
+    return [each.group.name for each in page.rows]
+
+
+def test_groups_are_listed_newest_first_with_what_is_not_folded_yet():
+    factories.RunGroupFactory(name="old", member_count=5, completed_count=2)
+    new = factories.RunGroupFactory(name="new", member_count=5, completed_count=2, failed_count=1)
+    RunGroupDelta.objects.create(run_group=new, completed=1)
+    RunGroupDelta.objects.create(run_group=new, members=1, failed=-1, cancelled=1, culprit_id=9)
+
+    first, second = list_groups().rows
+
+    assert (first.group.name, second.group.name) == ("new", "old")
+    assert first.sentence == "3 of 6 completed, 1 cancelled, needs all"
+    assert second.sentence == "2 of 5 completed, needs all"
+    assert (first.counts.open, first.counts.culprit_id, round(first.counts.percent)) == (2, 9, 67)
+
+
+@pytest.mark.parametrize(
+    ("policy", "threshold", "need"),
+    [
+        (CompletionPolicy.ALL, None, "needs all"),
+        (CompletionPolicy.ANY, None, "needs one"),
+        (CompletionPolicy.AT_LEAST, 3, "needs 3"),
+        (CompletionPolicy.SHARE, 0.8, "needs 80% (4 of 5)"),
+        (CompletionPolicy.SHARE, 1 / 3, "needs 33.3333% (2 of 5)"),
+        (CompletionPolicy.ALL_FINISHED, None, "needs all to end, however"),
+    ],
+)
+def test_the_policy_is_told_in_words(policy, threshold, need):
+    factories.RunGroupFactory(completion_policy=policy, threshold=threshold, member_count=5)
+
+    assert list_groups().rows[0].need == need
+
+
+def test_filters_find_what_needs_somebody():
+    late = timezone.now() - timedelta(minutes=1)
+    factories.RunGroupFactory(name="sealed")
+    factories.RunGroupFactory(name="unsealed", unsealed=True, seal_by=late + timedelta(hours=1))
+    factories.RunGroupFactory(name="overdue", unsealed=True, seal_by=late)
+    factories.RunGroupFactory(name="failed", state=GroupState.FAILED, tenant=factories.TenantFactory(name="acme"))
+
+    assert names_of(list_groups(GroupFilter(unsealed=True))) == ["overdue", "unsealed"]
+    assert names_of(list_groups(GroupFilter(overdue=True))) == ["overdue"]
+    assert names_of(list_groups(GroupFilter(overdue=False))) == ["failed", "unsealed", "sealed"]
+    assert names_of(list_groups(GroupFilter(state="failed"))) == ["failed"]
+    assert names_of(list_groups(GroupFilter(tenant="acme"))) == ["failed"]
+    assert names_of(list_groups(GroupFilter(text="SEAL"))) == ["unsealed", "sealed"]
+    assert [each.marks for each in list_groups().rows] == [(), ("overdue",), ("unsealed",), ()]
+    with pytest.raises(InvalidOption, match="acme"):
+        list_groups(GroupFilter(tenant="acne"))
+    with pytest.raises(InvalidOption, match="failed"):
+        GroupFilter(state="faild")
+
+
+def test_pages_go_on_where_the_page_before_ended():
+    groups = factories.RunGroupFactory.create_batch(5)
+
+    first = list_groups(limit=2)
+    rest = list_groups(limit=3, before=first.next_before)
+
+    assert [each.pk for each in (*first.rows, *rest.rows)] == [group.pk for group in reversed(groups)]
+    assert rest.next_before is None
+
+
+def test_a_group_is_found_by_its_id_its_name_or_digits_that_no_name_has():
+    group = factories.RunGroupFactory(name="daily")
+    twenty = factories.RunGroupFactory(name=str(group.pk))
+
+    assert find_group("daily").overview.pk == group.pk
+    assert find_group(group.pk).overview.pk == group.pk
+    assert find_group(f"#{group.pk}").overview.pk == group.pk
+    assert find_group(str(twenty.pk)).overview.pk == twenty.pk
+    assert find_group(str(group.pk)).overview.pk == twenty.pk
+    for missing in ("weekly", 99_999_999, "#99999999"):
+        with pytest.raises(GroupNotFound, match="no run group"):
+            find_group(missing)
+
+
+def test_a_name_that_two_tenants_use_asks_for_the_tenant():
+    mine = factories.RunGroupFactory(name="daily")
+    theirs = factories.RunGroupFactory(name="daily", tenant=factories.TenantFactory(name="acme"))
+
+    assert find_group("daily", tenant="acme").overview.pk == theirs.pk
+    assert find_group("daily", tenant="default").overview.pk == mine.pk
+    with pytest.raises(InvalidOption, match=f"#{theirs.pk} of 'acme'"):
+        find_group("daily")
+    with pytest.raises(GroupNotFound):
+        find_group(mine.pk, tenant="acme")
+
+
+def test_the_detail_has_members_by_state_callbacks_nested_groups_and_what_waits():
+    group = factories.RunGroupFactory(member_count=5)
+    factories.RunGroupFactory(name="inner", parent=group, member_count=1)
+    factories.JobFactory.create_batch(2, run_group=group)
+    factories.JobFactory(run_group=group, running=True)
+    dead = factories.ArchivedJobFactory(dead=True, run_group=group)
+    factories.ArchivedJobFactory(run_group=group)
+    told, child = blocked(), blocked()
+    factories.JobNameFactory(job_id=child.pk, name="report")
+    wait_for(told, depends_on_group=group, callback=Callback.FAILED)
+    wait_for(child, depends_on_group=group)
+
+    detail = find_group(group.name)
+
+    assert detail.open_by_state == {JobState.PENDING: 2, JobState.RUNNING: 1}
+    assert detail.is_open_exact
+    assert [job.pk for job in detail.dead_members] == [dead.pk]
+    assert len(detail.open_members) == 3
+    assert [each.group.name for each in detail.nested] == ["inner"]
+    assert [(edge.job_id, edge.callback) for edge in detail.callbacks] == [(told.pk, Callback.FAILED)]
+    assert [edge.job_id for edge in detail.waiting] == [child.pk]
+    assert detail.labels[child.pk].key == "report"
+
+
+def test_edges_tell_how_they_stand():
+    now = timezone.now()
+    parent = finished(dead=True)
+    standings = {
+        Standing.WAITING: {},
+        Standing.SATISFIED: {"satisfied": True},
+        Standing.RELEASED: {"satisfied": True, "failed_at": now, "on_failure": OnFailure.RELEASE},
+        Standing.HELD: {"failed_at": now, "on_failure": OnFailure.HOLD},
+        Standing.FAILED: {"failed_at": now},
+    }
+    children = {standing: blocked() for standing in standings}
+    for standing, fields in standings.items():
+        wait_for(children[standing], depends_on_job_id=parent.pk, **fields)
+
+    found = read_dependencies(parent.pk).waited_for_by
+
+    assert {edge.standing: edge.job_id for edge in found} == {each: job.pk for each, job in children.items()}
+
+
+def test_a_job_shows_both_directions_with_names_and_groups():
+    parent = finished()
+    job, child = blocked(), blocked()
+    wait_for(job, depends_on_job_id=parent.pk, satisfied=True)
+    wait_for(job, depends_on_group=factories.RunGroupFactory(name="hourly"))
+    wait_for(job, signal="go")
+    wait_for(child, depends_on_job_id=job.pk)
+
+    found = read_dependencies(job.pk)
+
+    assert [edge.parent.partition(":")[0] for edge in found.waits_for] == ["job", "group", "signal"]
+    assert [edge.job_id for edge in found.waited_for_by] == [child.pk]
+    assert found.labels[parent.pk].state is JobState.COMPLETED
+    assert [each.name for each in found.groups.values()] == ["hourly"]
+
+
+def test_the_graph_of_a_group_reaches_into_other_groups_and_names_every_kind():
+    daily, hourly = factories.RunGroupFactory(name="daily"), factories.RunGroupFactory(name="hourly")
+    extract = finished(run_group=daily)
+    load, report, mail = blocked(run_group=daily), blocked(run_group=hourly), blocked()
+    factories.JobNameFactory(job_id=extract.pk, run_group=daily, name="extract")
+    wait_for(load, depends_on_job_id=extract.pk, satisfied=True)
+    wait_for(report, depends_on_job_id=load.pk)
+    wait_for(report, signal="go")
+    wait_for(report, wanted={"kind": "job", "group": "weekly", "name": "sum"}, is_deferred=True)
+    wait_for(mail, depends_on_group=daily, callback=Callback.COMPLETED)
+
+    graph = read_group_graph("daily")
+
+    assert [(node.kind, node.name, node.state) for node in graph.nodes] == [
+        ("job", "extract", "completed"),
+        ("job", "", "blocked"),
+        ("job", "", "blocked"),
+        ("job", "", "blocked"),
+        ("group", "daily", "open"),
+        ("signal", "go", "awaited"),
+        ("deferred", "job 'sum' of group 'weekly'", "awaited"),
+    ]
+    assert len(graph.links) == 5
+    assert graph.left_out == 0
+    assert {node.key for node in read_job_graph(report.pk).nodes} == {node.key for node in graph.nodes} - {
+        f"job:{mail.pk}",
+        f"group:{daily.pk}",
+    }
+    with pytest.raises(JobNotFound):
+        read_job_graph(99_999_999)
+
+
+def test_a_graph_is_bounded_and_tells_how_much_is_left_out():
+    group = factories.RunGroupFactory(member_count=30)
+    jobs = [blocked(run_group=group) for _ in range(30)]
+    for parent, child in pairwise(jobs):
+        wait_for(child, depends_on_job_id=parent.pk)
+
+    graph = read_group_graph(group.pk, most=10)
+
+    assert len(graph.nodes) <= 10
+    assert graph.left_out >= 20
+
+
+def test_reading_costs_as_many_queries_for_many_members_as_for_few():
+    group = factories.RunGroupFactory()
+    factories.JobFactory(run_group=group)
+    with CaptureQueriesContext(connection) as with_1:
+        find_group(group.pk)
+    factories.JobFactory.create_batch(60, run_group=group)
+    RunGroup.objects.update(member_count=61)
+    with CaptureQueriesContext(connection) as with_61:
+        detail = find_group(group.pk)
+
+    assert len(with_1) <= len(with_61) <= 9
+    assert len(detail.open_members) == 20

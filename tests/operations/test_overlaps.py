@@ -1,0 +1,324 @@
+"""What a schedule does with an occurrence while the one before has not ended; and run groups that occurrences make."""
+
+from datetime import timedelta
+
+import pytest
+
+from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
+from django_pgbroker.maintenance.settler import Settler
+from django_pgbroker.operations.cancel import cancel_job
+from tests.fixtures.schedules import JOB, NOON
+
+MINUTE = timedelta(minutes=1)
+EARLIER = ("pending", "scheduled", "running", "blocked", "parked")
+MADE, MISSED, SKIPPED = range(3)
+
+
+@pytest.fixture(autouse=True)
+def noon(schedules):
+    schedules.set_clock(NOON)
+
+
+class Story:
+    """A schedule whose first occurrence has been made, and whose second one is due."""
+
+    def __init__(self, schedules, overlap, **words):
+        self.schedules, self.rows = schedules, schedules.rows
+        self.id = schedules.add(cron="* * * * *", overlap=overlap, **words)
+        assert schedules.tick().made == 1
+        self.first = schedules.runs(self.id)[0]
+        schedules.set_clock(NOON + MINUTE)
+
+    @property
+    def second(self):
+        return self.schedules.runs(self.id)[1]
+
+    def set_state(self, state):
+        number = {"pending": 0, "running": 1, "scheduled": 2, "blocked": 3, "parked": 4}[state]
+        self.rows.run(
+            "update pgbroker.job set state = %s, lease_token = %s, lease_expires_at = now() + interval '1 h',"
+            " leased_at = now(), worker_id = %s where id = %s",
+            number, 1 if number == 1 else None, 1 if number == 1 else None, self.first.job_id,
+        )  # fmt: skip
+
+    def end(self):
+        cancel_job(self.first.job_id, actor="test")
+
+    def job(self, column, job_id):
+        return self.rows.one(f"select {column} from pgbroker.job where id = %s", job_id)
+
+
+@pytest.mark.parametrize("state", EARLIER)
+def test_allow_makes_the_next_one_beside_it(schedules, state):
+    story = Story(schedules, "allow")
+    story.set_state(state)
+    assert schedules.tick().made == 1
+    assert story.job("state", story.second.job_id) == 0
+
+
+@pytest.mark.parametrize("state", EARLIER)
+def test_skip_leaves_the_next_one_out_and_the_history_tells(schedules, state):
+    story = Story(schedules, "skip")
+    story.set_state(state)
+    assert schedules.tick().made == 0
+    assert (story.second.state, story.second.job_id) == (SKIPPED, None)
+    assert schedules.state(story.id, "skipped_count", "made_count", "next_run_at", "last_run_at") == (
+        1, 1, NOON + 2 * MINUTE, NOON,
+    )  # fmt: skip
+
+
+def test_skip_makes_the_next_one_once_the_one_before_has_ended(schedules):
+    story = Story(schedules, "skip")
+    story.end()
+    assert schedules.tick().made == 1
+    assert story.second.state == MADE
+
+
+def test_skip_makes_one_of_those_that_are_due_together(schedules):
+    schedule = schedules.add(cron="* * * * *", overlap="skip", grace=600)
+    schedules.set_clock(NOON + 3 * MINUTE)
+    assert schedules.tick().made == 1
+    assert [run.state for run in schedules.runs(schedule)] == [MADE, SKIPPED, SKIPPED, SKIPPED]
+
+
+def test_skip_sees_the_one_that_runs_behind_any_number_of_skipped_ones(schedules):
+    story = Story(schedules, "skip")
+    for minute in range(1, 40):
+        schedules.set_clock(NOON + minute * MINUTE)
+        assert schedules.tick().made == 0
+    story.end()
+    schedules.set_clock(NOON + 40 * MINUTE)
+    assert schedules.tick().made == 1
+
+
+def test_skip_is_not_kept_from_running_by_a_backfill(schedules):
+    story = Story(schedules, "skip")
+    schedules.rows.run("update pgbroker.schedule_run set cause = 3 where schedule_id = %s", story.id)
+    assert schedules.tick().made == 1
+
+
+@pytest.mark.parametrize("state", ["pending", "running", "scheduled"])
+def test_queue_behind_has_the_next_one_wait_until_the_one_before_has_ended(schedules, state):
+    story = Story(schedules, "queue_behind")
+    story.set_state(state)
+    assert schedules.tick().made == 1
+    assert story.job("state", story.second.job_id) == 3
+    assert story.job("state", story.first.job_id) != 3
+    assert schedules.rows.one(
+        "select depends_on_job_id from pgbroker.job_dependency where job_id = %s", story.second.job_id
+    ) == story.first.job_id  # fmt: skip
+
+
+def test_queue_behind_lets_the_next_one_go_whatever_the_ending(schedules, gateway):
+    story = Story(schedules, "queue_behind")
+    schedules.tick()
+    story.end()
+    with gateway.transaction():
+        Settler().tick(gateway, 100)
+    assert story.job("state", story.second.job_id) == 0
+
+
+def test_queue_behind_makes_the_next_one_at_once_where_the_one_before_has_ended(schedules):
+    story = Story(schedules, "queue_behind")
+    story.end()
+    schedules.tick()
+    assert story.job("state", story.second.job_id) == 0
+
+
+def test_queue_behind_has_those_that_are_due_together_run_one_after_the_other(schedules):
+    schedule = schedules.add(cron="* * * * *", overlap="queue_behind", grace=600)
+    schedules.set_clock(NOON + 2 * MINUTE)
+    assert schedules.tick().made == 3
+    assert schedules.of("job", "state", schedule) == [0, 3, 3]
+
+
+def test_cancel_previous_cancels_what_waits_and_makes_the_next_one(schedules):
+    story = Story(schedules, "cancel_previous")
+    assert schedules.tick().made == 1
+    assert schedules.rows.one("select state from pgbroker.archived_job where id = %s", story.first.job_id) == 11
+    assert story.job("state", story.second.job_id) == 0
+    assert schedules.rows.one(
+        "select actor || ': ' || reason from pgbroker.audit_entry where action like 'job%%cancel'"
+    ) == "schedule s: the next occurrence is due"  # fmt: skip
+
+
+def test_cancel_previous_asks_what_runs_to_end_and_waits_for_it(schedules):
+    story = Story(schedules, "cancel_previous")
+    story.set_state("running")
+    assert schedules.tick().made == 1
+    assert story.job("cancel_requested_at is not null", story.first.job_id)
+    assert story.job("state", story.second.job_id) == 3
+    # the third cancels the second, which has not begun, and waits for the first too
+    schedules.set_clock(NOON + 2 * MINUTE)
+    assert schedules.tick().made == 1
+    third = schedules.runs(story.id)[2].job_id
+    assert schedules.rows.one("select state from pgbroker.archived_job where id = %s", story.second.job_id) == 11
+    assert story.job("state", third) == 3
+
+
+def test_cancel_previous_makes_the_next_one_where_the_one_before_has_ended(schedules):
+    story = Story(schedules, "cancel_previous")
+    story.end()
+    assert schedules.tick().made == 1
+    assert story.job("state", story.second.job_id) == 0
+
+
+# Run groups
+
+TEMPLATE = {
+    "jobs": {
+        "load": {"job": JOB, "arguments": {"text": "load"}, "queue": "big"},
+        "check": {"job": JOB, "depends_on": ["load"]},
+        "send": {"job": JOB, "depends_on": ["load", "check"], "on_failure": "hold", "timeout": 90},
+    },
+    "completion": {"at_least": 2},
+    "on_ended": {"job": JOB, "arguments": {"text": "ended"}},
+}
+
+
+def test_an_occurrence_makes_a_whole_run_group_with_edges_inside_it(schedules):
+    schedule = schedules.add(cron="* * * * *", run_group=TEMPLATE, tenant="acme", jitter=100)
+    assert schedules.tick().made == 1
+    [run] = schedules.runs(schedule)
+    assert (run.state, run.job_id) == (MADE, None)
+    name, sealed, tenant = schedules.rows.gateway.connection.execute(
+        "select run_group.name, sealed_at is not null, tenant.name from pgbroker.run_group"
+        " join pgbroker.tenant on tenant.id = tenant_id where run_group.id = %s",
+        [run.run_group_id],
+    ).fetchone()
+    assert (name, sealed, tenant) == (name_occurrence(schedule, NOON), True, "acme")
+    of = "from pgbroker.job where run_group_id = %s"
+    assert schedules.rows.one(f"select count(*) {of}", run.run_group_id) == 3
+    assert schedules.rows.one(f"select array_agg(state order by id) {of}", run.run_group_id) == [2, 3, 3]
+    assert schedules.rows.one(
+        "select bool_and(other.run_group_id = job.run_group_id) from pgbroker.job_dependency as edge"
+        " join pgbroker.job on job.id = edge.job_id join pgbroker.job as other on other.id = edge.depends_on_job_id"
+    )  # fmt: skip
+    assert schedules.rows.one(
+        "select count(*) from pgbroker.job_payload where headers #>> '{pgbroker.schedule,scheduled_for}' = %s",
+        NOON.isoformat(),
+    ) == 4  # fmt: skip
+    assert schedules.rows.one("select count(*) from pgbroker.job_payload where created_by = 'schedule s'") == 4
+
+
+def test_every_occurrence_has_a_group_of_its_own(schedules):
+    schedule = schedules.add(cron="* * * * *", run_group=TEMPLATE, grace=600)
+    schedules.set_clock(NOON + 4 * MINUTE)
+    assert schedules.tick().made == 5
+    groups = [run.run_group_id for run in schedules.runs(schedule)]
+    assert len(set(groups)) == 5
+    assert schedules.rows.one("select count(*) from pgbroker.job where run_group_id is not null") == 15
+
+
+def test_very_many_groups_that_are_owed_come_in_several_ticks_each_once(schedules):
+    """A transaction of thousands of jobs would keep the other duties of the thread waiting."""
+    schedule = schedules.add(cron="* * * * *", run_group=TEMPLATE, grace=86400)
+    schedules.set_clock(NOON + 79 * MINUTE)
+    ticks = [schedules.tick() for _ in range(3)]
+    assert [(tick.made, tick.has_more) for tick in ticks] == [(50, True), (30, False), (0, False)]
+    assert schedules.made(schedule) == [NOON + number * MINUTE for number in range(80)]
+
+
+def test_a_catch_up_of_groups_over_several_ticks_makes_its_count_and_no_more(schedules):
+    schedule = schedules.add(
+        cron="* * * * *", run_group=TEMPLATE, grace=1, misfire="catch_up", catch_up_count=70, catch_up_window=86400
+    )
+    schedules.set_clock(NOON + 99 * MINUTE)
+    assert schedules.tick_until_done() == 71
+    assert schedules.state(schedule, "missed_count", "made_count", "next_run_at") == (29, 71, NOON + 100 * MINUTE)
+
+
+def test_skip_sees_a_group_that_has_not_ended(schedules):
+    story = Story(schedules, "skip", run_group=TEMPLATE)
+    assert schedules.tick().made == 0
+    assert story.second.state == SKIPPED
+    schedules.rows.run("update pgbroker.run_group set ended_at = now()")
+    schedules.set_clock(NOON + 2 * MINUTE)
+    assert schedules.tick().made == 1
+
+
+def test_queue_behind_has_the_first_members_wait_for_the_group_before(schedules):
+    story = Story(schedules, "queue_behind", run_group=TEMPLATE)
+    assert schedules.tick().made == 1
+    waits_for = schedules.rows.one(
+        "select array_agg(edge.depends_on_group_id) from pgbroker.job_dependency as edge"
+        " join pgbroker.job on job.id = edge.job_id"
+        " where job.run_group_id = %s and edge.depends_on_group_id is not null and callback is null",
+        story.second.run_group_id,
+    )
+    assert waits_for == [story.first.run_group_id]
+
+
+def test_cancel_previous_cancels_the_members_of_the_group_before(schedules):
+    story = Story(schedules, "cancel_previous", run_group=TEMPLATE)
+    assert schedules.tick().made == 1
+    assert schedules.rows.one(
+        "select array_agg(distinct state) from pgbroker.archived_job where run_group_id = %s", story.first.run_group_id
+    ) == [11]  # fmt: skip
+    assert schedules.rows.one(
+        "select count(*) from pgbroker.job where run_group_id = %s", story.second.run_group_id
+    ) == 3  # fmt: skip
+
+
+def test_a_group_that_is_there_already_is_a_conflict(schedules):
+    schedule = schedules.add(cron="* * * * *", run_group=TEMPLATE)
+    schedules.rows.run(
+        "insert into pgbroker.schedule_run (schedule_id, scheduled_for, run_group_id) values (%s, %s, 77)",
+        schedule, NOON,
+    )  # fmt: skip
+    assert schedules.tick().made == 0
+    assert schedules.state(schedule, "conflict_count", "next_run_at") == (1, NOON + MINUTE)
+    assert schedules.rows.one("select count(*) from pgbroker.run_group") == 0
+
+
+@pytest.mark.parametrize("overlap", ["cancel_previous", "queue_behind"])
+def test_one_that_runs_for_thirty_occurrences_is_still_waited_for(schedules, overlap):
+    """Whatever became of those that came after it."""
+    schedule = schedules.add(cron="* * * * *", overlap=overlap)
+    schedules.tick()
+    [first] = [run.job_id for run in schedules.runs(schedule)]
+    schedules.rows.run(
+        "update pgbroker.job set state = 1, lease_token = 1, leased_at = now(), worker_id = 1,"
+        " lease_expires_at = now() + interval '1 hour' where id = %s",
+        first,
+    )
+    for minute in range(1, 31):
+        schedules.set_clock(NOON + minute * MINUTE)
+        schedules.tick()
+    if overlap == "queue_behind":
+        for run in schedules.runs(schedule)[-20:]:
+            cancel_job(run.job_id, actor="olga")
+        schedules.set_clock(NOON + 31 * MINUTE)
+        schedules.tick()
+
+    last = schedules.runs(schedule)[-1].job_id
+    assert schedules.rows.one("select state from pgbroker.job where id = %s", last) == 3
+    waits_for_first = "select count(*) from pgbroker.job_dependency where job_id = %s and depends_on_job_id = %s"
+    assert schedules.rows.one(waits_for_first, last, first) == 1
+    live = schedules.rows.one("select array_agg(job_id order by job_id) from pgbroker.schedule_run where is_live")
+    assert first in live
+
+
+@pytest.mark.parametrize("overlap", ["skip", "queue_behind", "cancel_previous"])
+def test_the_one_before_is_the_last_that_was_made_though_a_clock_that_was_ahead_has_left_later_instants(
+    schedules, overlap
+):
+    schedule = schedules.add(cron="* * * * *", overlap=overlap)
+    schedules.rows.run(
+        "insert into pgbroker.schedule_run (schedule_id, scheduled_for)"
+        " select %s, pgbroker.clock() + interval '5 years' + number * interval '1 min'"
+        " from generate_series(1, 25) as number",
+        schedule,
+    )
+    schedules.tick()
+    first = schedules.of("job", "id", schedule)
+    schedules.set_clock(NOON + MINUTE)
+    schedules.tick()
+
+    [_, second, *_] = schedules.runs(schedule)
+    if overlap == "skip":
+        assert (second.state, second.job_id) == (SKIPPED, None)
+    elif overlap == "queue_behind":
+        assert schedules.of("job", "state", schedule) == [0, 3]
+    else:
+        assert schedules.of("archived_job", "id", schedule) == first

@@ -1,0 +1,194 @@
+"""Dependencies by name: references, plain names where they are unambiguous, and names that are given later."""
+
+from datetime import timedelta
+
+import pytest
+
+from django_pgbroker import (
+    AmbiguousDependency,
+    Dependency,
+    InvalidOption,
+    MissingDependency,
+    open_group,
+    run_group,
+)
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance.deferred import DeferredResolver
+from django_pgbroker.models import Job, JobDependency, RunGroup
+from operations.jobs import add
+from tests.operations.ties import edges_of, finish, told, unmet_of
+
+pytestmark = pytest.mark.usefixtures("broker_database")
+DAY = timedelta(days=1)
+
+
+def later(target, **options):
+    return Dependency(target, deferred=True, deadline=DAY, **options)
+
+
+def test_a_key_names_a_job_of_the_tenant_archived_or_not():
+    load = add.using(key="load").enqueue(1)
+    child = add.using(depends_on={"kind": "job", "key": "load"}).enqueue(2)
+    assert edges_of(child)[0].depends_on_job_id == load.id
+
+    finish(load)
+    assert add.using(depends_on="load").enqueue(3).status() is JobState.PENDING
+
+
+def test_a_name_names_a_member_of_its_own_group_or_of_another():
+    with run_group("daily") as daily:
+        load = daily.enqueue("tests.add", {"left": 1}, name="load")
+        own = daily.enqueue("tests.add", {"left": 2}, depends_on={"kind": "job", "name": "load"})
+    other = add.using(depends_on={"kind": "job", "group": "daily", "name": "load"}).enqueue(3)
+    assert [edges_of(each)[0].depends_on_job_id for each in (own, other)] == [load.id, load.id]
+
+
+def test_a_group_is_named():
+    group = open_group("daily")
+    child = add.using(depends_on={"kind": "group", "name": "daily"}).enqueue(1)
+    assert edges_of(child)[0].depends_on_group_id == group.id
+
+
+@pytest.mark.parametrize("kind", ["member", "key", "group"])
+def test_a_plain_name_is_what_it_can_only_be(kind):
+    with run_group("daily") as group:
+        load = group.enqueue("tests.add", {"left": 1}, name="member")
+        keyed = add.using(key="key").enqueue(2)
+        named = open_group("group")
+        child = group.enqueue("tests.add", {"left": 3}, depends_on=[kind])
+    [edge] = edges_of(child)
+    target = (edge.depends_on_job_id, edge.depends_on_group_id)
+    assert target == {"member": (load.id, None), "key": (keyed.id, None), "group": (None, named.id)}[kind]
+
+
+def test_a_name_that_means_several_things_is_refused_with_all_of_them():
+    add.using(key="load").enqueue(1)
+    open_group("load")
+    with run_group("daily") as group:
+        group.enqueue("tests.add", {"left": 1}, name="load")
+        with pytest.raises(AmbiguousDependency) as refused:
+            group.enqueue("tests.add", {"left": 2}, depends_on=["load"])
+    for reference in (
+        "{'kind': 'job', 'name': 'load'}", "{'kind': 'job', 'key': 'load'}", "{'kind': 'group', 'name': 'load'}"
+    ):  # fmt: skip
+        assert reference in str(refused.value)
+
+
+def test_a_key_of_another_tenant_is_not_found():
+    add.using(key="load", tenant="acme").enqueue(1)
+    with pytest.raises(MissingDependency, match=r"the job with the key 'load': there is no such thing of this name"):
+        add.using(depends_on={"kind": "job", "key": "load"}).enqueue(2)
+    with pytest.raises(
+        MissingDependency, match=r"depends_on 'load': there is nothing of this name in tenant 'default'"
+    ):
+        add.using(depends_on="load").enqueue(2)
+    assert Job.objects.count() == 1
+
+
+def test_two_references_to_one_job_are_one_edge():
+    load = add.using(key="load").enqueue(1)
+    child = add.using(depends_on=[load, "load", {"kind": "job", "key": "load"}]).enqueue(2)
+    assert unmet_of(child) == len(edges_of(child)) == 1
+
+
+def test_a_member_of_the_own_group_needs_a_group():
+    with pytest.raises(InvalidOption, match="job 'load' of its own run group needs group="):
+        add.using(depends_on={"kind": "job", "name": "load"})
+
+
+@pytest.mark.parametrize("kind", ["key", "member", "own member", "group"])
+def test_what_is_enqueued_later_is_waited_for_as_soon_as_it_is_there(kind, gateway):
+    group = open_group("daily")
+    reference = {
+        "key": {"kind": "job", "key": "load"},
+        "member": {"kind": "job", "group": "daily", "name": "load"},
+        "own member": {"kind": "job", "name": "load"},
+        "group": {"kind": "group", "name": "later"},
+    }[kind]
+    waiter = add.using(depends_on=[later(reference)], group=group if kind == "own member" else None).enqueue(1)
+    assert (waiter.status(), edges_of(waiter)[0].wanted["kind"]) == (JobState.BLOCKED, reference["kind"])
+    assert DeferredResolver().tick(gateway, 10).moved == 0
+
+    if kind == "group":
+        parent = open_group("later")
+    else:
+        parent = add.using(**({"key": "load"} if kind == "key" else {"name": "load", "group": group})).enqueue(2)
+    assert DeferredResolver().tick(gateway, 10).moved == 1
+
+    [edge] = edges_of(waiter)
+    assert (edge.wanted, edge.is_deferred, edge.satisfied) == (None, True, False)
+    assert (edge.depends_on_job_id or edge.depends_on_group_id) == parent.id
+    if kind != "group":
+        finish(parent)
+        assert waiter.status() is JobState.PENDING
+    assert told() == []
+
+
+@pytest.mark.parametrize("state", [JobState.COMPLETED, JobState.DEAD])
+def test_what_has_ended_before_it_was_found_is_told_by_the_duty(state, gateway):
+    waiter = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
+    load = add.using(key="load").enqueue(2)
+    finish(load, state)
+    before = told()
+
+    DeferredResolver().tick(gateway, 10)
+
+    assert edges_of(waiter)[0].depends_on_job_id == load.id
+    assert told() == [*before, (load.id, None)]
+
+
+def test_a_group_that_has_failed_before_it_was_found_is_told_by_the_duty(gateway):
+    add.using(depends_on=[later({"kind": "group", "name": "daily"})]).enqueue(1)
+    group = open_group("daily")
+    RunGroup.objects.update(state=2)
+    DeferredResolver().tick(gateway, 10)
+    assert told() == [(None, group.id)]
+
+
+def test_what_exists_already_is_an_ordinary_edge_although_it_was_said_to_come_later():
+    load = add.using(key="load").enqueue(1)
+    child = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(2)
+    [edge] = edges_of(child)
+    assert (edge.depends_on_job_id, edge.is_deferred) == (load.id, False)
+
+
+def test_a_reference_to_what_the_job_waits_for_anyway_is_met_by_the_other_edge(gateway):
+    waiter = add.using(
+        depends_on=[later({"kind": "job", "key": "load"}), later({"kind": "job", "group": "daily", "name": "load"})]
+    ).enqueue(1)
+    load = open_group("daily").enqueue("tests.add", {"left": 2}, name="load", key="load")
+    assert unmet_of(waiter) == 2
+
+    assert DeferredResolver().tick(gateway, 10).moved == 2
+    assert unmet_of(waiter) == 1
+    assert sorted(edge.satisfied for edge in edges_of(waiter)) == [False, True]
+    finish(load)
+    assert waiter.status() is JobState.PENDING
+
+
+def test_rounds_go_over_all_references_a_few_at_a_time(gateway):
+    for number in range(5):
+        add.using(depends_on=[later({"kind": "job", "key": f"k{number}"})]).enqueue(1)
+    add.using(key="k4").enqueue(2)
+    duty = DeferredResolver()
+    assert [duty.tick(gateway, 2).moved for _ in range(4)] == [0, 0, 1, 0]
+    add.using(key="k0").enqueue(2)
+    assert duty.tick(gateway, 2).moved == 1
+
+
+def test_a_busy_parent_is_left_for_the_next_round(gateway, rival, rows):
+    waiter = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
+    load = add.using(key="load").enqueue(2)
+    with rival.transaction():
+        rival.connection.execute("select from pgbroker.job where id = %s for update", [load.id])
+        with gateway.transaction():
+            assert DeferredResolver().tick(gateway, 10).moved == 0
+    assert edges_of(waiter)[0].wanted is not None
+    assert DeferredResolver().tick(gateway, 10).moved == 1
+
+
+def test_a_reference_past_its_deadline_is_left_to_whoever_settles_those(gateway):
+    add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
+    add.using(key="load").enqueue(2)
+    JobDependency.objects.update(deadline_at="2020-01-01T00:00:00Z")
+    assert DeferredResolver().tick(gateway, 10).moved == 0

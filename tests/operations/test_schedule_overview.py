@@ -1,0 +1,327 @@
+"""What operators see of schedules: lists, how they stand, instants, what came of occurrences, a strip of days."""
+
+from datetime import UTC, date, datetime, timedelta
+
+import pytest
+
+from django_pgbroker import InvalidOption, InvalidSchedule, ScheduleNotFound, create_schedule, disable_schedule
+from django_pgbroker.domain.schedules.schedule_filter import ScheduleFilter, ScheduleStanding
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Schedule, ScheduleRun
+from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP, list_runs, read_heat_strip
+from django_pgbroker.operations.schedules.schedule_overview import (
+    LATE_AFTER,
+    ScheduleOverview,
+    describe_rows,
+    find_schedule,
+    list_schedules,
+    list_upcoming,
+    narrow_to_standing,
+)
+from django_pgbroker.operations.schedules.schedule_preview import preview_definition
+from tests import factories
+from tests.fixtures.schedules import JOB, NOON
+
+SECOND = timedelta(seconds=1)
+MINUTE = timedelta(minutes=1)
+HOUR = timedelta(hours=1)
+DAY = timedelta(days=1)
+HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "Europe/Berlin"}
+GROUP = {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": ["a"]}}}
+
+
+@pytest.fixture(autouse=True)
+def noon(schedules):
+    """The clock of the database stands at noon."""
+    schedules.set_clock(NOON)
+
+
+def names(page):
+    return [each.schedule.name for each in page.rows]
+
+
+def overview(schedule_id) -> ScheduleOverview:
+    return ScheduleOverview(describe_rows(Schedule.objects.all()).get(pk=schedule_id))
+
+
+def note(schedule, at, state=0, **columns):
+    return ScheduleRun.objects.create(
+        schedule_id=schedule, scheduled_for=at, state=state, **{"created_at": at + SECOND, **columns}
+    )
+
+
+def missed(count, first, last):
+    return {"missed": {"count": count, "is_exact": True, "first": first.isoformat(), "last": last.isoformat()}}
+
+
+@pytest.fixture
+def one_of_each(schedules):
+    """A schedule of each standing, by its standing."""
+    made = {standing: schedules.add(standing.value, cron="0 * * * *") for standing in ScheduleStanding}
+    rows = Schedule.objects.filter
+    rows(pk=made[ScheduleStanding.REMOVED]).update(removed_at=NOON, owner="code", is_enabled=False, failures=1)
+    rows(pk=made[ScheduleStanding.DISABLED]).update(is_enabled=False, failures=1, next_run_at=NOON - DAY)
+    rows(pk=made[ScheduleStanding.FAILING]).update(failures=1, next_run_at=NOON - DAY)
+    rows(pk=made[ScheduleStanding.LATE]).update(next_run_at=NOON - LATE_AFTER - SECOND)
+    rows(pk=made[ScheduleStanding.ENDED]).update(next_run_at=None)
+    rows(pk=made[ScheduleStanding.ENABLED]).update(next_run_at=NOON - LATE_AFTER)
+    return made
+
+
+@pytest.mark.parametrize("standing", ScheduleStanding)
+def test_the_database_and_the_row_agree_how_a_schedule_stands(one_of_each, standing):
+    assert overview(one_of_each[standing]).standing is standing
+    assert [row.name for row in narrow_to_standing(Schedule.objects.all(), standing)] == [standing.value]
+    assert names(list_schedules(ScheduleFilter(standing=standing))) == [standing.value]
+
+
+def test_how_late_it_is_is_told_of_those_alone_that_shall_run(one_of_each):
+    assert overview(one_of_each[ScheduleStanding.LATE]).lateness == LATE_AFTER + SECOND
+    assert overview(one_of_each[ScheduleStanding.FAILING]).lateness == DAY
+    assert overview(one_of_each[ScheduleStanding.DISABLED]).lateness == timedelta(0)
+    assert overview(one_of_each[ScheduleStanding.ENDED]).lateness == timedelta(0)
+
+
+def test_a_list_is_narrowed_by_tenant_type_and_a_part_of_the_name(schedules):
+    schedules.add("Nightly report", cron="0 1 * * *")
+    schedules.add("nightly 100%_x", cron="0 1 * * *", tenant="acme")
+    schedules.add("group", cron="0 1 * * *", run_group=GROUP)
+
+    assert names(list_schedules(ScheduleFilter(text="NIGHTLY"))) == ["Nightly report", "nightly 100%_x"]
+    assert names(list_schedules(ScheduleFilter(text="%_"))) == ["nightly 100%_x"]
+    assert names(list_schedules(ScheduleFilter(tenant="acme"))) == ["nightly 100%_x"]
+    assert names(list_schedules(ScheduleFilter(job_type=JOB, tenant="default"))) == ["Nightly report"]
+    with pytest.raises(InvalidOption, match="no tenant 'acne'.*acme"):
+        list_schedules(ScheduleFilter(tenant="acne"))
+    with pytest.raises(InvalidOption, match="'lazy' is no standing.*'disabled'"):
+        ScheduleFilter(standing="lazy")
+
+
+def test_pages_go_on_by_name_and_by_id_where_tenants_share_a_name(schedules):
+    for name, tenant in (("b", "default"), ("a", "default"), ("b", "acme"), ("b", "zoo"), ("c", "default")):
+        schedules.add(name, cron="0 * * * *", tenant=tenant)
+    seen, after = [], None
+    while True:
+        page = list_schedules(after=after, limit=2)
+        seen += [(each.schedule.name, each.schedule.tenant.name) for each in page.rows]
+        after = page.next_before
+        if after is None:
+            break
+
+    assert seen == [("a", "default"), ("b", "default"), ("b", "acme"), ("b", "zoo"), ("c", "default")]
+
+
+def test_a_page_costs_the_same_however_many_schedules_are_on_it(schedules, django_assert_num_queries):
+    for number in range(30):
+        note(schedules.add(f"s{number}", cron="0 * * * *"), NOON - HOUR, job_id=factories.JobFactory().pk)
+
+    with django_assert_num_queries(4):
+        page = list_schedules()
+
+    assert {each.last.outcome for each in page.rows} == {"pending"}
+
+
+def test_a_definition_that_cannot_be_read_any_more_is_listed_and_shown(schedules):
+    broken = schedules.insert("broken", '{"job": "gone", "tz": "Atlantis/Capital", "cron": "* * * * *"}', NOON)
+
+    shown = overview(broken)
+    detail = find_schedule("broken")
+
+    assert (shown.words, shown.target, shown.spec) == ("its definition cannot be read any more", "gone", None)
+    assert (detail.preview, detail.runs) == (None, ())
+
+
+def test_one_is_found_by_name_id_or_number(schedules):
+    number = schedules.add("7", cron="0 * * * *")
+    schedules.add("s", cron="0 * * * *")
+
+    assert find_schedule("7").overview.pk == find_schedule(f"#{number}").overview.pk == number
+    with pytest.raises(ScheduleNotFound, match="no schedule 'weekly'"):
+        find_schedule("weekly")
+
+
+def test_the_last_outcome_is_that_of_the_latest_instant_not_of_the_latest_row(schedules):
+    schedule = schedules.add("s", cron="0 * * * *")
+    note(schedule, NOON, job_id=factories.JobFactory().pk)
+    note(schedule, NOON - DAY, job_id=factories.ArchivedJobFactory(dead=True).pk, cause=3)
+    other = schedules.add("other", cron="0 * * * *")
+
+    last = {each.pk: each.last for each in list_schedules().rows}
+
+    assert (last[schedule].outcome, last[other]) == ("pending", None)
+
+
+def test_outcomes_are_those_of_live_and_finished_jobs_and_run_groups(schedules):
+    schedule = schedules.add("s", cron="0 * * * *")
+    dead, done = factories.ArchivedJobFactory(dead=True), factories.ArchivedJobFactory(state=JobState.COMPLETED)
+    failed = factories.RunGroupFactory(state=2, reason="one is dead")
+    columns = [
+        {"job_id": factories.JobFactory(running=True).pk},
+        {"job_id": dead.pk},
+        {"job_id": done.pk, "cause": 2},
+        {"run_group_id": failed.pk},
+        {"job_id": 999},
+        {"state": 2},
+        {"state": 1, "cause": 1, "details": missed(7, NOON - 7 * HOUR, NOON - HOUR)},
+    ]
+    for number, each in enumerate(columns):
+        note(schedule, NOON - number * HOUR, **each)
+
+    shown = list_runs(schedule).rows
+
+    assert [(each.outcome, each.has_failed) for each in shown] == [
+        ("running", False), ("dead", True), ("completed", False), ("failed", True), ("gone", False),
+        ("skipped", False), ("missed", False),
+    ]  # fmt: skip
+    assert shown[2].cause.label == "manual"
+    assert shown[0].latency == SECOND
+    assert (shown[0].missed, shown[6].missed.count) == (None, 7)
+
+
+def test_occurrences_are_paged_from_the_latest_on(schedules, django_assert_num_queries):
+    schedule = schedules.add("s", cron="0 * * * *")
+    for number in range(5):
+        note(schedule, NOON - number * HOUR, job_id=factories.JobFactory().pk)
+    note(schedules.add("other", cron="0 * * * *"), NOON)
+
+    first = list_runs(schedule, limit=3)
+    with django_assert_num_queries(2):
+        second = list_runs(schedule, before=first.next_before, limit=3)
+
+    assert [NOON - each.run.scheduled_for for each in (*first.rows, *second.rows)] == [n * HOUR for n in range(5)]
+    assert second.next_before is None
+
+
+def test_what_is_due_next_comes_soonest_first_and_without_those_that_rest(schedules):
+    schedules.add("evening", cron="0 20 * * *")
+    schedules.add("soon", cron="5 * * * *")
+    schedules.add("next week", cron="0 7 * * mon", since=NOON)
+    create_schedule("rests", HOURLY, actor="ada")
+    disable_schedule("rests", actor="ada")
+
+    assert [each.schedule.name for each in list_upcoming(NOON + DAY)] == ["soon", "evening"]
+    assert [each.schedule.name for each in list_upcoming(NOON + DAY, limit=1)] == ["soon"]
+
+
+def test_a_preview_shows_instants_around_the_clock_of_the_database_and_stores_nothing():
+    preview = preview_definition(HOURLY)
+
+    assert preview.words == "At minute 0 of every hour, in Europe/Berlin"
+    assert [each.instant for each in preview.past] == [NOON - number * HOUR for number in range(9, -1, -1)]
+    assert [each.instant for each in preview.to_come] == [NOON + number * HOUR for number in range(1, 11)]
+    assert not Schedule.objects.exists()
+
+
+def test_a_preview_tells_what_the_clock_does():
+    nightly = {"job": JOB, "cron": "30 2 * * *", "tz": "America/New_York"}
+
+    preview = preview_definition(nightly, count=2, now=datetime(2026, 3, 7, 12, tzinfo=UTC))
+
+    jumped, following = preview.to_come
+    assert (jumped.instant.hour, jumped.local.hour, jumped.local.minute) == (7, 3, 0)
+    assert "02:30 does not exist on 2026-03-08" in jumped.note
+    assert following.note == ""
+    assert [each.note for each in preview.past] == ["", ""]
+
+
+def test_a_preview_of_what_ends_shows_what_there_is():
+    once = preview_definition({"job": JOB, "at": NOON + HOUR, "tz": "UTC"})
+    assert (once.past, [each.instant for each in once.to_come]) == ([], [NOON + HOUR])
+    ended = preview_definition({**HOURLY, "start": NOON - 3 * HOUR, "end": NOON})
+    assert ([each.instant for each in ended.past], ended.to_come) == ([NOON - n * HOUR for n in (3, 2, 1)], [])
+
+
+@pytest.mark.parametrize("words", [{"cron": "61 * * * *"}, {"tz": None}, {"colour": "red"}, {"job": None}])
+def test_a_preview_of_what_cannot_be_names_the_word(words):
+    with pytest.raises(InvalidSchedule) as raised:
+        preview_definition({**HOURLY, **words})
+    assert raised.value.field in {"minute", "tz", "colour", "job"}
+
+
+def strip_of(schedule, zone="UTC", days=91):
+    return read_heat_strip(schedule, zone, NOON, days=days)
+
+
+def by_day(strip):
+    return {day.day: (day.made, day.failed, day.missed, day.skipped) for day in strip.days if day.worst != "none"}
+
+
+def test_a_strip_has_every_day_of_thirteen_weeks_up_to_today(schedules):
+    strip = strip_of(schedules.add("s", cron="0 * * * *"))
+
+    assert [strip.days[0].day, strip.days[-1].day, len(strip.days)] == [date(2026, 9, 1), date(2026, 11, 30), 91]
+    assert {(day.worst, day.sentence.partition(": ")[2]) for day in strip.days} == {("none", "nothing")}
+    assert not strip.is_cut
+
+
+def test_a_strip_counts_by_the_wall_clock_of_the_schedule(schedules):
+    schedule = schedules.add("s", cron="0 * * * *")
+    for at in (datetime(2026, 11, 29, 22, 59, tzinfo=UTC), datetime(2026, 11, 29, 23, tzinfo=UTC)):
+        note(schedule, at)
+    note(schedule, datetime(2026, 8, 31, 23, 59, tzinfo=UTC))
+
+    assert by_day(strip_of(schedule)) == {date(2026, 11, 29): (2, 0, 0, 0)}
+    assert by_day(strip_of(schedule, "Europe/Berlin")) == {
+        date(2026, 11, 29): (1, 0, 0, 0), date(2026, 11, 30): (1, 0, 0, 0), date(2026, 9, 1): (1, 0, 0, 0)
+    }  # fmt: skip
+
+
+def test_a_day_tells_its_worst_and_all_its_counts(schedules):
+    schedule = schedules.add("s", cron="0 * * * *")
+    for number, job in enumerate((factories.JobFactory(), factories.ArchivedJobFactory(dead=True))):
+        note(schedule, NOON - number * HOUR, job_id=job.pk)
+    note(schedule, NOON - 2 * HOUR, state=2)
+    note(schedule, NOON - DAY, state=1, details=missed(20, NOON - 2 * DAY, NOON - DAY))
+
+    today, yesterday = strip_of(schedule).days[:-3:-1]
+
+    assert (today.worst, today.sentence) == ("failed", "2026-11-30: 2 made, 1 failed, 1 skipped")
+    assert (yesterday.worst, yesterday.sentence) == ("missed", "2026-11-29: 20 missed")
+
+
+def test_what_one_run_stands_for_was_missed_all_the_same(schedules):
+    schedule = schedules.add("s", cron="0 * * * *")
+    note(schedule, NOON, details=missed(30, NOON - 31 * HOUR, NOON - DAY))
+
+    assert by_day(strip_of(schedule)) == {date(2026, 11, 30): (1, 0, 0, 0), date(2026, 11, 29): (0, 0, 30, 0)}
+
+
+def fill(schedules, schedule, span, count, first=0):
+    """Occurrences up to noon, a span apart; without the ``first`` ones."""
+    schedules.rows.run(
+        "insert into pgbroker.schedule_run (schedule_id, scheduled_for)"
+        " select %s, %s - number * %s::interval from generate_series(%s, %s - 1) as number",
+        schedule, NOON, span, first, count,
+    )  # fmt: skip
+
+
+def test_a_strip_is_cut_at_whole_days_and_says_so(schedules):
+    schedule = schedules.add("s", cron="*/5 * * * *")
+    fill(schedules, schedule, 5 * MINUTE, MOST_IN_STRIP)
+    whole = strip_of(schedule)
+    fill(schedules, schedule, SECOND, 10, first=1)
+
+    strip = strip_of(schedule)
+
+    assert (whole.is_cut, len(whole.days), strip.is_cut) == (False, 91, True)
+    assert by_day(strip) == {day: count for day, count in by_day(whole).items() if day > min(by_day(whole))} | {
+        date(2026, 11, 30): (145 + 9, 0, 0, 0)
+    }
+
+
+def test_of_a_day_that_alone_is_too_much_there_is_a_part(schedules):
+    schedule = schedules.add("s", every=1)
+    fill(schedules, schedule, SECOND, MOST_IN_STRIP + 7)
+
+    strip = strip_of(schedule)
+
+    assert (strip.is_cut, by_day(strip)) == (True, {date(2026, 11, 30): (MOST_IN_STRIP, 0, 0, 0)})
+
+
+def test_a_strip_costs_three_queries(schedules, django_assert_num_queries):
+    schedule = schedules.add("s", cron="0 * * * *")
+    note(schedule, NOON, job_id=factories.JobFactory().pk)
+    note(schedule, NOON - HOUR, run_group_id=factories.RunGroupFactory().pk)
+
+    with django_assert_num_queries(3):
+        strip_of(schedule)

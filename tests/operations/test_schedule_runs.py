@@ -1,0 +1,281 @@
+"""Runs by hand and backfills: when they start, how they meet an earlier run, and what is refused whole."""
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from django.contrib.auth.models import Permission, User
+from django.db import transaction
+
+from django_pgbroker import (
+    BrokerDatabaseError,
+    InvalidName,
+    InvalidOption,
+    NameTaken,
+    NotPermitted,
+    backfill_schedule,
+    create_schedule,
+    delete_schedule,
+    disable_schedule,
+    edit_schedule,
+    enable_schedule,
+    run_schedule_now,
+)
+from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobDependency, Schedule, ScheduleRun
+from django_pgbroker.operations.schedules import schedule_runs
+from tests.fixtures.schedules import JOB, NOON
+
+HOUR = timedelta(hours=1)
+HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
+GROUP = {"run_group": {"jobs": {"a": {"job": JOB}}}, "cron": "0 * * * *", "tz": "UTC"}
+PLAIN_TIED_AND_GROUP = pytest.mark.parametrize(
+    "words", [HOURLY, {**HOURLY, "overlap": "queue_behind"}, GROUP], ids=["plain", "tied", "group"]
+)
+
+
+@pytest.fixture(autouse=True)
+def noon(schedules):
+    """The clock of the database stands at noon."""
+    schedules.set_clock(NOON)
+
+
+@PLAIN_TIED_AND_GROUP
+def test_a_run_by_hand_starts_at_once_whatever_the_jitter(words):
+    create_schedule("s", {**words, "jitter": 86_400}, actor="olga")
+
+    run_schedule_now("s", actor="olga")
+
+    made = Job.objects.get()
+    assert (made.state, made.available_at) == (JobState.PENDING, NOON)
+
+
+@PLAIN_TIED_AND_GROUP
+def test_the_counter_of_a_schedule_counts_what_the_timetable_people_and_backfills_have_made(schedules, words):
+    schedule_id = create_schedule("s", words, actor="olga")
+    run_schedule_now("s", actor="olga")
+    backfill_schedule("s", NOON - 3 * HOUR, NOON, actor="olga", dry_run=True)
+    backfill_schedule("s", NOON - 3 * HOUR, NOON, actor="olga")
+    backfill_schedule("s", NOON - 4 * HOUR, NOON, actor="olga")
+    schedules.set_clock(NOON + HOUR)
+    schedules.tick_until_done()
+
+    assert schedules.state(schedule_id, "made_count") == len(schedules.made(schedule_id)) == 1 + 3 + 1 + 1
+
+
+@PLAIN_TIED_AND_GROUP
+def test_a_backfill_starts_at_once_whatever_the_jitter(words):
+    create_schedule("s", {**words, "jitter": 86_400}, actor="olga")
+
+    backfill_schedule("s", NOON - 5 * HOUR, NOON, actor="olga")
+
+    assert list(Job.objects.values_list("state", "available_at")) == [(JobState.PENDING, NOON)] * 5
+
+
+@pytest.mark.parametrize(("bounds", "later"), [({"start": NOON + HOUR}, 0), ({"end": NOON + 2 * HOUR}, 3)])
+def test_a_run_by_hand_heeds_neither_start_nor_end(schedules, bounds, later):
+    create_schedule("s", {**HOURLY, **bounds}, actor="olga")
+    schedules.set_clock(NOON + later * HOUR)
+
+    run_schedule_now("s", actor="olga")
+
+    assert Job.objects.get().available_at == NOON + later * HOUR
+
+
+def test_an_occurrence_of_the_timetable_still_has_its_jitter(schedules):
+    schedule_id = create_schedule("s", {**HOURLY, "jitter": 86_400}, actor="olga")
+    schedules.set_clock(NOON + HOUR)
+    schedules.tick()
+
+    assert schedules.of("job", "state", schedule_id) == [JobState.SCHEDULED]
+
+
+@pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
+def test_a_run_by_hand_waits_for_the_one_before_where_that_is_the_policy(schedules, words):
+    create_schedule("s", {**words, "overlap": "queue_behind"}, actor="olga")
+    first = run_schedule_now("s", actor="olga")
+    schedules.set_clock(NOON + timedelta(seconds=5))
+
+    run_schedule_now("s", actor="olga")
+
+    earlier, later = Job.objects.order_by("id")
+    assert (earlier.state, later.state) == (JobState.PENDING, JobState.BLOCKED)
+    edge = JobDependency.objects.get(job_id=later.id)
+    assert first.id in {edge.depends_on_job_id, edge.depends_on_group_id}
+
+
+@pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
+def test_a_run_by_hand_cancels_the_one_before_where_that_is_the_policy(schedules, words):
+    create_schedule("s", {**words, "overlap": "cancel_previous"}, actor="olga")
+    run_schedule_now("s", actor="olga")
+    earlier = Job.objects.get()
+    schedules.set_clock(NOON + timedelta(seconds=5))
+
+    run_schedule_now("s", actor="olga")
+
+    assert ArchivedJob.objects.get().id == earlier.id
+    assert ArchivedJob.objects.get().state == JobState.CANCELLED
+    assert Job.objects.exclude(id=earlier.id).count() == 1
+
+
+@pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
+def test_a_run_by_hand_goes_with_the_transaction_of_its_caller(words):
+    create_schedule("s", words, actor="olga")
+    with transaction.atomic():
+        run_schedule_now("s", actor="olga")
+        assert Job.objects.count() == ScheduleRun.objects.count() == 1
+        transaction.set_rollback(True)
+
+    assert not Job.objects.exists()
+    assert not ScheduleRun.objects.exists()
+    assert [entry.action for entry in AuditEntry.objects.all()] == ["schedule.create"]
+
+
+@pytest.mark.parametrize(
+    ("words", "take", "error"),
+    [
+        (
+            HOURLY,
+            "insert into pgbroker.job_name (tenant_id, name, job_id) select tenant_id, %s, 9 from pgbroker.schedule",
+            BrokerDatabaseError,
+        ),
+        (
+            GROUP,
+            "insert into pgbroker.run_group (tenant_id, name) select tenant_id, %s from pgbroker.schedule",
+            NameTaken,
+        ),
+    ],
+    ids=["plain", "group"],
+)
+def test_a_backfill_that_fails_on_its_last_occurrence_makes_none(rows, words, take, error):
+    """Somebody has taken the name that its job or group is to get."""
+    schedule_id = create_schedule("s", words, actor="olga")
+    backfill_schedule("s", NOON - 9 * HOUR, NOON - 8 * HOUR, actor="olga")
+    rows.run(take, name_occurrence(schedule_id, NOON - HOUR))
+
+    with transaction.atomic():
+        User.objects.create(username="kept")
+        with pytest.raises(error):
+            backfill_schedule("s", NOON - 5 * HOUR, NOON, actor="olga")
+
+    assert User.objects.filter(username="kept").exists()
+    assert (Job.objects.count(), ScheduleRun.objects.count()) == (1, 1)
+    assert AuditEntry.objects.filter(action="schedule.backfill").count() == 1
+
+
+@pytest.mark.parametrize("words", [HOURLY, {**GROUP, "cron": "0 * * * *", "tz": "UTC"}], ids=["plain", "group"])
+def test_what_was_missed_is_made_by_a_backfill_and_the_outage_is_still_told(schedules, words):
+    create_schedule("s", {**words, "misfire": "skip"}, actor="olga")
+    schedules.set_clock(NOON + timedelta(hours=3, minutes=30))
+    schedules.tick_until_done()
+    [outage] = ScheduleRun.objects.all()
+    assert outage.details["missed"]["count"] == 3
+
+    done = backfill_schedule("s", NOON + HOUR, NOON + 4 * HOUR, actor="olga")
+
+    assert (done.made, done.there_already) == (tuple(NOON + hours * HOUR for hours in (1, 2, 3)), 0)
+    runs = ScheduleRun.objects.order_by("scheduled_for")
+    assert [(run.state, run.cause) for run in runs] == [(0, 3)] * 3
+    assert all((run.job_id or run.run_group_id) for run in runs)
+    assert runs[2].details == outage.details
+    assert backfill_schedule("s", NOON + HOUR, NOON + 4 * HOUR, actor="olga").there_already == 3
+
+
+def test_a_tick_takes_up_nothing_that_was_missed_or_skipped(schedules):
+    schedule_id = create_schedule("s", HOURLY, actor="olga")
+    ScheduleRun.objects.create(schedule_id=schedule_id, scheduled_for=NOON + HOUR, state=2)
+    schedules.set_clock(NOON + HOUR)
+
+    assert schedules.tick().made == 0
+    assert ScheduleRun.objects.get().state == 2
+
+
+def test_a_backfill_of_years_before_all_timetables_is_refused():
+    create_schedule("s", {"job": JOB, "every": HOUR, "tz": "UTC"}, actor="olga")
+
+    for first in (datetime.min.replace(tzinfo=UTC), datetime(1970, 12, 31, 23, tzinfo=UTC)):
+        with pytest.raises(InvalidOption, match="first .* is before 1971"):
+            backfill_schedule("s", first, NOON, actor="olga")
+
+
+def test_a_backfill_is_bounded_by_its_jobs_too_and_the_error_says_where_to_cut():
+    member = {"job": JOB}
+    template = {"jobs": {f"j{number}": member for number in range(198)}, "on_failed": member, "on_ended": member}
+    create_schedule("s", {**GROUP, "run_group": template}, actor="olga")
+
+    for is_dry in (True, False):
+        with pytest.raises(InvalidOption) as refused:
+            backfill_schedule("s", NOON - 11 * HOUR, NOON, actor="olga", dry_run=is_dry)
+        told = str(refused.value)
+        assert "11 occurrences of 200 jobs each would make 2,200 jobs, and a backfill makes 2,000 at most" in told
+        assert "take a shorter range, such as the first 10, which are before 2026-11-30 11:00:00 UTC" in told
+    assert not Job.objects.exists()
+    cut = backfill_schedule("s", NOON - 11 * HOUR, NOON - HOUR, actor="olga", dry_run=True)
+    assert len(cut.made) == 10
+
+
+def test_what_a_backfill_finds_made_already_does_not_count_against_its_bound(monkeypatch):
+    monkeypatch.setattr(schedule_runs, "MOST_BACKFILLED_JOBS", 2)
+    create_schedule("s", HOURLY, actor="olga")
+    backfill_schedule("s", NOON - 4 * HOUR, NOON - 2 * HOUR, actor="olga")
+
+    assert len(backfill_schedule("s", NOON - 4 * HOUR, NOON, actor="olga").made) == 2
+
+
+def test_a_backfill_makes_nothing_of_the_future_where_a_clock_that_was_ahead_is_set_right(schedules):
+    create_schedule("s", HOURLY, actor="olga")
+    schedules.set_clock(NOON + 9 * HOUR)
+    schedules.tick_until_done()
+    schedules.set_clock(NOON + HOUR)
+
+    done = backfill_schedule("s", NOON, NOON + 5 * HOUR, actor="olga")
+    assert done.instants == (NOON, NOON + HOUR)
+    with pytest.raises(InvalidOption, match="is not past"):
+        backfill_schedule("s", NOON + 3 * HOUR, NOON + 5 * HOUR, actor="olga")
+
+
+@pytest.mark.parametrize("tenant", ["", 7, ["x"], "a\0b", "\ud800", "x" * 201])
+def test_a_tenant_that_cannot_be_is_refused_before_it_is_looked_for(tenant):
+    create_schedule("s", HOURLY, actor="olga")
+
+    for act in (
+        lambda: edit_schedule("s", GROUP, actor="olga", tenant=tenant),
+        lambda: enable_schedule("s", actor="olga", tenant=tenant),
+        lambda: disable_schedule("s", actor="olga", tenant=tenant),
+        lambda: delete_schedule("s", actor="olga", tenant=tenant),
+        lambda: run_schedule_now("s", actor="olga", tenant=tenant),
+        lambda: backfill_schedule("s", NOON - HOUR, NOON, actor="olga", tenant=tenant),
+    ):
+        with pytest.raises(InvalidName, match="name of a tenant"):
+            act()
+    assert Schedule.objects.get().is_enabled
+
+
+def only_queue_red(user, verb, *, queue, tenant):
+    """A hook of the project: this user has a say in one queue of one tenant."""
+    return queue in {None, "red"} and tenant in {None, "default"}
+
+
+def test_the_hook_of_the_project_is_asked_for_the_tenant_and_every_queue_old_and_new(settings):
+    settings.PGBROKER = {**settings.PGBROKER, "PERMISSION_HOOK": f"{__name__}.only_queue_red"}
+    olga = User.objects.create(username="olga", is_staff=True)
+    olga.user_permissions.set(Permission.objects.filter(content_type__app_label="django_pgbroker"))
+    olga = User.objects.get(pk=olga.pk)
+    red, blue = {**HOURLY, "queue": "red"}, {**HOURLY, "queue": "blue"}
+    create_schedule("mine", red, actor=olga)
+    create_schedule("theirs", blue, actor="root")
+    create_schedule("elsewhere", red, actor="root", tenant="acme")
+
+    assert edit_schedule("mine", {**red, "priority": 5}, actor=olga)
+    for act in (
+        lambda: edit_schedule("mine", blue, actor=olga),
+        lambda: edit_schedule("theirs", red, actor=olga),
+        lambda: run_schedule_now("theirs", actor=olga),
+        lambda: disable_schedule("elsewhere", actor=olga),
+        lambda: create_schedule("new", red, actor=olga, tenant="acme"),
+        lambda: create_schedule("new", blue, actor=olga),
+    ):
+        with pytest.raises(NotPermitted, match="olga"):
+            act()
+    assert not Job.objects.exists()
+    assert AuditEntry.objects.filter(actor="olga").count() == 2

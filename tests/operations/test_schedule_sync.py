@@ -1,0 +1,322 @@
+"""Schedules that code declares: read where they stand, synced once, disabled by people, never taken from them."""
+
+import inspect
+import threading
+from datetime import datetime, timedelta
+
+import pytest
+
+from django_pgbroker import (
+    ConfigurationError,
+    InvalidSchedule,
+    VerbRefused,
+    create_schedule,
+    cron,
+    disable_schedule,
+    enable_schedule,
+    every,
+    job,
+    once,
+    sync_schedules,
+)
+from django_pgbroker.domain.schedules.declared_words import ScheduleWords
+from django_pgbroker.domain.schedules.schedule_spec import WORDS
+from django_pgbroker.models import AuditEntry, JobPayload, Schedule
+from django_pgbroker.operations.installation import prepare_database
+from django_pgbroker.registry import registry
+from tests.fixtures.schedules import JOB, NOON
+
+HOUR = timedelta(hours=1)
+HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
+
+
+@pytest.fixture(autouse=True)
+def noon(schedules):
+    """The clock of the database stands at noon."""
+    schedules.set_clock(NOON)
+
+
+@pytest.fixture
+def declare():
+    """Registers a job type with schedules, in place of its former self."""
+
+    def declare(schedule):
+        registry.forget("shop.report")
+        return job("shop.report", schedule=schedule)(lambda text="": text)
+
+    yield declare
+    registry.forget("shop.report")
+
+
+@pytest.fixture
+def declare_setting(settings):
+    """Sets ``PGBROKER["SCHEDULES"]``."""
+
+    def declare(schedules, **more):
+        settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": schedules, **more}
+
+    return declare
+
+
+def named(name: str) -> Schedule:
+    return Schedule.objects.get(name=name)
+
+
+def test_a_decorated_handler_and_the_settings_declare_schedules(declare, declare_setting):
+    declare(cron("0 7 * * mon-fri", tz="Europe/Berlin", arguments={"text": "x"}, priority=5))
+    declare_setting({"hourly": {**HOURLY, "tenant": "acme"}})
+
+    report = sync_schedules()
+
+    assert sorted(report.created) == ["hourly", "shop.report"]
+    made = named("shop.report")
+    assert (made.owner, made.created_by, made.next_run_at) == ("code", "code", NOON.replace(day=1, month=12, hour=6))
+    assert made.definition["arguments"] == {"text": "x"}
+    assert named("hourly").tenant.name == "acme"
+    assert set(AuditEntry.objects.values_list("action", "actor")) == {("schedule.sync", "code")}
+
+
+def test_a_second_sync_writes_nothing(declare):
+    declare([cron("0 7 * * *", tz="UTC", name="early"), every(HOUR, name="hourly"), once(NOON + HOUR, name="once")])
+    assert len(sync_schedules().created) == 3
+    before = list(Schedule.objects.order_by("id").values())
+
+    report = sync_schedules()
+
+    assert sorted(report.unchanged) == ["early", "hourly", "once"]
+    assert list(Schedule.objects.order_by("id").values()) == before
+    assert AuditEntry.objects.count() == 3
+
+
+def test_migrate_syncs(declare):
+    declare(every(HOUR))
+    prepare_database("default")
+
+    assert named("shop.report").next_run_at == NOON + HOUR
+
+
+def test_another_timing_counts_from_the_sync(declare, schedules):
+    declare(cron("0 * * * *", tz="UTC"))
+    sync_schedules()
+    schedules.set_clock(NOON + 3 * HOUR)
+    declare(cron("30 * * * *", tz="UTC"))
+
+    assert sync_schedules().changed == ["shop.report"]
+
+    assert named("shop.report").next_run_at == NOON + 3.5 * HOUR
+    assert schedules.tick().made == 0
+
+
+def test_what_somebody_disabled_stays_disabled(declare, schedules):
+    declare(cron("0 * * * *", tz="UTC"))
+    sync_schedules()
+    disable_schedule("shop.report", actor="olga", reason="too loud")
+    declare(cron("30 * * * *", tz="UTC"))
+
+    sync_schedules()
+
+    assert (named("shop.report").is_enabled, named("shop.report").disabled_reason) == (False, "too loud")
+    schedules.set_clock(NOON + 2 * HOUR)
+    assert schedules.tick().made == 0
+
+
+def test_what_is_gone_from_the_code_rests_and_comes_back_from_now(declare, schedules):
+    declare(cron("0 * * * *", tz="UTC"))
+    sync_schedules()
+    declare(None)
+
+    assert sync_schedules().removed == ["shop.report"]
+    assert sync_schedules().removed == []
+    schedules.set_clock(NOON + 3 * HOUR)
+    assert schedules.tick().made == 0
+    assert named("shop.report").removed_at == NOON
+
+    declare(cron("0 * * * *", tz="UTC"))
+    assert sync_schedules().restored == ["shop.report"]
+    assert named("shop.report").removed_at is None
+    assert named("shop.report").next_run_at == NOON + 4 * HOUR
+    assert schedules.tick().made == 0
+
+
+def test_what_comes_back_has_both_definitions_in_the_audit(declare):
+    declare(cron("0 * * * *", tz="UTC"))
+    sync_schedules()
+    declare(None)
+    sync_schedules()
+    declare(cron("30 * * * *", tz="UTC"))
+    sync_schedules()
+
+    entry = AuditEntry.objects.latest("id")
+    assert (entry.before["is_removed"], entry.before["definition"]["cron"]) == (True, "0 * * * *")
+    assert (entry.after["is_removed"], entry.after["definition"]["cron"]) == (False, "30 * * * *")
+
+
+def test_one_that_somebody_disabled_comes_back_disabled(declare, schedules):
+    declare(cron("0 * * * *", tz="UTC"))
+    sync_schedules()
+    disable_schedule("shop.report", actor="olga")
+    declare(None)
+    sync_schedules()
+    with pytest.raises(VerbRefused, match="not declared any more"):
+        enable_schedule("shop.report", actor="olga")
+    declare(cron("0 * * * *", tz="UTC"))
+
+    assert sync_schedules().restored == ["shop.report"]
+
+    assert (named("shop.report").is_enabled, named("shop.report").removed_at) == (False, None)
+
+
+def test_what_is_over_may_stay_in_the_code_and_is_never_due(declare, schedules):
+    """A new database gets the code of years."""
+    declare([once(NOON - HOUR, name="party"), every(HOUR, end=NOON - HOUR, name="campaign")])
+
+    assert sorted(sync_schedules().created) == ["campaign", "party"]
+    assert sync_schedules().refused == {}
+
+    schedules.set_clock(NOON + 3 * HOUR)
+    assert schedules.tick().made == 0
+    assert set(Schedule.objects.values_list("next_run_at", flat=True)) == {None}
+
+
+def test_an_end_that_is_past_ends_a_schedule_of_the_code(declare, schedules):
+    declare(every(HOUR))
+    sync_schedules()
+    declare(every(HOUR, end=NOON))
+
+    assert sync_schedules().changed == ["shop.report"]
+
+    schedules.set_clock(NOON + 3 * HOUR)
+    assert schedules.tick().made == 0
+    assert named("shop.report").definition["end"] == NOON.isoformat()
+
+
+def test_what_ran_once_is_unchanged_for_ever(declare, schedules):
+    declare(once(NOON + HOUR, arguments={"text": "a"}))
+    sync_schedules()
+    schedules.set_clock(NOON + HOUR)
+    assert schedules.tick().made == 1
+
+    assert sync_schedules().unchanged == ["shop.report"]
+    declare(once(NOON + HOUR, arguments={"text": "b"}))
+    assert sync_schedules().changed == ["shop.report"]
+    schedules.set_clock(NOON + 2 * HOUR)
+    assert schedules.tick().made == 0
+
+
+def test_another_argument_leaves_what_is_due_due(declare, schedules):
+    declare(every(HOUR, arguments={"text": "a"}))
+    sync_schedules()
+    schedules.set_clock(NOON + HOUR)
+    declare(every(HOUR, arguments={"text": "b"}))
+
+    sync_schedules()
+
+    assert schedules.tick().made == 1
+    assert JobPayload.objects.get().arguments == {"text": "b"}
+
+
+def test_two_code_bases_leave_each_others_schedules_alone(declare_setting):
+    declare_setting({"a": HOURLY})
+    sync_schedules()
+    declare_setting({"b": HOURLY}, SCHEDULE_OWNER="billing")
+
+    report = sync_schedules()
+
+    assert (report.created, report.removed) == (["b"], [])
+    assert named("a").removed_at is None
+    declare_setting({"a": HOURLY, "b": HOURLY}, SCHEDULE_OWNER="billing")
+    assert "owns" in sync_schedules().refused["a"]
+
+
+def test_a_name_that_people_have_taken_and_a_type_nobody_knows_are_refused_alone(declare_setting, caplog):
+    create_schedule("mine", HOURLY, actor="olga")
+    declare_setting({"mine": {**HOURLY, "cron": "1 * * * *"}, "odd": {**HOURLY, "job": "shop.nobody"}, "good": HOURLY})
+
+    report = sync_schedules()
+
+    assert report.created == ["good"]
+    assert "people have made" in report.refused["mine"]
+    assert "shop.nobody" in report.refused["odd"]
+    assert named("mine").owner is None
+    assert named("mine").definition["cron"] == "0 * * * *"
+    told = [record.fields["schedule"] for record in caplog.records if record.event == "schedule.refused"]
+    assert sorted(told) == ["mine", "odd"]
+
+
+def test_one_name_twice_is_an_error_that_names_both_places(declare, declare_setting):
+    declare(cron("0 7 * * *", tz="UTC", name="daily"))
+    declare_setting({"daily": HOURLY})
+
+    with pytest.raises(ConfigurationError, match=r"declared twice: @job\('shop.report'.*SCHEDULES"):
+        sync_schedules()
+    prepare_database("default")
+    assert not Schedule.objects.exists()
+
+
+@pytest.mark.parametrize(
+    ("make", "error", "told"),
+    [
+        (lambda: cron("0 25 * * *", tz="UTC"), InvalidSchedule, "hour"),
+        (lambda: cron("0 7 * * *", tz="Berlin"), InvalidSchedule, "tz"),
+        (lambda: every(timedelta(seconds=0.5)), InvalidSchedule, "every"),
+        (lambda: once(datetime(2030, 1, 1)), InvalidSchedule, "at"),
+        (lambda: cron("0 7 * * *", tz="UTC", job="shop.x"), InvalidSchedule, "job"),
+        (lambda: cron("0 7 * * *", tz="UTC", misfires="skip"), InvalidSchedule, "misfire"),
+        (lambda: job("shop.bad", schedule="0 7 * * *"), ConfigurationError, "shop.bad"),
+        (lambda: job("shop.bad", schedule=every(60))(lambda day: day), ConfigurationError, "'day': is missing"),
+        (
+            lambda: job("shop.bad", schedule=every(60, name="odd", arguments={"colour": "red"}))(lambda day="": day),
+            ConfigurationError,
+            "schedule 'odd' of job type 'shop.bad'.*colour",
+        ),
+        (lambda: job("shop.bad", schedule=[every(60), every(90)]), ConfigurationError, "one name"),
+    ],
+)
+def test_what_cannot_be_is_said_where_it_is_written(make, error, told):
+    with pytest.raises(error, match=told):
+        make()
+
+
+@pytest.mark.parametrize(
+    ("setting", "told"),
+    [
+        ([], "must be a dict of name"),
+        ({"a": "0 7 * * *"}, "must be a dict of words"),
+        ({"a": {**HOURLY, "cron": "61 * * * *"}}, r"SCHEDULES'\]\['a'\]: minute"),
+        ({"a": {**HOURLY, "tenant": ""}}, "tenant"),
+        ({7: HOURLY}, "name of a schedule"),
+    ],
+)
+def test_a_setting_that_cannot_be_names_the_schedule(declare_setting, setting, told):
+    declare_setting(setting)
+    with pytest.raises(ConfigurationError, match=told):
+        sync_schedules()
+
+
+@pytest.mark.parametrize(("make", "own"), [(cron, {"expression"}), (every, {"interval"}), (once, {"at"})])
+def test_all_words_of_a_definition_can_be_given_in_code(make, own):
+    """Those that a type checker knows are those that there are."""
+    assert set(ScheduleWords.__annotations__) == set(WORDS) - {"job", "run_group", "cron", "every", "at", "tz"}
+    assert own | {"tz", "name", "tenant", "words"} == set(inspect.signature(make).parameters)
+
+
+def test_two_syncs_at_once_create_each_schedule_once(declare):
+    declare([every(HOUR, name=f"s{number}") for number in range(20)])
+    reports = []
+
+    def sync():
+        from django.db import connection
+
+        try:
+            reports.append(sync_schedules())
+        finally:
+            connection.close()
+
+    threads = [threading.Thread(target=sync) for _ in range(3)]
+    for thread in threads:
+        thread.start()
+    for thread in threads:
+        thread.join(30)
+
+    assert sorted(len(report.created) for report in reports) == [0, 0, 20]
+    assert Schedule.objects.count() == 20

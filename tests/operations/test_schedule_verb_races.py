@@ -1,0 +1,307 @@
+"""Verbs on schedules beside ticks, syncs and each other: two real connections, one of which is in mid-transaction."""
+
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from datetime import timedelta
+from typing import Any
+
+import pytest
+from django.db import connection, transaction
+
+from django_pgbroker import (
+    ScheduleExists,
+    ScheduleNotFound,
+    VerbRefused,
+    backfill_schedule,
+    create_schedule,
+    delete_schedule,
+    disable_schedule,
+    edit_schedule,
+    enable_schedule,
+    run_schedule_now,
+    sync_schedules,
+)
+from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
+from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
+from django_pgbroker.models import AuditEntry, Schedule
+from django_pgbroker.operations.schedules import scheduling
+from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from tests.fixtures.schedules import JOB, NOON
+from tests.maintenance.waiting import wait_until
+
+MINUTE = timedelta(minutes=1)
+MINUTELY = {"job": JOB, "cron": "* * * * *", "tz": "UTC"}
+AT_HALF = {**MINUTELY, "cron": "30 * * * *"}
+
+
+class Beside:
+    """A call in a thread, on a connection of its own."""
+
+    def __init__(self, rows: Any, call: Callable[[], Any]) -> None:
+        self._rows = rows
+        self._answer: Future[Any] = Future()
+        self._is_connected = threading.Event()
+        self._thread = threading.Thread(target=self._run, args=[call])
+        self._thread.start()
+
+    def _run(self, call: Callable[[], Any]) -> None:
+        try:
+            connection.ensure_connection()
+            self._backend = connection.connection.info.backend_pid
+            self._is_connected.set()
+            self._answer.set_result(call())
+        except Exception as error:
+            self._answer.set_exception(error)
+        finally:
+            connection.close()
+
+    def wait_until_blocked(self) -> None:
+        """It waits for a lock that somebody has."""
+        assert self._is_connected.wait(10)
+        wait_until(lambda: self._answer.done() or self._is_blocked(), "the call waits for a lock")
+        assert not self._answer.done(), f"it waited for nobody: {self._answer.exception() or self._answer.result()}"
+
+    def result(self) -> Any:
+        self._thread.join(20)
+        return self._answer.result(0)
+
+    def _is_blocked(self) -> bool:
+        return bool(self._rows.one("select true from pg_locks where pid = %s and not granted limit 1", self._backend))
+
+
+@pytest.fixture
+def beside(rows) -> Callable[[Callable[[], Any]], Beside]:
+    return lambda call: Beside(rows, call)
+
+
+@pytest.fixture
+def due(schedules, rows, monkeypatch) -> int:
+    """The occurrence of noon is due, and the names of its job are known; a tick waits as long as a test may."""
+    monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 10_000)
+    schedules.set_clock(NOON)
+    rows.queue("default")
+    rows.job_type(JOB)
+    return schedules.add(cron="* * * * *", since=NOON)
+
+
+@contextmanager
+def tick_in_its_middle(rival: Any, beside: Any, schedule_id: int) -> Iterator[Beside]:
+    """A tick that holds the schedule, and waits for a key that another transaction seems to take; then it goes on."""
+    with rival.connection.transaction(force_rollback=True):
+        rival.connection.execute(
+            "insert into pgbroker.job_name (tenant_id, name, job_id)"
+            " select tenant_id, %s, 9 from pgbroker.schedule where id = %s",
+            [name_occurrence(schedule_id, NOON), schedule_id],
+        )
+        tick = beside(lambda: make_due_occurrences("default", 100))
+        tick.wait_until_blocked()
+        yield tick
+
+
+def after_the_tick(rival, beside, schedule_id, act):
+    """What ``act`` answers, which has to wait for a tick that is in its middle."""
+    with tick_in_its_middle(rival, beside, schedule_id) as tick:
+        acting = beside(act)
+        acting.wait_until_blocked()
+    assert (tick.result().made, tick.result().failed) == (1, [])
+    return acting.result()
+
+
+def test_an_edit_that_waits_for_a_tick_counts_from_then_on(rival, beside, schedules, due):
+    assert after_the_tick(rival, beside, due, lambda: edit_schedule("s", AT_HALF, actor="ada"))
+
+    assert schedules.made(due) == [NOON]
+    assert schedules.state(due, "next_run_at", "last_run_at", "made_count") == (NOON + 30 * MINUTE, NOON, 1)
+
+
+def test_an_edit_of_an_argument_that_waits_for_a_tick_leaves_the_next_instant_that_the_tick_has_set(
+    rival, beside, schedules, due
+):
+    words = {**MINUTELY, "arguments": {"text": "x"}}
+    assert after_the_tick(rival, beside, due, lambda: edit_schedule("s", words, actor="ada"))
+
+    assert schedules.state(due, "next_run_at", "counts_from") == (NOON + MINUTE, NOON)
+    assert schedules.tick().made == 0
+
+
+def test_a_disable_that_waits_for_a_tick_finds_its_occurrence_made_and_no_other_comes(rival, beside, schedules, due):
+    assert after_the_tick(rival, beside, due, lambda: disable_schedule("s", actor="ada"))
+
+    schedules.set_clock(NOON + 5 * MINUTE)
+    assert schedules.tick().made == 0
+    assert schedules.made(due) == [NOON]
+
+
+def test_a_run_by_hand_that_waits_for_a_tick_sees_what_the_tick_has_made(rival, beside, schedules, due):
+    """With the policy *skip* it is refused because of it."""
+    schedules.edit(due, cron="* * * * *", overlap="skip")
+    schedules.rows.run("update pgbroker.schedule set next_run_at = %s, wake_at = %s", NOON, NOON)
+    schedules.rows.run("update pgbroker.schedule set counts_from = %s - interval '1 microsecond'", NOON)
+
+    with pytest.raises(VerbRefused, match="has not ended"):
+        after_the_tick(rival, beside, due, lambda: run_schedule_now("s", actor="ada"))
+
+    assert schedules.made(due) == [NOON]
+
+
+def test_a_delete_that_waits_for_a_tick_leaves_its_job(rival, beside, schedules, due):
+    after_the_tick(rival, beside, due, lambda: delete_schedule("s", actor="ada"))
+
+    assert not Schedule.objects.exists()
+    assert schedules.rows.one("select count(*) from pgbroker.job") == 1
+    schedules.set_clock(NOON + 5 * MINUTE)
+    assert schedules.tick().made == 0
+
+
+@pytest.mark.parametrize(
+    ("act", "next_run_at"),
+    [
+        (lambda: edit_schedule("s", AT_HALF, actor="ada"), NOON + 30 * MINUTE),
+        (lambda: disable_schedule("s", actor="ada"), NOON),
+        (lambda: [disable_schedule("s", actor="ada"), enable_schedule("s", actor="ada")], NOON + MINUTE),
+    ],
+    ids=["edit", "disable", "enable"],
+)
+def test_a_tick_passes_by_what_somebody_is_changing_and_then_nothing_of_the_past_runs(
+    beside, schedules, due, act, next_run_at
+):
+    with transaction.atomic():
+        act()
+        assert beside(lambda: make_due_occurrences("default", 100)).result().made == 0
+
+    assert schedules.tick().made == 0
+    assert schedules.made(due) == []
+    assert schedules.state(due, "next_run_at") == next_run_at
+
+
+@pytest.mark.parametrize(("overlap", "state"), [("allow", OccurrenceState.MADE), ("skip", OccurrenceState.SKIPPED)])
+def test_a_run_by_hand_under_way_delays_the_timetable_and_takes_nothing_from_it(beside, schedules, due, overlap, state):
+    """The clock stands at the very instant of the occurrence."""
+    schedules.rows.run(
+        "update pgbroker.schedule set definition = definition || %s::jsonb", f'{{"overlap": "{overlap}"}}'
+    )
+    with transaction.atomic():
+        run_schedule_now("s", actor="ada")
+        assert beside(lambda: make_due_occurrences("default", 100)).result().made == 0
+
+    schedules.tick()
+
+    timetable, by_hand = schedules.runs(due)
+    assert (timetable.scheduled_for, timetable.state) == (NOON, state)
+    assert (by_hand.scheduled_for, by_hand.state) == (NOON + timedelta(microseconds=1), OccurrenceState.MADE)
+    assert schedules.state(due, "next_run_at") == NOON + MINUTE
+
+
+@pytest.mark.parametrize("is_kept", [True, False])
+def test_of_two_that_create_one_name_the_second_waits_and_is_refused_if_the_first_commits(beside, due, is_kept):
+    with transaction.atomic():
+        create_schedule("new", MINUTELY, actor="ada")
+        second = beside(lambda: create_schedule("new", AT_HALF, actor="bob"))
+        second.wait_until_blocked()
+        transaction.set_rollback(not is_kept)
+
+    if is_kept:
+        with pytest.raises(ScheduleExists):
+            second.result()
+    else:
+        second.result()
+    assert Schedule.objects.get(name="new").created_by == ("ada" if is_kept else "bob")
+    assert [entry.actor for entry in AuditEntry.objects.all()] == ["ada" if is_kept else "bob"]
+
+
+def test_of_two_edits_the_second_changes_what_the_first_has_written(beside, due):
+    edits = [{**MINUTELY, "arguments": {"text": text}} for text in "ab"]
+    with transaction.atomic():
+        edit_schedule("s", edits[0], actor="ada")
+        second = beside(lambda: edit_schedule("s", edits[1], actor="bob"))
+        second.wait_until_blocked()
+
+    assert second.result()
+    by_ada, by_bob = AuditEntry.objects.order_by("id")
+    assert by_bob.before == by_ada.after
+    assert Schedule.objects.get().definition["arguments"] == {"text": "b"}
+
+
+def test_of_two_runs_by_hand_the_second_is_refused_where_the_policy_is_skip(beside, schedules, due):
+    schedules.edit(due, cron="* * * * *", overlap="skip")
+    with transaction.atomic():
+        run_schedule_now("s", actor="ada")
+        second = beside(lambda: run_schedule_now("s", actor="bob"))
+        second.wait_until_blocked()
+
+    with pytest.raises(VerbRefused, match="has not ended"):
+        second.result()
+    assert len(schedules.runs(due)) == 1
+
+
+def test_of_two_backfills_the_second_finds_all_made(beside, schedules, due):
+    hour = (NOON - timedelta(hours=2), NOON - timedelta(hours=1))
+    with transaction.atomic():
+        assert len(backfill_schedule("s", *hour, actor="ada").made) == 60
+        second = beside(lambda: backfill_schedule("s", *hour, actor="bob"))
+        second.wait_until_blocked()
+
+    assert (second.result().made, second.result().there_already) == ((), 60)
+    assert schedules.rows.one("select count(*) from pgbroker.job") == 60
+
+
+def test_of_two_deletes_the_second_finds_nothing(beside, due):
+    with transaction.atomic():
+        delete_schedule("s", actor="ada")
+        second = beside(lambda: delete_schedule("s", actor="bob"))
+        second.wait_until_blocked()
+
+    with pytest.raises(ScheduleNotFound, match="just been deleted"):
+        second.result()
+
+
+@pytest.fixture
+def declared(settings):
+    """The code declares ``mine`` and ``good``."""
+    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"mine": AT_HALF, "good": AT_HALF}}
+
+
+def test_a_sync_beside_somebody_who_takes_a_name_leaves_it_to_them_and_syncs_the_others(beside, due, declared):
+    with transaction.atomic():
+        create_schedule("mine", MINUTELY, actor="ada")
+        sync = beside(sync_schedules)
+        sync.wait_until_blocked()
+
+    assert sync.result().created == ["good"]
+    assert "people have made" in sync.result().refused["mine"]
+    assert Schedule.objects.get(name="mine").owner is None
+    assert AuditEntry.objects.filter(action="schedule.sync").count() == 1
+
+
+def test_a_sync_beside_a_disable_leaves_the_schedule_disabled_and_changed(beside, due, declared, settings):
+    sync_schedules()
+    changed = {**AT_HALF, "cron": "45 * * * *"}
+    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"mine": changed, "good": AT_HALF}}
+    with transaction.atomic():
+        disable_schedule("mine", actor="ada", reason="too loud")
+        sync = beside(sync_schedules)
+        sync.wait_until_blocked()
+
+    assert sync.result().changed == ["mine"]
+    mine = Schedule.objects.get(name="mine")
+    assert (mine.is_enabled, mine.disabled_reason, mine.cron_expression) == (False, "too loud", "45 * * * *")
+
+
+@pytest.mark.parametrize(
+    ("words", "next_run_at"),
+    [({"cron": "30 * * * *"}, NOON + 30 * MINUTE), ({"arguments": {"text": "x"}}, NOON + MINUTE)],
+    ids=["timing", "arguments"],
+)
+def test_a_sync_that_waits_for_a_tick_finds_the_schedule_advanced(  # noqa: PLR0917
+    rival, beside, schedules, due, settings, words, next_run_at
+):
+    schedules.rows.run("update pgbroker.schedule set owner = 'code'")
+    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"s": {**MINUTELY, **words}}}
+
+    report = after_the_tick(rival, beside, due, sync_schedules)
+
+    assert report.changed == ["s"]
+    assert schedules.made(due) == [NOON]
+    assert schedules.state(due, "next_run_at", "counts_from", "made_count") == (next_run_at, NOON, 1)

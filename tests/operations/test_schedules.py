@@ -1,0 +1,372 @@
+"""Verbs on schedules: what they store, refuse and audit, and that nothing of the past runs because of them."""
+
+from datetime import datetime, timedelta
+
+import pytest
+from django.contrib.auth.models import Permission, User
+from django.db import transaction
+
+from django_pgbroker import (
+    InvalidOption,
+    InvalidSchedule,
+    NotPermitted,
+    RunGroupHandle,
+    ScheduleExists,
+    ScheduleNotFound,
+    UnknownJobType,
+    VerbRefused,
+    backfill_schedule,
+    create_schedule,
+    delete_schedule,
+    disable_schedule,
+    edit_schedule,
+    enable_schedule,
+    run_schedule_now,
+)
+from django_pgbroker.models import AuditEntry, Job, JobName, JobPayload, RunGroup, Schedule, ScheduleRun
+from tests.fixtures.schedules import JOB, NOON
+
+HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "Europe/Berlin"}
+HOUR = timedelta(hours=1)
+GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": ["a"]}}}}
+
+
+@pytest.fixture(autouse=True)
+def noon(schedules):
+    """The clock of the database stands at noon."""
+    schedules.set_clock(NOON)
+
+
+def only() -> Schedule:
+    return Schedule.objects.get()
+
+
+def audited() -> list[str]:
+    return list(AuditEntry.objects.order_by("id").values_list("action", flat=True))
+
+
+def permitted(*codenames: str) -> User:
+    user = User.objects.create(username="olga", is_staff=True)
+    user.user_permissions.set(Permission.objects.filter(codename__in=codenames))
+    return User.objects.get(pk=user.pk)
+
+
+def test_a_created_schedule_is_due_at_its_first_instant_after_now():
+    schedule_id = create_schedule("hourly", HOURLY, actor="olga", reason="asked for")
+
+    made = only()
+    assert made.id == schedule_id
+    assert (made.counts_from, made.next_run_at, made.wake_at) == (NOON, NOON + HOUR, NOON + HOUR)
+    assert (made.job_type, made.cron_expression, made.time_zone) == (JOB, "0 * * * *", "Europe/Berlin")
+    assert (made.created_by, made.owner, made.is_enabled) == ("olga", None, True)
+    entry = AuditEntry.objects.get()
+    assert (entry.action, entry.actor, entry.reason) == ("schedule.create", "olga", "asked for")
+    assert entry.target == {"schedule": schedule_id, "name": "hourly"}
+    assert entry.after["definition"]["cron"] == "0 * * * *"
+    assert entry.tenant_id == made.tenant_id
+
+
+def test_one_that_is_made_disabled_says_so_and_rests(schedules):
+    create_schedule("hourly", HOURLY, actor="olga", is_enabled=False)
+
+    assert (only().is_enabled, only().disabled_by, only().disabled_at) == (False, "olga", NOON)
+    schedules.set_clock(NOON + 2 * HOUR)
+    assert schedules.tick().made == 0
+
+
+@pytest.mark.parametrize(
+    ("words", "error", "told"),
+    [
+        ({"cron": "0 25 * * *"}, InvalidSchedule, "hour"),
+        ({"tz": "Europe/Berln"}, InvalidSchedule, "Europe/Berlin"),
+        ({"job": "shop.unknown"}, UnknownJobType, "shop.unknown"),
+        ({"arguments": {"text": {1: 2}}}, InvalidSchedule, "arguments"),
+        ({"cron": None, "at": NOON - HOUR}, InvalidSchedule, "never run"),
+        ({"end": NOON - HOUR}, InvalidSchedule, "never run"),
+        ({"queue": "no queue"}, InvalidSchedule, "queue"),
+        ({"overlap": "sometimes"}, InvalidSchedule, "overlap"),
+    ],
+)
+def test_what_could_never_run_is_refused_and_nothing_is_stored(words, error, told):
+    with pytest.raises(error, match=told):
+        create_schedule("s", {**HOURLY, **words}, actor="olga", tenant="new")
+
+    assert not Schedule.objects.exists()
+    assert not AuditEntry.objects.exists()
+
+
+@pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", None, 7, "#3"])
+def test_a_name_that_cannot_be_shown_is_refused(name):
+    with pytest.raises(InvalidOption, match="name of a schedule"):
+        create_schedule(name, HOURLY, actor="olga")
+
+
+def test_a_name_is_given_once_in_a_tenant_and_the_callers_writes_stay():
+    create_schedule("s", HOURLY, actor="olga")
+    with transaction.atomic():
+        User.objects.create(username="kept")
+        with pytest.raises(ScheduleExists, match="has a schedule 's' already"):
+            create_schedule("s", HOURLY, actor="olga")
+    assert User.objects.filter(username="kept").exists()
+
+    create_schedule("s", HOURLY, actor="olga", tenant="other")
+    assert Schedule.objects.count() == 2
+    with pytest.raises(InvalidOption, match="several tenants"):
+        disable_schedule("s", actor="olga")
+    assert disable_schedule("s", actor="olga", tenant="other")
+
+
+def test_a_schedule_of_a_rolled_back_transaction_never_was():
+    with transaction.atomic():
+        create_schedule("s", HOURLY, actor="olga")
+        transaction.set_rollback(True)
+
+    assert not Schedule.objects.exists()
+    assert not AuditEntry.objects.exists()
+
+
+def test_another_timing_counts_from_the_edit_and_nothing_of_the_past_runs(schedules):
+    create_schedule("s", HOURLY, actor="olga")
+    schedules.set_clock(NOON + timedelta(hours=3, minutes=20))
+
+    assert edit_schedule("s", {**HOURLY, "cron": "15 * * * *"}, actor="olga")
+
+    assert only().next_run_at == NOON + timedelta(hours=4, minutes=15)
+    assert schedules.tick().made == 0
+    before, after = AuditEntry.objects.filter(action="schedule.edit").values_list("before", "after").get()
+    assert (before["definition"]["cron"], after["definition"]["cron"]) == ("0 * * * *", "15 * * * *")
+
+
+def test_another_argument_leaves_what_is_due_due(schedules):
+    create_schedule("s", HOURLY, actor="olga")
+    schedules.set_clock(NOON + HOUR)
+
+    assert edit_schedule("s", {**HOURLY, "arguments": {"text": "new"}}, actor="olga")
+
+    assert only().next_run_at == NOON + HOUR
+    assert schedules.tick().made == 1
+    assert JobPayload.objects.get().arguments == {"text": "new"}
+
+
+def test_another_jitter_leaves_what_is_due_due(schedules):
+    create_schedule("s", HOURLY, actor="olga")
+    schedules.set_clock(NOON + HOUR)
+
+    assert edit_schedule("s", {**HOURLY, "jitter": 60}, actor="olga")
+
+    assert schedules.tick().made == 1
+
+
+def test_an_edit_wakes_one_that_has_failed(schedules):
+    create_schedule("s", HOURLY, actor="olga")
+    Schedule.objects.update(failures=5, failure="broken", failed_at=NOON, wake_at=NOON + 9 * HOUR)
+
+    edit_schedule("s", {**HOURLY, "priority": 5}, actor="olga")
+
+    assert (only().failures, only().failure, only().failed_at, only().wake_at) == (0, None, None, NOON + HOUR)
+
+
+def test_an_edit_that_says_the_same_is_none():
+    create_schedule("s", HOURLY, actor="olga")
+
+    assert not edit_schedule("s", {**HOURLY, "misfire": "run_once", "grace": 60}, actor="olga")
+    assert audited() == ["schedule.create"]
+
+
+def test_enabling_goes_on_from_now(schedules):
+    create_schedule("s", HOURLY, actor="olga")
+    assert disable_schedule("s", actor="olga", reason="too loud")
+    assert (only().is_enabled, only().disabled_by, only().disabled_reason) == (False, "olga", "too loud")
+    assert not disable_schedule("s", actor="emil", reason="another")
+    assert only().disabled_reason == "too loud"
+
+    schedules.set_clock(NOON + timedelta(hours=5, minutes=30))
+    assert schedules.tick().made == 0
+    assert enable_schedule("s", actor="olga")
+    assert not enable_schedule("s", actor="olga")
+
+    assert schedules.tick().made == 0
+    assert only().next_run_at == NOON + timedelta(hours=6)
+    assert (only().disabled_at, only().disabled_by, only().disabled_reason) == (None, None, None)
+    assert audited() == ["schedule.create", "schedule.disable", "schedule.enable"]
+
+
+def test_what_code_declares_can_be_disabled_and_not_rewritten():
+    create_schedule("s", HOURLY, actor="olga")
+    Schedule.objects.update(owner="code")
+
+    with pytest.raises(VerbRefused, match="declared in code"):
+        edit_schedule("s", {**HOURLY, "cron": "1 * * * *"}, actor="olga")
+    with pytest.raises(VerbRefused, match="declared in code"):
+        delete_schedule("s", actor="olga")
+    assert disable_schedule("s", actor="olga")
+    assert enable_schedule("s", actor="olga")
+
+    Schedule.objects.update(removed_at=NOON, is_enabled=False)
+    with pytest.raises(VerbRefused, match="not declared any more"):
+        enable_schedule("s", actor="olga")
+    delete_schedule("s", actor="olga")
+    assert not Schedule.objects.exists()
+
+
+def test_a_run_by_hand_leaves_the_rhythm_as_it_is(schedules):
+    create_schedule("s", {**HOURLY, "jitter": 600, "arguments": {"text": "x"}}, actor="olga")
+
+    handle = run_schedule_now("s", actor="olga")
+
+    run = ScheduleRun.objects.get()
+    assert (run.job_id, run.get_cause_display(), run.get_state_display()) == (handle.id, "manual", "made")
+    assert run.scheduled_for == NOON + timedelta(microseconds=1)
+    assert only().next_run_at == NOON + HOUR
+    assert only().last_run_at is None
+    assert JobPayload.objects.get().headers["pgbroker.schedule"]["cause"] == "manual"
+    schedules.set_clock(NOON + HOUR)
+    assert schedules.tick().made == 1
+
+
+def test_a_disabled_one_can_be_run_by_hand_and_a_run_group_too():
+    create_schedule("s", {**GROUP, "cron": "0 * * * *", "tz": "UTC"}, actor="olga", is_enabled=False)
+
+    handle = run_schedule_now("s", actor="olga")
+
+    assert isinstance(handle, RunGroupHandle)
+    assert RunGroup.objects.get().id == handle.id == ScheduleRun.objects.get().run_group_id
+    assert sorted(JobName.objects.values_list("name", flat=True)) == ["a", "b"]
+
+
+def test_a_run_by_hand_is_refused_while_the_one_before_runs_where_that_is_the_policy(schedules):
+    create_schedule("s", {**HOURLY, "overlap": "skip"}, actor="olga")
+    first = run_schedule_now("s", actor="olga")
+
+    with pytest.raises(VerbRefused, match=f"job {first.id} still waits or runs"):
+        run_schedule_now("s", actor="olga")
+    first.cancel(actor="olga")
+    schedules.set_clock(NOON + timedelta(seconds=1))
+    run_schedule_now("s", actor="olga")
+    assert ScheduleRun.objects.count() == 2
+
+
+def test_a_backfill_makes_what_has_not_been_made_once(schedules):
+    create_schedule("s", {**HOURLY, "cron": "*/30 * * * *"}, actor="olga")
+    schedules.set_clock(NOON + HOUR)
+    schedules.tick_until_done()
+    before = set(ScheduleRun.objects.values_list("scheduled_for", flat=True))
+    assert before == {NOON + HOUR}
+    first, last = NOON - HOUR, NOON + 2 * HOUR
+
+    tried = backfill_schedule("s", first, last, actor="olga", dry_run=True)
+    assert set(ScheduleRun.objects.values_list("scheduled_for", flat=True)) == before
+    done = backfill_schedule("s", first, last, actor="olga")
+    again = backfill_schedule("s", first, last, actor="olga")
+
+    assert tried == done
+    assert done.instants == tuple(first + number * HOUR / 2 for number in range(5))
+    assert (done.made, done.there_already) == (done.instants[:-1], 1)
+    assert set(ScheduleRun.objects.values_list("scheduled_for", flat=True)) == set(done.instants)
+    causes = [headers["pgbroker.schedule"]["cause"] for headers in JobPayload.objects.values_list("headers", flat=True)]
+    assert sorted(causes) == ["backfill"] * 4 + ["due"]
+    assert (again.made, again.there_already) == ((), len(done.instants))
+    assert audited().count("schedule.backfill") == 1
+    entry = AuditEntry.objects.get(action="schedule.backfill")
+    assert (entry.count, entry.after["made"]) == (len(done.made), len(done.made))
+
+
+@pytest.mark.parametrize(
+    ("first", "last", "told"),
+    [
+        (NOON, NOON, "must be after first"),
+        (NOON - HOUR, datetime(2026, 11, 30, 12), "no time zone"),
+        (NOON + HOUR, NOON + 2 * HOUR, "is not past"),
+        (NOON - timedelta(days=60), NOON, "shorter range"),
+    ],
+)
+def test_a_range_that_is_no_bounded_past_is_refused(first, last, told):
+    create_schedule("s", HOURLY, actor="olga")
+
+    with pytest.raises(InvalidOption, match=told):
+        backfill_schedule("s", first, last, actor="olga")
+    assert not Job.objects.exists()
+
+
+def test_a_backfill_leaves_to_the_timetable_what_it_will_make(schedules):
+    create_schedule("s", HOURLY, actor="olga")
+    schedules.set_clock(NOON + 2 * HOUR)
+
+    done = backfill_schedule("s", NOON - HOUR, NOON + 3 * HOUR, actor="olga")
+
+    assert done.made == (NOON - HOUR, NOON)
+    assert schedules.tick_until_done() >= 1
+    assert Schedule.objects.get().conflict_count == 0
+
+
+def test_a_backfill_makes_run_groups_and_ignores_overlap():
+    create_schedule("s", {**GROUP, "cron": "0 * * * *", "tz": "UTC", "overlap": "queue_behind"}, actor="olga")
+
+    done = backfill_schedule("s", NOON - 3 * HOUR, NOON, actor="olga")
+
+    assert len(done.made) == RunGroup.objects.count() == 3
+    assert set(JobName.objects.filter(name="a").values_list("job_id", flat=True)) == set(
+        Job.objects.filter(state=0).values_list("id", flat=True)
+    )
+
+
+def test_users_need_the_permission_of_each_verb():
+    create_schedule("s", HOURLY, actor="root")
+    user = permitted("toggle_schedule")
+
+    assert disable_schedule("s", actor=user)
+    for forbidden in (
+        lambda: create_schedule("t", HOURLY, actor=user),
+        lambda: edit_schedule("s", {**HOURLY, "cron": "1 * * * *"}, actor=user),
+        lambda: delete_schedule("s", actor=user),
+        lambda: run_schedule_now("s", actor=user),
+        lambda: backfill_schedule("s", NOON - HOUR, NOON, actor=user),
+    ):
+        with pytest.raises(NotPermitted, match="olga"):
+            forbidden()
+    assert not Job.objects.exists()
+
+
+@pytest.mark.parametrize("meant", ["nothing", "#999", 999, "999"])
+def test_what_is_not_there_is_told(meant):
+    with pytest.raises(ScheduleNotFound, match="there is no schedule"):
+        disable_schedule(meant, actor="olga")
+
+
+def test_arguments_that_do_not_fit_the_handler_are_refused_by_an_edit_too(schedules):
+    create_schedule("s", HOURLY, actor="olga")
+
+    with pytest.raises(InvalidSchedule, match="arguments.text"):
+        edit_schedule("s", {**HOURLY, "arguments": {"text": object()}}, actor="olga")
+    assert only().definition.get("arguments") is None
+
+
+@pytest.mark.parametrize(
+    "meant", [10**5000, -(10**5000), "0" * 25 + "9" * 19, "#" + "9" * 40], ids=["huge", "negative", "zeros", "nines"]
+)
+def test_a_number_that_no_schedule_can_have_is_one_that_is_not_there(meant):
+    with pytest.raises(ScheduleNotFound):
+        disable_schedule(meant, actor="olga")
+
+
+@pytest.mark.parametrize("words", [{"queue": "gone"}, {"priority": "odd"}])
+def test_one_whose_queue_or_level_is_not_declared_any_more_can_be_disabled_mended_and_deleted(settings, words):
+    for name in ("a", "b"):
+        create_schedule(name, HOURLY, actor="olga")
+    Schedule.objects.update(definition={**only_definition(), **words})
+    settings.PGBROKER = {**settings.PGBROKER, "QUEUES": ["default"]}
+
+    assert disable_schedule("a", actor="olga")
+    assert edit_schedule("a", HOURLY, actor="olga")
+    assert enable_schedule("a", actor="olga")
+    delete_schedule("b", actor="olga")
+
+
+@pytest.mark.parametrize("given", [None, "no", 0, []])
+def test_whether_it_is_enabled_is_said_by_true_or_false(given):
+    with pytest.raises(InvalidOption, match="is_enabled"):
+        create_schedule("s", HOURLY, actor="olga", is_enabled=given)
+
+
+def only_definition():
+    return Schedule.objects.values_list("definition", flat=True)[0]

@@ -1,0 +1,376 @@
+"""What one tick makes of schedules that are due: jobs, the history, and the next instants."""
+
+import threading
+from datetime import UTC, datetime, timedelta
+
+import pytest
+from django.db import connection
+
+from django_pgbroker.domain.schedules.misfire import MOST_DUE
+from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.scheduler import Scheduler
+from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
+from django_pgbroker.signals import job_enqueued
+from django_pgbroker.store.duty_lock import duty_key
+from tests.fixtures.schedules import JOB, NOON, begin_scheduler
+
+MINUTE = timedelta(minutes=1)
+HOUR = timedelta(hours=1)
+
+MADE, MISSED, SKIPPED = range(3)
+DUE, MISFIRE = range(2)
+
+
+@pytest.fixture(autouse=True)
+def noon(schedules):
+    schedules.set_clock(NOON)
+
+
+def minutes(*numbers):
+    return [NOON + number * MINUTE for number in numbers]
+
+
+def test_a_due_occurrence_becomes_one_job_and_the_schedule_waits_for_the_next(schedules):
+    schedule = schedules.add(cron="* * * * *", arguments={"text": "hello"})
+
+    tick = schedules.tick()
+
+    assert (tick.made, tick.woken_queues, tick.failed, tick.missed, tick.has_more) == (1, {"default"}, [], [], False)
+    [run] = schedules.runs(schedule)
+    assert run[:3] == (NOON, MADE, DUE)
+    assert (run.run_group_id, run.details) == (None, None)
+    assert schedules.of("job", "state", schedule) == [0]
+    assert schedules.of("job_payload", "arguments", schedule) == [{"text": "hello"}]
+    assert schedules.of("job_payload", "created_by", schedule) == ["schedule s"]
+    assert schedules.of("job_payload", "headers -> 'pgbroker.schedule'", schedule) == [
+        {"name": "s", "scheduled_for": NOON.isoformat(), "cause": "due"}
+    ]
+    assert schedules.of("job_name", "name", schedule) == [f"schedule:{schedule}:{NOON.isoformat()}"]
+    assert schedules.state(schedule, "next_run_at", "wake_at", "last_run_at", "last_lateness") == (
+        NOON + MINUTE, NOON + MINUTE, NOON, timedelta(0),
+    )  # fmt: skip
+    counts = ("made_count", "missed_count", "skipped_count", "conflict_count", "failed_count")
+    assert schedules.state(schedule, *counts) == (1, 0, 0, 0, 0)
+
+
+def test_nothing_is_made_before_its_time_and_nothing_twice(schedules):
+    schedule = schedules.add(cron="* * * * *", since=NOON + MINUTE)
+    assert schedules.tick().made == 0
+    schedules.set_clock(NOON + MINUTE - timedelta(microseconds=1))
+    assert schedules.tick().made == 0
+    schedules.set_clock(NOON + MINUTE)
+    assert [schedules.tick().made for _ in range(3)] == [1, 0, 0]
+    assert schedules.made(schedule) == minutes(1)
+
+
+def test_all_that_is_on_time_is_made_in_order_and_tells_how_late_the_last_one_was(schedules):
+    schedule = schedules.add(cron="* * * * *", grace=600)
+    schedules.set_clock(NOON + 3.5 * MINUTE)
+
+    assert schedules.tick().made == 4
+
+    assert schedules.made(schedule) == minutes(0, 1, 2, 3)
+    assert [run.cause for run in schedules.runs(schedule)] == [DUE] * 4
+    assert schedules.state(schedule, "last_lateness") == timedelta(seconds=30)
+    assert schedules.of("job", "available_at", schedule) == [NOON + 3.5 * MINUTE] * 4
+
+
+@pytest.mark.parametrize("words", [{"is_enabled": False}, {"removed_at": NOON}])
+def test_a_schedule_that_is_disabled_or_removed_makes_nothing(schedules, words):
+    schedule = schedules.add(cron="* * * * *")
+    [(column, value)] = words.items()
+    schedules.rows.run(f"update pgbroker.schedule set {column} = %s where id = %s", value, schedule)
+    assert schedules.tick().made == 0
+    assert schedules.state(schedule, "next_run_at") == NOON
+
+
+def test_what_happens_once_is_made_once_and_never_looked_at_again(schedules):
+    schedule = schedules.add(at=NOON + MINUTE)
+    schedules.set_clock(NOON + MINUTE)
+    assert schedules.tick().made == 1
+    assert schedules.state(schedule, "next_run_at", "wake_at") == (None, None)
+    schedules.set_clock(NOON + timedelta(days=3650))
+    assert schedules.tick().made == 0
+    assert schedules.made(schedule) == minutes(1)
+
+
+def test_what_happens_once_runs_late_after_an_outage(schedules):
+    schedule = schedules.add(at=NOON)
+    schedules.set_clock(NOON + timedelta(days=3))
+    assert schedules.tick().made == 1
+    assert schedules.runs(schedule)[0][:3] == (NOON, MADE, MISFIRE)
+    assert schedules.state(schedule, "next_run_at") is None
+
+
+def test_start_and_end_bound_what_is_made(schedules):
+    schedule = schedules.add(every=60, start=NOON + MINUTE, end=NOON + 4 * MINUTE, grace=3600)
+    schedules.set_clock(NOON + 10 * MINUTE)
+    assert schedules.tick().made == 3
+    assert schedules.made(schedule) == minutes(1, 2, 3)
+    assert schedules.state(schedule, "next_run_at", "wake_at") == (None, None)
+
+
+def test_seconds_of_an_expression_count(schedules):
+    schedule = schedules.add(cron="*/20 * * * * *", has_seconds=True)
+    schedules.set_clock(NOON + timedelta(seconds=45))
+    assert schedules.tick().made == 3
+    assert schedules.made(schedule) == [NOON + timedelta(seconds=second) for second in (0, 20, 40)]
+
+
+def test_jitter_delays_the_job_and_not_the_occurrence(schedules):
+    schedule = schedules.add(cron="* * * * *", jitter=300)
+    other = schedules.add("other", cron="* * * * *", jitter=300)
+    schedules.tick()
+    [delay] = [start - NOON for start in schedules.of("job", "available_at", schedule)]
+    [other_delay] = [start - NOON for start in schedules.of("job", "available_at", other)]
+    assert timedelta(0) < delay <= timedelta(seconds=300)
+    assert delay != other_delay
+    assert schedules.of("job", "state", schedule) == [2]
+    assert schedules.made(schedule) == [NOON]
+    assert schedules.state(schedule, "next_run_at") == NOON + MINUTE
+
+
+def test_the_options_of_a_schedule_are_those_of_its_jobs(schedules, settings):
+    settings.PGBROKER = {"PRIORITY_LEVELS": {"urgent": 50}}
+    schedule = schedules.add(
+        cron="* * * * *", queue="new", priority="urgent", max_attempts=9, timeout=77, expires=120, deadline=600,
+        tenant="acme",
+    )  # fmt: skip
+    tick = schedules.tick()
+    assert (tick.made, tick.woken_queues) == (1, {"new"})
+    assert schedules.of(
+        "job",
+        "array[priority, max_attempts, timeout_seconds, extract(epoch from expires_at - created_at)::int,"
+        " extract(epoch from deadline_at - created_at)::int]",
+        schedule,
+    ) == [[50, 9, 77, 120, 600]]
+    assert schedules.of("job", "(select name from pgbroker.queue where id = queue_id)", schedule) == ["new"]
+    assert schedules.of("job", "(select name from pgbroker.tenant where id = tenant_id)", schedule) == ["acme"]
+
+
+def test_a_job_type_decides_what_the_schedule_leaves_to_it(schedules):
+    schedule = schedules.add(cron="* * * * *", job="tests.note", arguments={"text": "x"})
+    assert schedules.tick().made == 1
+    assert schedules.of("job", "array[priority, max_attempts, timeout_seconds]", schedule) == [[-50, 7, 60]]
+    assert schedules.of("job_payload", "version", schedule) == [3]
+
+
+# Misfires
+
+
+def late_hours(schedules, **words):
+    """An hourly schedule of 10:00 that nobody looked at until 13:30."""
+    return schedules.add(since=NOON - 2 * HOUR, cron="0 * * * *", grace=300, **words)
+
+
+@pytest.fixture
+def half_past_one(schedules):
+    schedules.set_clock(NOON + 1.5 * HOUR)
+
+
+def told(*hours):
+    first, last = (datetime(2026, 11, 30, hour, tzinfo=UTC).isoformat() for hour in (hours[0], hours[-1]))
+    return {"missed": {"count": len(hours), "is_exact": True, "first": first, "last": last}}
+
+
+def shown(run):
+    return (run.scheduled_for.hour, run.state, run.cause, run.details)
+
+
+def test_skip_runs_none_of_the_missed_ones_and_tells_them_in_one_row(schedules, half_past_one):
+    schedule = late_hours(schedules, misfire="skip")
+    tick = schedules.tick()
+    assert tick.made == 0
+    assert [shown(run) for run in schedules.runs(schedule)] == [(13, MISSED, MISFIRE, told(10, 11, 12, 13))]
+    assert schedules.state(schedule, "missed_count", "made_count", "last_run_at", "next_run_at") == (
+        4, 0, None, NOON + 2 * HOUR,
+    )  # fmt: skip
+    assert [(each.name, each.missed.count, each.is_made_up_for) for each in tick.missed] == [("s", 4, False)]
+
+
+def test_run_once_makes_the_last_missed_one_and_tells_it_all(schedules, half_past_one):
+    schedule = late_hours(schedules)
+    tick = schedules.tick()
+    assert [shown(run) for run in schedules.runs(schedule)] == [(13, MADE, MISFIRE, told(10, 11, 12, 13))]
+    assert schedules.of("job_payload", "headers #> '{pgbroker.schedule,missed,count}'", schedule) == [4]
+    assert schedules.state(schedule, "missed_count", "made_count") == (4, 1)
+    assert [each.is_made_up_for for each in tick.missed] == [True]
+
+
+def test_run_once_lets_the_next_one_on_time_stand_for_the_missed_ones(schedules):
+    schedules.set_clock(NOON + timedelta(seconds=10))
+    schedule = late_hours(schedules)
+    assert schedules.tick().made == 1
+    assert [shown(run) for run in schedules.runs(schedule)] == [(12, MADE, DUE, told(10, 11))]
+
+
+def test_catch_up_makes_the_latest_and_tells_the_rest_in_one_row(schedules, half_past_one):
+    schedule = late_hours(schedules, misfire="catch_up", catch_up_count=2)
+    assert schedules.tick().made == 2
+    assert [shown(run) for run in schedules.runs(schedule)] == [
+        (11, MISSED, MISFIRE, told(10, 11)), (12, MADE, MISFIRE, None), (13, MADE, MISFIRE, None),
+    ]  # fmt: skip
+    assert schedules.state(schedule, "missed_count", "made_count") == (2, 2)
+
+
+def test_catch_up_makes_nothing_older_than_its_window(schedules, half_past_one):
+    schedule = late_hours(schedules, misfire="catch_up", catch_up_window=3600)
+    schedules.tick()
+    assert [shown(run)[:3] for run in schedules.runs(schedule)] == [(12, MISSED, MISFIRE), (13, MADE, MISFIRE)]
+
+
+def test_very_many_that_are_owed_come_in_several_ticks_each_once(schedules):
+    schedule = schedules.add(since=NOON - 250 * MINUTE, cron="* * * * *", grace=86400)
+    ticks = [schedules.tick() for _ in range(4)]
+    assert [tick.made for tick in ticks] == [MOST_DUE, MOST_DUE, 51, 0]
+    assert [tick.has_more for tick in ticks] == [True, True, False, False]
+    assert schedules.made(schedule) == minutes(*range(-250, 1))
+
+
+def test_a_catch_up_over_several_ticks_makes_its_count_and_no_more(schedules):
+    schedule = schedules.add(
+        since=NOON - 400 * MINUTE, cron="* * * * *", grace=1, misfire="catch_up", catch_up_count=250
+    )
+    assert schedules.tick_until_done() == 251
+    assert schedules.made(schedule) == minutes(*range(-250, 1))
+    assert schedules.state(schedule, "missed_count") == 150
+
+
+def test_a_minute_of_a_hundred_years_is_missed_in_a_moment(schedules):
+    schedule = schedules.add(since=datetime(1980, 1, 1, tzinfo=UTC), cron="* * * * *", misfire="skip")
+    assert schedules.tick().made <= 2
+    assert schedules.runs(schedule)[0].details["missed"]["is_exact"] is False
+    assert schedules.state(schedule, "next_run_at") == NOON + MINUTE
+
+
+# Many schedules
+
+
+def test_a_thousand_due_schedules_are_made_in_one_tick_by_a_few_statements(schedules, django_assert_max_num_queries):
+    for number in range(MOST_TOGETHER):
+        schedules.add(f"s{number}", cron="* * * * *")
+    schedules.tick()
+    schedules.set_clock(NOON + MINUTE)
+    with django_assert_max_num_queries(7):
+        tick = schedules.tick()
+    assert (tick.made, tick.has_more) == (1000, True)
+    assert schedules.tick().has_more is False
+    assert schedules.rows.one("select count(*) from pgbroker.job") == 2000
+    assert schedules.rows.one("select count(distinct schedule_id) from pgbroker.schedule_run") == 1000
+
+
+def test_a_batch_is_cut_at_a_thousand_occurrences_and_the_rest_comes_next(schedules):
+    every = [schedules.add(f"s{n}", since=NOON - 79 * MINUTE, cron="* * * * *", grace=86400) for n in range(20)]
+    ticks = [schedules.tick() for _ in range(3)]
+    assert [tick.made for tick in ticks] == [13 * 80, 7 * 80, 0]
+    assert [tick.has_more for tick in ticks] == [True, False, False]
+    assert {len(schedules.made(schedule)) for schedule in every} == {80}
+
+
+def test_a_batch_takes_those_that_have_waited_longest(schedules):
+    late = schedules.add("late", since=NOON - 2 * MINUTE, at=NOON - 2 * MINUTE)
+    schedules.add("later", since=NOON - MINUTE, at=NOON - MINUTE)
+    tick = schedules.tick(batch=1)
+    assert (tick.made, tick.has_more) == (1, True)
+    assert schedules.made(late)
+
+
+def test_an_occurrence_that_is_there_already_is_a_conflict_and_gets_no_second_job(schedules):
+    schedule = schedules.add(cron="* * * * *")
+    other = schedules.add("other", cron="* * * * *")
+    schedules.rows.run(
+        "insert into pgbroker.schedule_run (schedule_id, scheduled_for, job_id) values (%s, %s, 77)", schedule, NOON
+    )
+    assert schedules.tick().made == 1
+    assert [run.job_id for run in schedules.runs(schedule)] == [77]
+    assert schedules.state(schedule, "conflict_count", "made_count", "next_run_at") == (1, 0, NOON + MINUTE)
+    assert schedules.state(other, "conflict_count", "made_count") == (0, 1)
+    assert schedules.rows.one("select count(*) from pgbroker.job") == 1
+
+
+def test_the_signal_tells_of_each_job_after_the_commit(schedules, observer):
+    heard = []
+
+    def hear(sender, **told):
+        heard.append((sender.name, told["job_id"], told["queue"], told["tenant"], told["job_id"] in observer.job_ids()))
+
+    job_enqueued.connect(hear)
+    try:
+        schedule = schedules.add(cron="* * * * *")
+        schedules.tick()
+    finally:
+        job_enqueued.disconnect(hear)
+    assert heard == [(JOB, schedules.runs(schedule)[0].job_id, "default", "default", True)]
+
+
+def test_middleware_gives_each_job_its_headers(schedules, settings):
+    settings.PGBROKER = {"MIDDLEWARE": ["tests.worker.middleware.Tracing"]}
+    schedule = schedules.add(cron="* * * * *")
+    schedules.tick()
+    [headers] = schedules.of("job_payload", "headers", schedule)
+    assert set(headers) > {"pgbroker.schedule"}
+
+
+# The duty
+
+
+def test_the_duty_makes_all_that_is_due_and_announces_the_queue(schedules, heard, gateway):
+    schedules.add(since=NOON - 250 * MINUTE, cron="* * * * *", grace=86400)
+    [report] = MaintenanceRunner("default", (Scheduler,), threading.Event()).run_once()
+    assert report.moved == 251
+    assert heard() == {"default"}
+
+
+def test_a_tick_while_another_process_is_at_it_does_nothing(schedules, rival):
+    schedule = schedules.add(cron="* * * * *")
+    with rival.transaction():
+        rival.fetch("try_duty_lock", {"key": duty_key("scheduler")})
+        assert make_due_occurrences("default", 10) is None
+        assert begin_scheduler(rival).tick(rival, 10).moved == 0
+    assert schedules.tick().made == 1
+    assert len(schedules.made(schedule)) == 1
+
+
+def test_an_idle_tick_is_one_statement_and_none_on_the_connection_of_django(
+    schedules, gateway, django_assert_num_queries
+):
+    schedules.add(cron="* * * * *", since=NOON + MINUTE)
+    asked = []
+
+    class Counting(type(gateway)):
+        def send(self, name, params=None):
+            asked.append(name)
+            return super().send(name, params)
+
+    counting = Counting(gateway.connection, "default")
+    scheduler = begin_scheduler(counting)
+    asked.clear()
+    with django_assert_num_queries(0):
+        assert scheduler.tick(counting, 1000).moved == 0
+    assert asked == ["has_due_schedules"]
+
+
+def test_what_a_long_transaction_has_stored_is_found_by_the_look_back(schedules, gateway, monkeypatch):
+    """It was to be woken before the last look, and committed after it."""
+    scheduler = begin_scheduler(gateway)
+    assert scheduler.tick(gateway, 10).moved == 0
+    schedules.set_clock(NOON + MINUTE)
+    schedule = schedules.add(cron="* * * * *", since=NOON)
+    schedules.rows.run("update pgbroker.schedule set wake_at = %s", NOON)
+    assert scheduler.tick(gateway, 10).moved == 0
+
+    monkeypatch.setattr(scheduler, "_look_back_at", float("-inf"))
+    assert scheduler.tick(gateway, 10).moved == 2
+    assert schedules.made(schedule) == [NOON, NOON + MINUTE]
+
+
+def test_where_django_is_not_to_commit_by_itself_the_scheduler_commits_all_the_same(schedules, gateway):
+    schedule = schedules.add(cron="* * * * *")
+    scheduler = begin_scheduler(gateway)
+    connection.set_autocommit(False)
+    try:
+        assert scheduler.tick(gateway, 10).moved == 1
+        assert schedules.made(schedule) == [NOON]
+    finally:
+        connection.set_autocommit(True)

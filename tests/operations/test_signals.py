@@ -1,0 +1,141 @@
+"""Signals: sent once, kept for who comes later, and never lost between the two."""
+
+from datetime import timedelta
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.contrib.auth import get_user_model
+from django.db import transaction
+
+from django_pgbroker import InvalidOption, InvalidPayload, NotPermitted, PayloadTooLarge, asend_signal, send_signal
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance.signals import SignalSweeper
+from django_pgbroker.models import AuditEntry, Signal
+from django_pgbroker.store.workflows.signals import find_signals_of_job
+from operations.jobs import add
+from tests.operations.ties import edges_of, unmet_of
+
+pytestmark = pytest.mark.usefixtures("broker_database")
+
+
+def approval(name="approved", **members):
+    return {"kind": "signal", "name": name, "deadline": timedelta(days=1), **members}
+
+
+def test_a_signal_unblocks_the_jobs_of_its_tenant_that_wait_for_it_alone():
+    waiting = add.using(depends_on=approval()).enqueue(1)
+    later = add.using(depends_on=approval(), delay=60).enqueue(2)
+    both = add.using(depends_on=[approval(), approval("paid")]).enqueue(3)
+    other = add.using(depends_on=approval(), tenant="acme").enqueue(4)
+
+    assert send_signal("approved", {"by": "ada"})
+
+    assert [each.status() for each in (waiting, later, both, other)] == [
+        JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED, JobState.BLOCKED,
+    ]  # fmt: skip
+    assert unmet_of(both) == 1
+    send_signal("paid")
+    assert both.status() is JobState.PENDING
+
+
+def test_a_signal_that_was_sent_before_is_not_waited_for():
+    send_signal("approved")
+    child = add.using(depends_on=approval()).enqueue(1)
+    assert child.status() is JobState.PENDING
+    assert edges_of(child)[0].satisfied
+
+
+def test_the_first_signal_counts(gateway):
+    child = add.using(depends_on=[approval(), approval("paid")]).enqueue(1)
+    assert send_signal("approved", {"by": "ada"}, actor="ada")
+    assert not send_signal("approved", {"by": "bob"}, actor="bob")
+    assert send_signal("approved", tenant="acme")
+
+    [sent] = find_signals_of_job(gateway, child.id)
+    assert (sent.name, sent.payload) == ("approved", '{"by": "ada"}')
+    assert set(Signal.objects.values_list("tenant__name", "sent_by")) == {("default", "ada"), ("acme", None)}
+    assert list(AuditEntry.objects.values_list("actor", "action")) == [("ada", "signal.send")]
+
+
+def test_a_signal_goes_with_the_transaction_of_its_sender():
+    child = add.using(depends_on=approval()).enqueue(1)
+    with transaction.atomic():
+        send_signal("approved")
+        transaction.set_rollback(True)
+    assert child.status() is JobState.BLOCKED
+    assert send_signal("approved")
+
+
+@pytest.mark.parametrize(
+    ("payload", "error"), [({1: 2}, InvalidPayload), ("x" * 70_000, PayloadTooLarge), (object(), InvalidPayload)]
+)
+def test_a_payload_is_strict_json_of_limited_size(payload, error):
+    with pytest.raises(error, match="payload"):
+        send_signal("approved", payload)
+    assert not Signal.objects.exists()
+
+
+@pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", None])
+def test_an_impossible_name_is_refused(name):
+    with pytest.raises(InvalidOption, match="the name of a signal must be 1 to 200 printable characters"):
+        send_signal(name)
+
+
+def test_a_wait_for_a_signal_needs_a_deadline():
+    with pytest.raises(InvalidOption, match="signal 'approved' may never be sent, so it needs a deadline"):
+        add.using(depends_on={"kind": "signal", "name": "approved"})
+
+
+def test_a_user_needs_the_permission():
+    user = get_user_model().objects.create_user("eve")
+    with pytest.raises(NotPermitted, match="signal.send"):
+        send_signal("approved", actor=user)
+    assert not Signal.objects.exists()
+
+
+def test_the_workers_are_told_of_queues_that_have_new_work(gateway, rival):
+    add.using(depends_on=approval(), queue="notes").enqueue(1)
+    rival.connection.execute("listen pgbroker_wake")
+    send_signal("approved")
+    assert any(notice.payload == "notes" for notice in rival.connection.notifies(timeout=10))
+
+
+def test_jobs_whose_rows_were_busy_are_unblocked_by_the_duty(gateway, rival):
+    busy, free = (add.using(depends_on=approval()).enqueue(number) for number in (1, 2))
+    with rival.transaction():
+        rival.connection.execute("select from pgbroker.job where id = %s for update", [busy.id])
+        assert send_signal("approved")
+        assert SignalSweeper().tick(gateway, 10).moved == 0
+    assert (busy.status(), free.status()) == (JobState.BLOCKED, JobState.PENDING)
+    assert not edges_of(busy)[0].satisfied
+
+    swept = SignalSweeper().tick(gateway, 10)
+
+    assert (swept.moved, swept.woken_queues) == (1, {"default"})
+    assert busy.status() is JobState.PENDING
+
+
+def test_the_duty_passes_by_what_was_not_sent_and_comes_round_to_every_name(gateway, rows, monkeypatch):
+    monkeypatch.setattr("django_pgbroker.maintenance.signals._NAMES", 2)
+    jobs = [add.using(depends_on=approval(f"s{number}")).enqueue(number) for number in range(5)]
+    rows.run("insert into pgbroker.signal (tenant_id, name) select id, 's3' from pgbroker.tenant")
+    duty = SignalSweeper()
+    assert [duty.tick(gateway, 10).moved for _ in range(4)] == [0, 1, 0, 0]
+    rows.run("insert into pgbroker.signal (tenant_id, name) select id, 's0' from pgbroker.tenant")
+    assert sum(duty.tick(gateway, 10).moved for _ in range(4)) == 1
+    assert [job.status() for job in jobs].count(JobState.PENDING) == 2
+
+
+def test_a_signal_meets_the_edge_of_a_job_that_is_cancelled_so_that_it_counts_if_the_job_comes_back():
+    child = add.using(depends_on=approval()).enqueue(1)
+    child.cancel(actor="test")
+    send_signal("approved")
+    assert edges_of(child)[0].satisfied
+
+
+def test_async_code_sends_a_signal():
+    async def act():
+        assert await asend_signal("approved", 1)
+        assert not await asend_signal("approved", 2)
+
+    async_to_sync(act)()

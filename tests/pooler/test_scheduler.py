@@ -1,0 +1,45 @@
+"""The scheduler behind PgBouncer makes what is due once, on Django's connection, and leaves nothing on the server."""
+
+from datetime import timedelta
+
+import pytest
+
+from django_pgbroker import create_schedule
+from django_pgbroker.models import Job, Schedule, ScheduleRun
+from django_pgbroker.runtime.connections import open_gateway
+from tests.fixtures.schedules import JOB, NOON, begin_scheduler
+from tests.pooler.traces import CLEAN, read_traces
+
+MINUTELY = {"job": JOB, "cron": "* * * * *", "tz": "Europe/Berlin"}
+GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": "a"}}}, "overlap": "queue_behind"}
+
+
+@pytest.fixture
+def bouncer(bounce):
+    """One server connection, so that every client meets what the last one has left."""
+    return bounce(1)
+
+
+@pytest.fixture
+def gateway(behind):
+    opened = open_gateway("default", "test")
+    yield opened
+    opened.connection.close()
+
+
+def test_occurrences_are_made_once_and_nothing_is_left_on_the_server(schedules, gateway, bouncer):
+    schedules.set_clock(NOON)
+    create_schedule("plain", MINUTELY, actor="olga")
+    create_schedule("group", {**GROUP, "cron": "* * * * *", "tz": "UTC"}, actor="olga")
+    scheduler = begin_scheduler(gateway)
+    assert scheduler.tick(gateway, 100).moved == 0
+
+    for minute in (1, 2):
+        schedules.set_clock(NOON + timedelta(minutes=minute))
+        assert scheduler.tick(gateway, 100).moved == 2
+        assert scheduler.tick(gateway, 100).moved == 0
+
+    assert Job.objects.count() == 2 + 2 * 2
+    assert ScheduleRun.objects.count() == 4
+    assert set(Schedule.objects.values_list("failed_count", flat=True)) == {0}
+    assert list(read_traces(bouncer).values()) == [CLEAN]

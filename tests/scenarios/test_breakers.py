@@ -1,0 +1,38 @@
+"""Worker processes around one breaker: a worker that dies with the job on trial leaves nothing stuck."""
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Breaker, BreakerChange, Job
+from tests.maintenance.waiting import wait_until
+
+OPEN, HALF_OPEN, CLOSED = 1, 2, 0
+
+
+def count_moves(origin, target):
+    return BreakerChange.objects.filter(from_state=origin, to_state=target).count()
+
+
+def test_a_worker_that_is_killed_with_the_job_on_trial_opens_the_breaker_again_and_the_next_trial_closes_it(
+    start, story, executor_jobs
+):
+    options = ("--concurrency", "2", "--settings", "tests.scenarios.executor_settings")
+    workers = [start(*options) for _ in range(2)]
+    handles = [story.enqueue(executor_jobs.guarded) for _ in range(6)]
+    wait_until(lambda: count_moves(CLOSED, OPEN) == 1, "both fail, and the breaker opens once")
+    wait_until(lambda: count_moves(HALF_OPEN, OPEN) >= 1, "a trial has failed: nothing else runs any more", seconds=30)
+    story.open("deadly")
+    wait_until(lambda: story.count("killed") == 1, "the job on trial kills its worker", seconds=30)
+    wait_until(lambda: sum(worker.lives for worker in workers) == 1, "it is dead")
+
+    failed = count_moves(HALF_OPEN, OPEN)
+    wait_until(
+        lambda: count_moves(HALF_OPEN, OPEN) > failed, "it is taken back, and the breaker opens again", seconds=30
+    )
+    story.open("healthy")
+
+    wait_until(
+        lambda: {handle.status() for handle in handles} == {JobState.COMPLETED}, "all are done in the end", seconds=60
+    )
+    wait_until(lambda: Breaker.objects.get(name="type:scenario.guarded").state == CLOSED, "the breaker is closed")
+    assert not Job.objects.exists()
+    assert count_moves(CLOSED, OPEN) == 1
+    assert story.count("done") == 6

@@ -1,0 +1,143 @@
+"""A scheduler that dies between any two words to the server: the next one makes each occurrence once."""
+
+from datetime import timedelta
+from itertools import count
+
+import psycopg
+import pytest
+from django.db import DatabaseError, connection
+
+from tests.fixtures.schedules import JOB, NOON
+from tests.scenarios.killed_scheduler import Doomed, tick_and_die, tick_with, wait_until_buried
+
+pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
+
+MINUTE = timedelta(minutes=1)
+TEMPLATE = {
+    "jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": "a"}},
+    "on_completed": {"job": JOB},
+}
+EVERY_WORD = 400
+
+MICROSECOND = timedelta(microseconds=1)
+
+
+@pytest.fixture
+def due(schedules):
+    """Five plain ones, one that missed something and one of a new queue; two run groups; one that waits in line."""
+    schedules.set_clock(NOON)
+    words = [
+        {"cron": "* * * * *"},
+        {"cron": "* * * * *", "since": NOON - 10 * MINUTE, "misfire": "skip"},
+        {"every": 60, "queue": "new"},
+        {"cron": "0 12 * * *", "arguments": {"text": "noon"}},
+        {"at": NOON},
+        {"cron": "* * * * *", "run_group": TEMPLATE},
+        {"cron": "0 12 * * *", "run_group": TEMPLATE, "overlap": "skip"},
+        {"cron": "* * * * *", "overlap": "queue_behind"},
+    ]
+    return [schedules.add(f"s{number}", **each) for number, each in enumerate(words)]
+
+
+def check(schedules, due, *, occurrences=(NOON,)):
+    """Everything once, with all that belongs to it, and each schedule at its next instant."""
+    rows = schedules.rows
+    for schedule in due:
+        made = schedules.made(schedule)
+        assert made == sorted(set(made))
+        assert set(occurrences) <= set(made) or len(occurrences) > 1
+    made = [run for schedule in due for run in schedules.runs(schedule) if run.state == 0]
+    assert all((run.job_id is None) != (run.run_group_id is None) for run in made)
+    jobs = {run.job_id for run in made if run.job_id}
+    groups = {run.run_group_id for run in made if run.run_group_id}
+    # no job and no group that belongs to no occurrence, and none that lacks a part
+    assert rows.one("select count(*) from pgbroker.run_group") == len(groups)
+    assert rows.one("select count(*) from pgbroker.job") == len(jobs) + 3 * len(groups)
+    assert rows.one("select count(*) from pgbroker.job_payload") == len(jobs) + 3 * len(groups)
+    assert rows.one("select count(*) from pgbroker.job_name where name like 'schedule:%%'") == len(jobs)
+    assert rows.one("select bool_and(sealed_at is not null) from pgbroker.run_group")
+    assert rows.one("select count(*) from pgbroker.job where id = any(%s)", sorted(jobs)) == len(jobs)
+    counted = [schedules.state(schedule, "made_count", "conflict_count", "failed_count") for schedule in due]
+    assert counted == [(len(schedules.made(schedule)), 0, 0) for schedule in due]
+    waiting = [schedules.state(schedule, "next_run_at") for schedule in due]
+    assert all(each is None or each > schedules.now for each in waiting)
+    assert sum(each is None for each in waiting) == 1
+
+
+def forget(schedules, due):
+    """As it was before anything was made."""
+    for table in (
+        "schedule_run", "job_dependency", "job_name", "group_delta", "group_member", "job_payload", "job", "run_group",
+    ):  # fmt: skip
+        if schedules.rows.one("select to_regclass(%s)::text", f"pgbroker.{table}"):
+            schedules.rows.run(f"delete from pgbroker.{table}")
+    schedules.rows.run(
+        "update pgbroker.schedule set counts_from = %s, next_run_at = %s, wake_at = %s, made_count = 0,"
+        " conflict_count = 0, missed_count = 0, last_run_at = null, failed_count = 0",
+        NOON - MICROSECOND, NOON, NOON,
+    )  # fmt: skip
+    long_ago = NOON - 10 * MINUTE
+    schedules.rows.run(
+        "update pgbroker.schedule set counts_from = %s, next_run_at = %s where id = %s",
+        long_ago - MICROSECOND, long_ago, due[1],
+    )  # fmt: skip
+    schedules.rows.run("delete from pgbroker.queue where name = 'new'")
+
+
+def test_killed_after_any_word_to_the_server_a_scheduler_leaves_each_occurrence_to_be_made_once(schedules, due):
+    lasts = []
+    for last in count(1):
+        forget(schedules, due)
+        is_complete = tick_and_die(last)
+        lasts.append(schedules.rows.one("select count(*) from pgbroker.schedule_run"))
+        wait_until_buried(schedules.rows)
+        schedules.tick_until_done()
+        check(schedules, due)
+        if is_complete:
+            break
+        assert last < EVERY_WORD
+    # it did die before anything, after the plain ones, the one with a new queue, between the groups, and after all
+    assert sorted(set(lasts)) == [0, 6, 7, 8, 9, 10], lasts
+    assert last > 25
+
+
+def test_a_connection_that_is_cut_after_any_word_loses_and_doubles_nothing(schedules, due):
+    for last in count(1):
+        forget(schedules, due)
+        schedules.rows.run("update pgbroker.schedule set failures = 0, failed_count = 0, failure = null")
+        is_cut = []
+
+        def cut(is_cut=is_cut):
+            is_cut.append(True)
+            pid = connection.connection.info.backend_pid
+            schedules.rows.one("select pg_terminate_backend(%s, 5000)", pid)
+
+        try:
+            tick_with(Doomed(last, cut))
+        except (DatabaseError, psycopg.Error) as error:
+            assert is_cut, error  # noqa: PT017 - only what was cut may fail
+        connection.close()
+        # what was cut may have been noted as a failure, and is looked at again in five seconds
+        schedules.set_clock(NOON + timedelta(seconds=6))
+        schedules.tick_until_done()
+        schedules.rows.run("update pgbroker.schedule set failed_count = 0")
+        check(schedules, due)
+        schedules.set_clock(NOON)
+        if not is_cut:
+            break
+        assert last < EVERY_WORD
+    assert last > 25
+
+
+def test_three_schedulers_that_are_killed_at_random_make_every_minute_once(schedules, due):
+    """B027, with run groups: the words after which they die come round in another rhythm than the minutes."""
+    for minute in range(12):
+        schedules.set_clock(NOON + minute * MINUTE)
+        for number in range(3):
+            tick_and_die(1 + (minute * 17 + number * 11) % 43)
+        connection.close()
+        wait_until_buried(schedules.rows)
+        schedules.tick_until_done()
+    for schedule in (due[0], due[2], due[5], due[7]):
+        assert schedules.made(schedule) == [NOON + minute * MINUTE for minute in range(12)]
+    check(schedules, due, occurrences=[NOON + minute * MINUTE for minute in range(12)])

@@ -1,0 +1,139 @@
+"""A year of twelve zones through the scheduler itself, under a clock that jumps: every occurrence, each once.
+
+What is owed is counted by the walker of the tests, which has no line of the package.
+"""
+
+from collections import Counter
+from datetime import UTC, datetime, timedelta
+from itertools import pairwise
+from random import Random
+from zoneinfo import ZoneInfo
+
+import pytest
+
+from tests.domain.cron_walker import Walker
+from tests.domain.test_year_of_zones import YEARS
+
+HOUR = timedelta(hours=1)
+DAY = timedelta(days=1)
+MICROSECOND = timedelta(microseconds=1)
+MADE, MISSED, SKIPPED = range(3)
+DUE, MISFIRE = range(2)
+
+#: Somebody looks at least so often, so that a schedule with the longest grace misses nothing.
+LONGEST_OUTAGE = 20 * DAY
+
+#: Expression, missing, repeated.
+EXPRESSIONS = [
+    ("30 2 * * *", "next_valid", "first"),
+    ("30 2 * * *", "skip", "first"),
+    ("15 0-3 * * *", "next_valid", "both"),
+    ("30 1 * * *", "skip", "second"),
+    ("0 * * * *", "next_valid", "first"),
+    ("*/15 0-3 * * sat,sun,mon,thu,fri", "skip", "both"),
+    ("0 0 * * *", "next_valid", "first"),
+    ("0 7 * * mon-fri", "next_valid", "first"),
+    ("0 0 L * *", "next_valid", "first"),
+    ("45 23 1,15W * *", "next_valid", "first"),
+    ("5 */6 * * L5", "next_valid", "first"),
+]
+
+#: Those that count what an outage costs; the others have so long a grace that all are on time.
+COSTLY = ("15 0-3 * * *", "0 * * * *")
+
+
+def find_odd_nights(zone, year):
+    """The days in which the clock of a zone is changed; a day in spring where none is."""
+    tz = ZoneInfo(zone)
+    hours = [datetime(year, 1, 1, tzinfo=UTC) + number * HOUR for number in range(366 * 24)]
+    found = [
+        after
+        for before, after in pairwise(hours)
+        if before.astimezone(tz).utcoffset() != after.astimezone(tz).utcoffset() and after.year == year
+    ]
+    return found or [datetime(year, 3, 29, 1, tzinfo=UTC)]
+
+
+def steps(draw, first, last, longest):
+    """Irregular looks at the clock: mostly soon, sometimes after hours, now and then after an outage."""
+    now = first
+    while now < last - MICROSECOND:
+        kind = draw.random()
+        if kind < 0.6:
+            now += timedelta(seconds=draw.randint(1, 7200))
+        elif kind < 0.97:
+            now += draw.randint(2, 30) * HOUR
+        else:
+            now += min(DAY * draw.uniform(1, 20), longest)
+        now = min(now, last - MICROSECOND)
+        yield now
+
+
+def simulate(schedules, zone, first, last, longest):
+    draw = Random(f"{zone} {first}")
+    schedules.set_clock(first)
+    exact = {
+        schedules.add(
+            f"{first} {number}", cron=text, tz=zone, missing=missing, repeated=repeated, grace=31 * 86400
+        ): Walker(text, zone, missing, repeated)
+        for number, (text, missing, repeated) in enumerate(EXPRESSIONS)
+    }
+    costly = {
+        schedules.add(f"{first} {policy} {text}", cron=text, tz=zone, misfire=policy, grace=3600): (
+            policy, Walker(text, zone),
+        )
+        for policy in ("skip", "run_once", "catch_up")
+        for text in COSTLY
+    }  # fmt: skip
+    for now in steps(draw, first, last, longest):
+        schedules.set_clock(now)
+        schedules.tick_until_done()
+    for schedule, walker in exact.items():
+        owed = walker.between(first, last)
+        runs = schedules.runs(schedule)
+        assert [run.scheduled_for for run in runs] == owed, (zone, walker.text)
+        assert {(run.state, run.cause) for run in runs} <= {(MADE, DUE)}
+        assert schedules.state(schedule, "made_count", "missed_count", "conflict_count") == (len(owed), 0, 0)
+    for schedule, (policy, walker) in costly.items():
+        check_accounts(schedules, schedule, policy, walker.between(first, last))
+    assert schedules.rows.one("select count(*) from pgbroker.job") == schedules.rows.one(
+        "select sum(made_count) from pgbroker.schedule"
+    )
+
+
+def check_accounts(schedules, schedule, policy, owed):
+    """Nothing runs that is not owed, and what did not run is told, neither more nor less of it."""
+    runs = schedules.runs(schedule)
+    made = [run.scheduled_for for run in runs if run.state == MADE]
+    assert set(made) <= set(owed)
+    assert len(made) == len(set(made))
+    kinds = Counter((run.state, run.cause) for run in runs)
+    missed = schedules.state(schedule, "missed_count")
+    if policy == "run_once":
+        # a run that is made late is one of those that it tells of
+        assert kinds[MADE, DUE] + missed == len(owed)
+        assert kinds[MISSED, MISFIRE] == 0
+    else:
+        assert len(made) + missed == len(owed)
+        assert policy != "skip" or kinds[MADE, MISFIRE] == 0
+    told = [run.details["missed"] for run in runs if run.details]
+    assert sum(each["count"] for each in told) == missed
+    for each in told:
+        first, last = (datetime.fromisoformat(each[name]) for name in ("first", "last"))
+        assert each["count"] == sum(first <= instant <= last for instant in owed)
+
+
+@pytest.mark.parametrize("zone", YEARS)
+def test_around_its_odd_nights_every_occurrence_of_a_zone_is_made_once(schedules, zone):
+    for night in find_odd_nights(zone, YEARS[zone]):
+        schedules.rows.run("delete from pgbroker.schedule")
+        schedules.rows.run("delete from pgbroker.schedule_run")
+        schedules.rows.run("delete from pgbroker.job")
+        simulate(schedules, zone, night - 9.4 * DAY, night + 12.3 * DAY, longest=3 * DAY)
+
+
+@pytest.mark.drill
+@pytest.mark.parametrize("zone", YEARS)
+def test_in_a_year_every_occurrence_of_a_zone_is_made_once(schedules, zone):
+    first = datetime(YEARS[zone], 1, 1, tzinfo=UTC)
+    simulate(schedules, zone, first, first + 365 * DAY, longest=LONGEST_OUTAGE)

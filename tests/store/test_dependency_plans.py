@@ -1,0 +1,147 @@
+"""Statements about dependencies and run groups read as much as they are about, among very many edges."""
+
+from collections import defaultdict
+from typing import Any
+
+import pytest
+
+from django_pgbroker.store.statement import statement
+from tests.fixtures.statistics import STATISTICS
+from tests.store.jobs import Shop
+from tests.store.plans import explain
+from tests.store.statistics import ENQUEUED
+from tests.store.test_group_plans import set_session
+
+COUNT = 30_000
+
+TABLES = ("job", "job_payload", "job_dependency", "job_name", "run_group", "signal", "archived_job", "parent_ending")
+
+NO_TIMES = dict.fromkeys(
+    ("delay_seconds", "run_at", "expires_seconds", "expires_at", "deadline_seconds", "deadline_at")
+)  # fmt: skip
+
+EDGES = {
+    "edge_job_ids": "{1,NULL}", "edge_group_ids": "{NULL,NULL}", "edge_signals": '{NULL,"s1"}',
+    "edge_wanted": "{NULL,NULL}", "edge_satisfied": "{f,f}", "edge_on_failure": "{0,0}",
+    "edge_callbacks": "{NULL,NULL}", "edge_deadline_seconds": "{NULL,60}", "edge_deadlines_at": "{NULL,NULL}",
+    "failed_job_ids": "{1}", "failed_group_ids": "{}",
+}  # fmt: skip
+
+#: Run by duties alone, whose connections plan without sorts.
+OF_DUTIES = {
+    "hold_parents", "find_missed_signals", "find_resolvable_edges", "resolve_edge", "refuse_edge",
+    "hold_overdue_groups", "hold_waiting_members", "has_waiting_members",
+}  # fmt: skip
+
+#: Name, parameters, and the most rows of a large table that may be touched.
+STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
+    ("enqueue_linked_job",
+        {**ENQUEUED, **NO_TIMES, **EDGES, "group_id": 7, "name": "new", "key": "a new key"}, 0,
+    ),
+    ("find_named_parents",
+        {
+            "tenant": "default", "kinds": "{2,2,3,4}", "names": '{"n7","n9","k8","g9"}',
+            "groups": '{NULL,"g9",NULL,NULL}', "group_id": 7,
+        },
+        8,
+    ),
+    ("lock_parents", {"job_ids": "{1,2,3}", "group_ids": "{8,9}", "group_id": 7}, 8),
+    ("hold_parents", {"job_ids": "{1,2,3}", "group_ids": "{8,9}"}, 8),
+    ("find_parents",
+        {"job_ids": "{1,2,1000001}", "group_ids": "{8,9}", "signals": '{"s1","other"}', "tenant": "default"}, 12,
+    ),
+    ("find_run_group", {"id": 7, "tenant": None, "name": None}, 2),
+    ("find_run_group", {"id": None, "tenant": "default", "name": "g7"}, 2),
+    ("seal_run_groups", {"ids": "{7}", "reason": None, "fails_when_empty": None}, 4),
+    ("find_cycle",
+        {"job_id": None, "group_id": 7, "target_job_ids": "{1,2}", "target_group_ids": "{9}"}, 40,
+    ),
+    ("find_signal_edges", {"tenant_id": 1, "name": "s1", "batch": 100}, 100),
+    ("find_missed_signals", {"after_tenant_id": 0, "after_name": "", "names": 20, "batch": 10}, 400),
+    ("find_awaited_signals", {"after_tenant_id": 0, "after_name": "", "names": 20, "most": 1000}, 800),
+    ("satisfy_edges", {"ids": "{1,2,3,4,5}"}, 40),
+    ("find_resolvable_edges", {"after": 0, "batch": 50}, 400),
+    ("resolve_edge", {"id": 12_003, "job_id": 3, "run_group_id": None, "has_ended": True}, 12),
+    ("resolve_edge", {"id": 12_003, "job_id": None, "run_group_id": 3, "has_ended": True}, 12),
+    ("refuse_edge", {"id": 12_003, "reason": "cyclic"}, 6),
+    ("hold_overdue_groups", {"batch": 10}, 20),
+    ("hold_waiting_members", {"group_id": 7, "batch": 10}, 40),
+    ("has_waiting_members", {"group_id": 7}, 40),
+    ("find_signals_of_job", {"id": 15_002}, 10),
+    ("find_parent_results", {"id": 15_001, "group_id": None, "most": 100}, 400),
+    ("find_parent_results", {"id": None, "group_id": 7, "most": 100}, 400),
+]  # fmt: skip
+
+
+def fill(rows):
+    """Jobs in groups; edges of every kind on half of them; names, groups and signals."""
+    shop = Shop(rows)
+    shop.fill(COUNT)
+    rows.run("update pgbroker.job set run_group_id = 1 + id %% 2000 where id %% 2 = 0")
+    rows.run("update pgbroker.job set state = 3, unmet = 1 where id > 15000")
+    rows.run(
+        "insert into pgbroker.run_group (tenant_id, name, seal_by, parent_id, sealed_at)"
+        " select 1, 'g' || n, now() + (n - 5) * interval '1 s', nullif(n / 100, 0),"
+        "  case when n %% 3 = 0 then now() end from generate_series(1, 2000) as n"
+    )
+    rows.run(
+        "insert into pgbroker.job_dependency ("
+        "  job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, tenant_id, deadline_at)"
+        " select id, case id %% 4 when 0 then id - 15000 end, case id %% 4 when 1 then 1 + id %% 2000 end,"
+        "  case id %% 4 when 2 then 's' || id %% 500 end,"
+        "  case id %% 12 when 3 then jsonb_build_object('kind', 'job', 'key', 'w' || id)"
+        "   when 7 then jsonb_build_object('kind', 'job', 'group', 'g' || id %% 2000, 'name', 'w' || id)"
+        "   when 11 then jsonb_build_object('kind', 'group', 'name', 'w' || id) end, id %% 4 = 3, 1,"
+        "  now() + interval '1 day'"
+        " from pgbroker.job where id > 15000 order by id"
+    )
+    rows.run(
+        "insert into pgbroker.job_name (tenant_id, run_group_id, name, job_id)"
+        " select 1, 1 + id %% 2000, 'n' || id, id from pgbroker.job where id %% 2 = 0"
+        " union all select 1, null, 'k' || id, id from pgbroker.job where id %% 2 = 0"
+    )
+    rows.run(
+        "insert into pgbroker.signal (tenant_id, name)"
+        " select 1, case when n > 10 then 'x' else 's' end || n from generate_series(1, 5000) as n"
+    )
+    rows.run(
+        "insert into pgbroker.archived_job (id, tenant_id, queue_id, job_type_id, created_at, available_at,"
+        "  finished_at, state, priority, attempt, max_attempts, deaths, interruptions, version, arguments,"
+        " run_group_id)"
+        " select 1000000 + n, 1, %s, %s, now(), now(), now() - interval '1 min', 10 + n %% 4, 0, 1, 3, 0, 0, 1, '{}',"
+        "  case when n %% 2 = 0 then 1 + n / 2 %% 2000 end"
+        " from generate_series(1, 20000) as n",
+        shop.queue, shop.job_type,
+    )  # fmt: skip
+
+
+@pytest.fixture(params=STATISTICS)
+def filled(request, rows):
+    for table in TABLES[:3]:
+        rows.run(f"alter table pgbroker.{table} set (autovacuum_enabled = off)")
+    fill(rows)
+    STATISTICS[request.param]()
+    yield rows
+    for table in TABLES[:3]:
+        rows.run(f"alter table pgbroker.{table} reset (autovacuum_enabled)")
+
+
+@pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic_plan"])
+@pytest.mark.parametrize("as_caller", [True, False])
+def test_a_statement_goes_by_its_index_and_touches_few_rows(gateway, filled, mode, as_caller):
+    """Those of enqueue run on the caller's connection, which has none of the broker's own settings of the planner."""
+    set_session(gateway, mode, as_caller)
+    wrong, used = [], defaultdict(set)
+    for name, params, most in STATEMENTS:
+        if as_caller and name in OF_DUTIES:
+            continue
+        plan = explain(gateway, name, params)
+        used[name] |= plan.indexes
+        touched = {table: count for table, count in plan.rows.items() if table in TABLES and count > most}
+        read_whole = plan.read_whole - {"archived_job"}  # its empty partitions may be
+        if touched or read_whole or plan.blocks > 4 * most + 250:
+            wrong.append((name, touched, read_whole, plan.blocks))
+    assert not wrong, wrong
+    if not as_caller:  # or else small tables may as well be read whole
+        for name, indexes in used.items():
+            assert set(filter(None, statement(name).header["index"].split(", "))) <= indexes, (name, indexes)

@@ -1,0 +1,134 @@
+"""Statements of verbs, commands and pages read what they are about, among very many jobs, as a host sends them."""
+
+import pytest
+
+from tests.fixtures.statistics import STATISTICS
+from tests.store.plans import explain
+from tests.store.test_dependency_plans import fill
+from tests.store.test_group_plans import set_session
+
+BATCH = 20
+
+#: Read whole, for they are short whatever else there is.
+SHORT = {"queue", "tenant", "job_type", "worker"}
+
+ARCHIVED = 1_000_000
+SCHEDULED, RUNNING = 11_000, 10_000
+
+
+def array(*numbers):
+    return "{" + ",".join(map(str, numbers)) + "}"
+
+
+PENDING_IDS = array(*range(1, BATCH + 1))
+MIXED_IDS = array(*range(1, BATCH // 2 + 1), *range(ARCHIVED + 1, ARCHIVED + BATCH // 2 + 1))
+DEAD_IDS = array(*range(ARCHIVED + 3, ARCHIVED + 4 * BATCH, 4))
+ANY = dict.fromkeys(
+    (
+        "tried", "queue", "job_type", "tenant", "error_class", "error", "created_after", "created_before",
+        "finished_after", "finished_before",
+    )
+)  # fmt: skip
+ALL_IDS = {"after": 0, "until": 2**63 - 1}
+AS_IT_IS = dict.fromkeys(("queue", "priority", "arguments", "version"))
+
+#: Name, parameters, and the most rows of a large table that may be touched.
+STATEMENTS = [
+    ("claim_one_job", {"id": 5, "lease_seconds": 60.0, "worker_id": 1}, 4),
+    ("promote_one_job", {"id": SCHEDULED + 5}, 4),
+    ("postpone_jobs", {"ids": PENDING_IDS, "run_at": "2100-01-01T00:00:00+00:00"}, 2 * BATCH),
+    ("clone_job", {"id": 7, "actor": "ada", "timeout_seconds": 60, **AS_IT_IS}, 4),
+    ("clone_job", {"id": ARCHIVED + 7, "actor": "ada", "timeout_seconds": 60, **AS_IT_IS}, 4),
+    ("describe_jobs", {"ids": MIXED_IDS}, 2 * BATCH),
+    ("find_existing_jobs", {"ids": MIXED_IDS}, BATCH),
+    ("find_job_standing", {"id": 7}, 2),
+    ("find_job_standing", {"id": ARCHIVED + 7}, 2),
+    ("find_claims_of_worker", {"worker_id": 1}, 500),
+    ("find_untaken_types", {"batch": BATCH, "lost_after": 5.0}, 2 * BATCH),
+    ("find_live_members", {"group_id": 7, "after": 0, "batch": 5}, 5),
+    ("find_first_members", {"group_id": 7, "most": 5}, 10),
+    ("find_failed_members", {"group_id": 7, "after": 0, "rows": 5, "finished_before": None}, 5),
+    ("count_open_members", {"group_id": 7, "most": 5}, 5),
+    ("count_group_members", {"ids": "{7,8}", "most": 5}, 20),
+    ("find_nested_groups", {"group_id": 1, "most": 20}, 120),
+    ("find_run_groups", {"id": 7, "name": "g7", "tenant": None}, 6),
+    ("read_edges", {"ids": "{15001,15002,3}", "group_ids": "{7}", "most": 10}, 80),
+    ("discard_jobs", {"ids": DEAD_IDS, "actor": "ada", "reason": None}, 2 * BATCH),
+    ("edit_dead_letter", {"id": ARCHIVED + 3, "arguments": "{}", "version": 1}, 4),
+    ("edit_payload", {"id": 5, "arguments": "{}", "version": 1}, 4),
+    (
+        "count_matching_jobs",
+        {
+            "states": "{0}", "most": 50, "rows": 200, "tried": None, "queue": None, "job_type": None, "tenant": None,
+            "created_after": None, "created_before": None,
+        },
+        400,
+    ),
+    ("find_bulk_progress", {"target": '{"bulk": 7}'}, 20),
+]  # fmt: skip
+
+#: Where it has to guess, PostgreSQL sorts what is left of the archive rather than read a part of it in order. But the
+#: archive is never emptied, and a host's connection prepares nothing: its plans are made for the states asked for.
+WINDOWS = [
+    ("find_archived_window", {**ALL_IDS, "states": "{13}", "rows": BATCH}, BATCH),
+    ("find_archived_window", {**ALL_IDS, "states": "{10,11,12}", "rows": BATCH}, 2 * BATCH),
+    ("lock_matching_archived_jobs", {**ALL_IDS, **ANY, "states": "{13}", "batch": BATCH}, BATCH),
+    ("count_matching_archived_jobs", {**ANY, "states": "{11,13}", "most": 50, "rows": 200}, 1_000),
+]
+
+
+@pytest.fixture(params=STATISTICS)
+def filled(request, rows):
+    """Beside what dependencies need: jobs that run and that wait for their time, dead ones, and a long audit."""
+    fill(rows)
+    rows.run(
+        "update pgbroker.job set state = 1, lease_token = id, worker_id = 1 + id %% 5, leased_at = now(),"
+        " lease_expires_at = now() + interval '1 h' where id between %s and %s",
+        RUNNING + 1, RUNNING + 500,
+    )  # fmt: skip
+    rows.run(
+        "update pgbroker.job set state = 2, available_at = now() + interval '1 h' where id between %s and %s",
+        SCHEDULED + 1, SCHEDULED + 1_000,
+    )  # fmt: skip
+    rows.run(
+        "insert into pgbroker.run_group_delta (run_group_id) select 1 + n %% 2000 from generate_series(1, 20000) n"
+    )
+    rows.run(
+        "insert into pgbroker.audit_entry (actor, source, action, target, after, count)"
+        " select 'ada', 'code', 'job.cancel', jsonb_build_object('bulk', n / 10), '{\"reached\": 5}', 10"
+        " from generate_series(1, 20000) as n"
+    )
+    rows.run(
+        "insert into pgbroker.worker (name, hostname, process_id, version, queues, job_type_ids, concurrency,"
+        " heartbeat_seconds, heartbeat_at) select 'w', 'h', 1, '1', '{}', array_agg(id), 1, 12, now()"
+        " from pgbroker.job_type"
+    )
+    STATISTICS[request.param]()
+    return rows
+
+
+@pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic_plan"])
+def test_what_an_operator_asks_for_is_found_by_an_index_and_few_rows(gateway, filled, mode):
+    set_session(gateway, mode, as_caller=True)
+    wrong = []
+    for name, params, most in STATEMENTS:
+        plan = explain(gateway, name, params)
+        touched = {table: count for table, count in plan.rows.items() if count > most and table not in SHORT}
+        if touched:
+            wrong.append((name, params, touched, plan.read_whole, plan.indexes))
+    assert not wrong, wrong
+
+
+@pytest.mark.parametrize("filled", ["analysed"], indirect=True)
+def test_a_window_of_the_archive_is_read_in_order(gateway, filled):
+    set_session(gateway, "force_custom_plan", as_caller=True)
+    for name, params, most in WINDOWS:
+        plan = explain(gateway, name, params)
+        assert plan.rows["archived_job"] <= most, plan.text
+
+
+def test_each_statement_has_something_to_find(gateway, filled):
+    """Otherwise the plans above say nothing."""
+    for name, params, _ in STATEMENTS + WINDOWS:
+        with gateway.connection.transaction(force_rollback=True):
+            assert gateway.send(name, params).rowcount, name

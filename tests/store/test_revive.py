@@ -1,0 +1,322 @@
+"""A redriven job takes those along that were cancelled because of it; one that would wait in vain is refused."""
+
+import pytest
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
+from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs, release_jobs, retry_jobs
+from django_pgbroker.store.acknowledge import acknowledge_jobs
+from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
+from tests.store.jobs import completed
+from tests.store.workflow_scene import Workflow
+
+
+@pytest.fixture
+def flow(rows) -> Workflow:
+    return Workflow(rows)
+
+
+def redrive(*ids, **options):
+    return redrive_jobs(list(ids), actor="ada", **options)
+
+
+def complete(flow, gateway, job_id):
+    """The job runs, and the turn of its worker ends it."""
+    [claim] = flow.claim(gateway, 1)
+    assert claim.id == job_id
+    with gateway.transaction():
+        acknowledge_jobs(gateway, [completed(claim)])
+        return read_released(send_release_dependants(gateway, [job_id])).queues
+
+
+@pytest.mark.parametrize("verb", [redrive_jobs, retry_jobs])
+def test_what_was_cancelled_because_of_a_job_comes_back_blocked_with_it_to_the_end_of_the_chain(gateway, flow, verb):
+    root = flow.job()
+    chain = [root]
+    for _ in range(5):
+        chain.append(flow.child(chain[-1]))
+    flow.kill(root)
+    flow.settle(gateway)
+
+    assert verb([root], actor="ada").changed == 1
+
+    assert flow.states(*chain) == [JobState.PENDING, *[JobState.BLOCKED] * 5]
+    assert [flow.unmet(each) for each in chain[1:]] == [1] * 5
+    assert flow.edges(chain[1]) == [(False, False, None)]
+    assert flow.notices() == 0
+    assert flow.live(chain[1])["available_at"] is not None
+    assert complete(flow, gateway, root) == ["default"]
+    assert flow.states(*chain[1:3]) == [JobState.PENDING, JobState.BLOCKED]
+
+
+def test_more_than_is_revived_at_once_comes_back_by_the_duty(gateway, flow):
+    root = flow.job()
+    chain = [root]
+    for _ in range(30):
+        chain.append(flow.child(chain[-1]))
+    flow.kill(root)
+    flow.settle(gateway)
+    redrive(root)
+    assert flow.state(chain[-1]) is JobState.CANCELLED
+    flow.settle(gateway)
+    assert set(flow.states(*chain[1:])) == {JobState.BLOCKED}
+
+
+def test_a_revived_job_comes_back_to_its_time_and_keeps_what_it_carries(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent, due_in=3600)
+    before = flow.live(child)
+    flow.kill(parent)
+    flow.settle(gateway)
+
+    redrive(parent)
+
+    after = flow.live(child)
+    unlike = {key for key in before if before[key] != after[key]}
+    assert unlike <= {"timeout_seconds"}  # that of the settings, where it had none of its own
+    complete(flow, gateway, parent)
+    assert flow.state(child) is JobState.SCHEDULED
+
+
+def test_what_was_cancelled_by_hand_stays_cancelled(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent)
+    cancel_jobs([child], actor="ada", reason="not wanted")
+    flow.kill(parent)
+    flow.settle(gateway)
+    redrive(parent)
+    flow.settle(gateway)
+    assert flow.state(child) is JobState.CANCELLED
+
+
+def test_a_held_edge_is_open_again(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent, on_failure=OnFailure.HOLD)
+    flow.kill(parent)
+    flow.settle(gateway)
+    assert flow.edges(child)[0][1]
+
+    redrive(parent)
+
+    assert flow.edges(child) == [(False, False, None)]
+    complete(flow, gateway, parent)
+    assert flow.state(child) is JobState.PENDING
+
+
+def test_a_held_edge_is_satisfied_when_its_parent_completes_before_anybody_was_told(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent, on_failure=OnFailure.HOLD)
+    flow.kill(parent)
+    flow.settle(gateway)
+    with gateway.transaction():
+        gateway.fetch(
+            "redrive_jobs",
+            {"ids": f"{{{parent}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False},
+        )
+    assert complete(flow, gateway, parent) == ["default"]
+    flow.settle(gateway)
+    assert (flow.state(child), flow.unmet(child), flow.notices()) == (JobState.PENDING, 0, 0)
+
+
+def test_a_cancelled_job_comes_back_though_its_redriven_parent_completes_before_anybody_was_told(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent)
+    flow.kill(parent)
+    flow.settle(gateway)
+    with gateway.transaction():
+        gateway.fetch(
+            "redrive_jobs",
+            {"ids": f"{{{parent}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False},
+        )
+    complete(flow, gateway, parent)
+    assert flow.state(child) is JobState.CANCELLED
+
+    assert flow.settle(gateway).woken_queues == {"default"}
+    assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)
+
+
+def test_a_released_job_is_left_alone_by_a_redrive_of_what_it_waited_for(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent, on_failure=OnFailure.RELEASE)
+    flow.kill(parent)
+    flow.settle(gateway)
+    before = flow.live(child)
+    redrive(parent)
+    assert flow.live(child) == before
+
+
+def test_a_revived_job_whose_other_parent_has_failed_too_is_cancelled_for_that_one(gateway, flow):
+    first, second = flow.job(), flow.job()
+    child = flow.child(first, second)
+    flow.kill(first)
+    flow.settle(gateway)
+    flow.kill(second)
+    flow.settle(gateway)
+    assert flow.archived(child)["culprit_id"] == first
+
+    redrive(first)
+    flow.settle(gateway)
+
+    assert (flow.state(child), flow.archived(child)["culprit_id"]) == (JobState.CANCELLED, second)
+    redrive(second)
+    flow.settle(gateway)
+    assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 2)
+
+
+def test_a_revived_job_hears_of_a_parent_whose_ending_is_told_in_the_same_batch(gateway, flow):
+    first, second = flow.job(), flow.job()
+    child = flow.child(first, second)
+    flow.kill(first)
+    flow.settle(gateway)
+    flow.kill(second)
+    with gateway.transaction():
+        gateway.fetch(
+            "redrive_jobs", {"ids": f"{{{first}}}", "keep_attempts": False, "timeout_seconds": 1, "is_revival": False}
+        )
+    flow.settle(gateway)
+    assert (flow.state(child), flow.notices()) == (JobState.CANCELLED, 0)
+    assert flow.archived(child)["culprit_id"] == second
+
+
+def test_a_revived_member_is_counted_as_open_again_and_its_group_with_it(gateway, flow):
+    group = flow.group()
+    parent = flow.member(group)
+    child = flow.child(parent, group=group)
+    callback = flow.job()
+    flow.edge(callback, group=group, callback=Callback.COMPLETED)
+    flow.kill(parent)
+    flow.settle(gateway)
+    flow.fold(gateway, group)
+    flow.settle(gateway)
+    assert (flow.group_state(group), flow.state(callback)) == (GroupState.FAILED, JobState.CANCELLED)
+
+    redrive(parent)
+    flow.fold(gateway, group)
+    flow.settle(gateway)
+
+    row = flow.group_row(group)
+    assert (row["state"], row["finished_at"], row["ended_at"], row["culprit_id"], row["reason"]) == (
+        GroupState.OPEN, None, None, None, None,
+    )  # fmt: skip
+    assert (row["failed_count"], row["cancelled_count"], flow.state(callback)) == (0, 0, JobState.BLOCKED)
+    complete(flow, gateway, parent)
+    complete(flow, gateway, child)
+    flow.fold(gateway, group)
+    flow.settle(gateway)
+    assert (flow.group_state(group), flow.state(callback)) == (GroupState.COMPLETED, JobState.PENDING)
+
+
+def test_a_callback_that_ran_when_the_group_had_failed_does_not_run_again(gateway, flow):
+    group = flow.group()
+    member = flow.member(group)
+    callback = flow.job()
+    flow.edge(callback, group=group, callback=Callback.FAILED)
+    flow.kill(member)
+    flow.fold(gateway, group)
+    flow.settle(gateway)
+    flow.end(callback, JobState.COMPLETED)
+
+    redrive(member)
+    flow.fold(gateway, group)
+    flow.settle(gateway)
+    flow.kill(member)
+    flow.fold(gateway, group)
+    flow.settle(gateway)
+
+    assert flow.group_state(group) is GroupState.FAILED
+    assert (flow.state(callback), flow.edges(callback)) == (JobState.COMPLETED, [(True, False, None)])
+
+
+# what cannot come back
+
+
+def test_a_job_whose_parent_has_failed_is_refused_and_says_which(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent)
+    flow.kill(parent)
+    flow.settle(gateway)
+
+    report = redrive(child)
+
+    assert (report.changed, report.refusals[0].why) == (
+        0, f"it waits for job {parent} (shop.send_receipt), which is dead",
+    )  # fmt: skip
+    assert flow.state(child) is JobState.CANCELLED
+
+
+def test_a_job_comes_back_together_with_its_parent(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent)
+    flow.kill(parent)
+    flow.settle(gateway)
+
+    assert redrive(child, parent).changed == 2
+    assert flow.states(parent, child) == [JobState.PENDING, JobState.BLOCKED]
+    assert (flow.unmet(child), flow.edges(child)) == (1, [(False, False, None)])
+
+
+def test_a_job_is_refused_when_its_parent_is_refused_beside_it(gateway, flow):
+    root = flow.job()
+    middle = flow.child(root)
+    last = flow.child(middle)
+    flow.kill(root)
+    flow.settle(gateway)
+    report = redrive(middle, last)
+    assert (report.changed, [each.job_id for each in report.refusals]) == (0, [middle, last])
+
+
+def test_a_cancelled_job_that_waits_for_a_live_one_comes_back_blocked(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent)
+    cancel_jobs([child], actor="ada", reason="oops")
+    assert redrive(child).changed == 1
+    assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 1)
+    complete(flow, gateway, parent)
+    assert flow.state(child) is JobState.PENDING
+
+
+def test_a_job_whose_edges_are_satisfied_comes_back_pending(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent)
+    complete(flow, gateway, parent)
+    flow.kill(child)
+    assert redrive(child).changed == 1
+    assert flow.state(child) is JobState.PENDING
+
+
+def test_a_signal_that_was_late_may_come_without_a_deadline_after_a_redrive(gateway, flow):
+    child = flow.job()
+    flow.edge(child, signal="s", deadline_in=-1)
+    flow.settle(gateway)
+    assert flow.state(child) is JobState.CANCELLED
+
+    redrive(child)
+    flow.settle(gateway)
+
+    assert (flow.state(child), flow.edges(child)) == (JobState.BLOCKED, [(False, False, None)])
+
+
+@pytest.mark.parametrize(("due_in", "state"), [(-60, JobState.PENDING), (3600, JobState.SCHEDULED)])
+def test_a_blocked_job_that_is_released_waits_for_nothing_any_more(gateway, flow, due_in, state):
+    parent = flow.job()
+    child = flow.child(parent, due_in=due_in)
+    flow.edge(child, signal="s")
+
+    assert release_jobs([child], actor="ada", reason="by hand").ids == (child,)
+
+    assert (flow.state(child), flow.unmet(child)) == (state, 0)
+    assert flow.edges(child) == [(True, False, "released by ada: by hand")] * 2
+    flow.kill(parent)
+    flow.settle(gateway)
+    assert flow.state(child) is state
+
+
+def test_a_held_job_that_is_released_runs(gateway, flow):
+    parent = flow.job()
+    child = flow.child(parent, on_failure=OnFailure.HOLD)
+    flow.kill(parent)
+    flow.settle(gateway)
+    release_jobs([child], actor="ada")
+    assert flow.state(child) is JobState.PENDING
+    redrive(parent)
+    assert flow.state(child) is JobState.PENDING

@@ -1,0 +1,195 @@
+"""Statements about schedules read what they are about, among 10,000 schedules and a long history."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from django_pgbroker.models import ScheduleRun
+from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP
+from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.store.statement import statement
+from tests.fixtures.statistics import STATISTICS, analyse_broker_tables, forget_statistics
+from tests.maintenance.rows import Rows
+from tests.store.plans import explain
+from tests.store.scene import PATIENT, PLAIN
+
+SCHEDULES = 10_000
+RUNS_EACH = 20
+DUE = 100
+
+TABLES = ("schedule", "schedule_run", "job", "run_group", "tenant", "queue", "job_type")
+
+IDS = "{" + ",".join(str(number) for number in range(1, DUE + 1)) + "}"
+
+
+def each(value):
+    return "{" + ",".join([value] * DUE) + "}"
+
+
+NEW = {
+    "schedule_ids": IDS, "scheduled_for": each('"2026-11-30T12:00:00+00:00"'), "causes": each("0"),
+    "details": each("NULL"),
+}  # fmt: skip
+JOBS = {
+    "queues": each('"default"'), "job_types": each('"shop.send_receipt"'), "tenants": each('"default"'),
+    "keys": "{" + ",".join(f'"key {number}"' for number in range(DUE)) + "}",
+    "available_at": each('"2026-11-30T12:00:00+00:00"'), "expires_seconds": each("NULL"),
+    "deadline_seconds": each("NULL"), "timeouts": each("60"), "priorities": each("0"), "max_attempts": each("3"),
+    "versions": each("1"), "arguments": each('"{}"'), "headers": each('"{}"'), "creators": each('"s"'),
+}  # fmt: skip
+AT = each('"2026-11-30T12:00:00+00:00"')
+
+#: Name, parameters, the most rows of schedules and of the history that may be touched, and indexes of the header that
+#: are not looked into here, or of which one is enough.
+STATEMENTS = [
+    ("has_due_schedules", {"since": None}, 1, 0, set()),
+    ("find_due_schedules", {"batch": DUE}, 2 * DUE, 0, set()),
+    ("hold_due_schedules", {"ids": IDS}, 2 * DUE, 0, set()),
+    (
+        "hold_free_declared_schedules",
+        {"owner": "code", "tenants": each("default"), "names": "{" + ",".join(f"s{n}" for n in range(DUE)) + "}"},
+        SCHEDULES + 2 * DUE, 0, set(),
+    ),
+    ("find_live_schedules", {"ids": IDS}, 0, 20 * DUE, set()),
+    ("keep_live_runs", {"schedule_id": 7}, 0, 40, set()),
+    ("find_last_runs", {"ids": IDS}, 0, DUE, set()),
+    ("make_occurrences", {**NEW, **JOBS}, 0, 0, {"schedule_run_occurrence_key"}),
+    ("note_occurrences", {**NEW, "states": each("1")}, 0, 0, {"schedule_run_occurrence_key"}),
+    (
+        "tie_occurrence",
+        {"schedule_id": 7, "scheduled_for": "2026-11-30T11:59:00+00:00", "job_id": 7, "run_group_id": None},
+        0, 2, set(),
+    ),
+    (
+        "advance_schedules",
+        {
+            "ids": IDS, "counts_from": AT, "next_run_at": AT, "last_run_at": AT, "made": each("1"), "missed": each("0"),
+            "skipped": each("0"), "conflicts": each("0"),
+        },
+        4 * DUE, 0, set(),
+    ),
+    ("fail_schedules", {"ids": IDS, "reasons": each('"gone"')}, 4 * DUE, 0, {"schedule_pkey", "schedule_due"}),
+]  # fmt: skip
+
+
+def fill(rows: Rows) -> None:
+    """A hundred of the schedules are due; every other run was skipped; the jobs of the last hour are still there."""
+    rows.queue()
+    job_type = rows.job_type()
+    rows.run(
+        "insert into pgbroker.schedule (tenant_id, name, definition, counts_from, next_run_at, wake_at)"
+        " select (select min(id) from pgbroker.tenant), 's' || n,"
+        """  '{"job": "a", "tz": "UTC", "cron": "* * * * *", "overlap": "skip", "misfire": "run_once"}',"""
+        "  at, at, at from generate_series(1, %s) as n"
+        " cross join lateral (select now() + (n - %s) * interval '1 minute' as at) as due",
+        SCHEDULES, DUE,
+    )  # fmt: skip
+    rows.run(
+        "insert into pgbroker.schedule_run (schedule_id, scheduled_for, state, job_id, run_group_id)"
+        " select s, timestamptz '2026-11-30 12:00+00' - n * interval '1 minute', 2 * (n %% 2),"
+        "  case when n %% 2 = 0 and s %% 2 = 0 then s * 100 + n end,"
+        "  case when n %% 2 = 0 and s %% 2 = 1 then s * 100 + n end"
+        " from generate_series(1, %s) as n cross join generate_series(1, %s) as s",
+        RUNS_EACH, SCHEDULES,
+    )  # fmt: skip
+    rows.run(
+        "insert into pgbroker.job (tenant_id, queue_id, job_type_id, state, created_at, available_at, claim_order,"
+        " expires_at) select 1, 1, %s, 0, now(), now(), now(), 'infinity' from generate_series(1, 20000)",
+        job_type,
+    )
+    rows.run(
+        "insert into pgbroker.run_group (tenant_id, name) select (select min(id) from pgbroker.tenant), 'g' || n"
+        " from generate_series(1, 20000) as n"
+    )
+
+
+def analysed_while_empty(rows):
+    analyse_broker_tables()
+    fill(rows)
+
+
+def full(statistics):
+    def fill_first(rows):
+        fill(rows)
+        STATISTICS[statistics]()
+
+    return fill_first
+
+
+STATES = {"analysed while empty": analysed_while_empty, **{name: full(name) for name in STATISTICS}}
+
+
+@pytest.fixture(params=STATES)
+def filled(broker_database, request):
+    opened = open_gateway("default", "test rows", **PLAIN, **PATIENT)
+    rows = Rows(opened)
+    for table in TABLES[:4]:
+        rows.run(f"alter table pgbroker.{table} set (autovacuum_enabled = off)")
+        rows.run(f"truncate pgbroker.{table}")
+    rows.run("alter sequence pgbroker.schedule_id_seq restart")
+    STATES[request.param](rows)
+    yield rows, request.param
+    for table in TABLES[:4]:
+        rows.run(f"alter table pgbroker.{table} reset (autovacuum_enabled)")
+        rows.run(f"truncate pgbroker.{table}")
+    forget_statistics()
+    opened.connection.close()
+
+
+@pytest.fixture
+def caller(broker_database):
+    """As Django's connection plans: without the broker's own settings."""
+    opened = open_gateway("default", "test plain", **PLAIN, enable_hashjoin="on", enable_mergejoin="on")
+    yield opened
+    opened.connection.close()
+
+
+@pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic_plan"])
+def test_statements_about_schedules_read_what_they_are_about(filled, caller, gateway, mode):
+    _, state = filled
+    # of one that it takes for empty it reads all, once, rather than search the index for each of a batch
+    passes = 2 * SCHEDULES if state == "drained" else 0
+    faults = []
+    for name, params, schedules, runs, unseen in STATEMENTS:
+        # the duty asks whether anything is due on the broker's own connection, all else goes by Django's
+        asking = gateway if name == "has_due_schedules" else caller
+        asking.connection.execute(f"set plan_cache_mode = {mode}")
+        plan = explain(asking, name, params)
+        wanted = {index.strip() for index in statement(name).header["index"].split(",")} - unseen
+        read = {table: plan.rows.get(table, 0) for table in ("schedule", "schedule_run", "job", "run_group")}
+        bounds = {"schedule": schedules + passes, "schedule_run": runs, "job": 2000, "run_group": 2000}
+        if not wanted <= plan.indexes:
+            faults.append(f"{name} uses {plan.indexes}, and its header says {wanted}")
+        faults += [f"{name} reads {read[table]} of {table}" for table in read if read[table] > bounds[table]]
+    assert not faults, "\n".join(faults)
+
+
+def test_skipped_occurrences_are_not_waded_through(filled, caller):
+    """One has run since long, and each minute since then was skipped."""
+    rows, _ = filled
+    rows.run(
+        "insert into pgbroker.schedule_run (schedule_id, scheduled_for, state)"
+        " select 7, timestamptz '2026-12-01 00:00+00' + n * interval '1 minute', 2 from generate_series(1, 50000) as n"
+    )
+    for name, params in (("keep_live_runs", {"schedule_id": 7}), ("find_live_schedules", {"ids": "{7}"})):
+        assert explain(caller, name, params).rows["schedule_run"] <= 40
+
+
+def test_screens_and_commands_read_the_last_of_a_long_history(filled):
+    """A list of occurrences, and a strip of days, of one schedule that has run each minute of a month."""
+    rows, _ = filled
+    rows.run(
+        "insert into pgbroker.schedule_run (schedule_id, scheduled_for)"
+        " select 7, timestamptz '2026-12-01 00:00+00' + n * interval '1 minute' from generate_series(1, 43200) as n"
+    )
+    rows.run("analyze pgbroker.schedule_run")
+    since = datetime(2026, 12, 1, tzinfo=UTC)
+    latest_first = ScheduleRun.objects.filter(schedule_id=7).order_by("-scheduled_for")
+
+    page = latest_first[:21].explain(analyze=True)
+    strip = latest_first.filter(scheduled_for__gte=since)[: MOST_IN_STRIP + 1].explain(analyze=True)
+
+    assert "Index Scan Backward using schedule_run_occurrence_key" in page
+    assert "Sort" not in page
+    assert "schedule_run_occurrence_key" in strip
+    assert "Seq Scan" not in strip

@@ -1,0 +1,225 @@
+"""Two connections at one schedule: two schedulers, an edit or a delete under way, locks that somebody keeps."""
+
+import threading
+from datetime import timedelta
+
+import pytest
+from django.db import connection
+from psycopg import errors
+
+from django_pgbroker.domain.schedules.occurrence_states import Cause
+from django_pgbroker.domain.schedules.schedule_plan import plan_schedule
+from django_pgbroker.operations.schedules import scheduling
+from django_pgbroker.operations.schedules.occurrences import describe_new
+from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.store.schedules import occurrences as store
+from tests.fixtures.schedules import JOB, NOON
+
+MINUTE = timedelta(minutes=1)
+ROUNDS = 15
+
+
+@pytest.fixture
+def due(schedules):
+    """One minute is due."""
+    schedules.set_clock(NOON)
+    return schedules.add(cron="* * * * *")
+
+
+def make(gateway, held):
+    """What a tick stores, without its locks."""
+    plan = plan_schedule(held)
+    new = [describe_new(plan.schedule, plan.spec, planned) for planned in plan.occurrences]
+    return store.make_occurrences(gateway, new), plan
+
+
+def add_names(rows):
+    rows.queue("default")
+    rows.job_type(JOB)
+
+
+def test_ticks_of_two_processes_at_once_make_each_minute_once(schedules, due):
+    """B026: released together, again and again."""
+    line = schedules.add("line", cron="* * * * *", overlap="queue_behind")
+    group = schedules.add("group", cron="* * * * *", run_group={"jobs": {"a": {"job": JOB}}})
+    for number in range(ROUNDS):
+        schedules.set_clock(NOON + number * MINUTE)
+        barrier = threading.Barrier(2)
+        ticks = []
+
+        def tick(barrier=barrier, ticks=ticks):
+            try:
+                barrier.wait(10)
+                ticks.append(make_due_occurrences("default", 1000))
+            finally:
+                connection.close()
+
+        threads = [threading.Thread(target=tick) for _ in range(2)]
+        for thread in threads:
+            thread.start()
+        for thread in threads:
+            thread.join(20)
+        assert len(ticks) == 2
+        assert sum(each.made for each in ticks if each) == 3
+        assert not [failed for each in ticks if each for failed in each.failed]
+    expected = [NOON + number * MINUTE for number in range(ROUNDS)]
+    assert [schedules.made(each) for each in (due, line, group)] == [expected] * 3
+    assert schedules.rows.one("select count(*) from pgbroker.job") == 3 * ROUNDS
+    assert schedules.state(due, "conflict_count") == 0
+
+
+def test_a_schedule_that_one_process_holds_is_passed_by_without_the_lock_of_the_tick(gateway, rival, due):
+    with gateway.transaction():
+        assert [each.id for each in store.find_due_schedules(gateway, 10).plain] == [due]
+        with rival.transaction():
+            assert store.find_due_schedules(rival, 10) == ([], [])
+            assert store.hold_due_schedules(rival, [due]) == []
+    assert len(store.hold_due_schedules(rival, [due])) == 1
+
+
+def test_an_occurrence_that_two_store_at_once_gets_one_job_without_any_lock(gateway, rival, schedules, due, rows):
+    """The key of the occurrence is the last guard: both have read the schedule, and neither holds it."""
+    add_names(rows)
+    [held] = store.find_due_schedules(gateway, 10).plain
+    answers = []
+
+    def store_beside():
+        answers.append(make(rival, held)[0])
+
+    thread = threading.Thread(target=store_beside)
+    with gateway.transaction():
+        made, _ = make(gateway, held)
+        thread.start()
+    thread.join(20)
+    assert list(made) == [0]
+    assert answers == [{0: None}]
+    assert schedules.runs(due)[0].job_id == made[0]
+    assert [rows.one(f"select count(*) from pgbroker.{table}") for table in ("job", "job_payload", "job_name")] == [
+        1
+    ] * 3
+
+
+@pytest.mark.parametrize("hold", ["find_due_schedules", "hold_due_schedules"])
+def test_a_schedule_that_is_made_meanwhile_is_not_due_any_more(  # noqa: PLR0917
+    gateway, rival, schedules, rows, gate, hold
+):
+    """The statement's snapshot is from before the other's commit."""
+    add_names(rows)
+    schedule = schedules.add(at=NOON, since=NOON)
+    with gate.held(gateway, lambda: getattr(store, hold)(gateway, 10 if hold[0] == "f" else [schedule])) as answer:
+        [held] = store.find_due_schedules(rival, 10).plain
+        _, plan = make(rival, held)
+        store.advance_schedules(rival, [store.Advance(schedule, NOON, plan.next_run_at, NOON, 1, 0, 0, 0)])
+    assert not any(answer.result())
+
+
+def test_a_run_that_began_meanwhile_is_seen_by_the_one_who_gets_the_schedule_next(
+    gateway, rival, schedules, rows, gate
+):
+    """Another occurrence is due at once: what runs has to be read after the lock, not with it."""
+    add_names(rows)
+    start = schedules.now - MINUTE
+    schedule = schedules.add(every=1, anchor=start, since=start, overlap="skip", grace=3600)
+    with gate.held(gateway, lambda: store.hold_due_schedules(gateway, [schedule])) as answer:
+        [held] = store.find_due_schedules(rival, 10).plain
+        assert held.has_live_run is False
+        plan = plan_schedule(held)
+        [first] = [planned for planned in plan.occurrences if planned.is_made]
+        made = store.make_occurrences(rival, [describe_new(held, plan.spec, first)])
+        assert made[0]
+        made_at, following = first.scheduled_for, first.scheduled_for + timedelta(seconds=1)
+        store.advance_schedules(rival, [store.Advance(schedule, made_at, following, made_at, 1, 0, 0, 0)])
+    [held] = answer.result()
+    assert held.counts_from == made_at
+    assert held.has_live_run is True
+
+
+def test_an_edit_under_way_is_passed_by_and_counts_once_it_is_committed(rival, schedules, due):
+    other = schedules.add("other", cron="* * * * *")
+    with rival.transaction():
+        rival.connection.execute(
+            "update pgbroker.schedule set next_run_at = %s, wake_at = %s,"
+            ' definition = definition || \'{"cron": "5 * * * *"}\' where id = %s',
+            [NOON + 5 * MINUTE, NOON + 5 * MINUTE, due],
+        )
+        tick = schedules.tick()
+        assert (tick.made, tick.failed) == (1, [])
+    assert schedules.tick().made == 0
+    schedules.set_clock(NOON + 5 * MINUTE)
+    schedules.tick()
+    assert schedules.made(due) == [NOON + 5 * MINUTE]
+    assert len(schedules.made(other)) > 1
+
+
+def test_an_edit_that_is_rolled_back_leaves_the_occurrence_to_the_next_tick(rival, schedules, due):
+    with rival.connection.transaction(force_rollback=True):
+        rival.connection.execute("update pgbroker.schedule set wake_at = null, next_run_at = null where id = %s", [due])
+        assert schedules.tick().made == 0
+    assert schedules.tick().made == 1
+    assert schedules.made(due) == [NOON]
+
+
+def test_a_schedule_that_is_being_deleted_is_passed_by_and_makes_nothing_afterwards(rival, schedules, due):
+    with rival.transaction():
+        rival.connection.execute("delete from pgbroker.schedule where id = %s", [due])
+        assert schedules.tick().made == 0
+    assert schedules.tick().made == 0
+    assert schedules.runs(due) == []
+
+
+def test_a_schedule_that_is_deleted_between_the_two_transactions_of_a_tick_is_no_error(rival, schedules, due):
+    """Groups have a transaction of their own, after the one of the plain jobs."""
+    group = schedules.add("group", cron="* * * * *", run_group={"jobs": {"a": {"job": JOB}}})
+
+    seen = []
+
+    def delete(execute, sql, params, many, context):
+        if "skip locked" in sql and "where schedule.id = item.id" in sql:
+            rival.connection.execute("delete from pgbroker.schedule where id = %s", [group])
+            seen.append(sql)
+        return execute(sql, params, many, context)
+
+    with connection.execute_wrapper(delete):
+        tick = schedules.tick()
+    assert seen
+    assert (tick.made, tick.failed) == (1, [])
+
+
+def test_an_edit_waits_for_the_tick_that_holds_the_schedule_and_finds_it_advanced(gateway, rival, schedules, due, rows):
+    add_names(rows)
+    with gateway.transaction():
+        [held] = store.find_due_schedules(gateway, 10).plain
+        rival.connection.execute("set lock_timeout = '100ms'")
+        with pytest.raises(errors.LockNotAvailable):
+            rival.connection.execute("update pgbroker.schedule set is_enabled = false where id = %s", [due])
+        _, plan = make(gateway, held)
+        store.advance_schedules(gateway, [store.Advance(due, NOON, plan.next_run_at, NOON, 1, 0, 0, 0)])
+    rival.connection.execute("update pgbroker.schedule set is_enabled = false where id = %s", [due])
+    assert schedules.state(due, "is_enabled", "next_run_at", "made_count") == (False, NOON + MINUTE, 1)
+
+
+def test_a_failure_is_not_noted_at_a_schedule_that_somebody_else_has_advanced(gateway, rival, schedules, due):
+    store.advance_schedules(rival, [store.Advance(due, NOON, NOON + MINUTE, NOON, 1, 0, 0, 0)])
+    assert store.fail_schedules(gateway, [(due, "too late")]) == {}
+    assert schedules.state(due, "failures", "wake_at") == (0, NOON + MINUTE)
+
+
+def test_a_new_name_that_another_process_creates_at_the_same_time_is_no_obstacle(rival, schedules, due, monkeypatch):
+    monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 10_000)
+    with rival.transaction():
+        rival.connection.execute("insert into pgbroker.queue (name) values ('default') on conflict do nothing")
+        rival.connection.execute("select 1")
+        tick_thread = []
+
+        def tick():
+            try:
+                tick_thread.append(make_due_occurrences("default", 10))
+            finally:
+                connection.close()
+
+        thread = threading.Thread(target=tick)
+        thread.start()
+        thread.join(0.2)
+    thread.join(20)
+    assert [each.made for each in tick_thread] == [1]
+    assert [run.cause for run in schedules.runs(due)] == [Cause.DUE]

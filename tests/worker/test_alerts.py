@@ -1,0 +1,148 @@
+"""The recipes of the page on alerting, tried: a dead letter is one mail to ADMINS and one event in Sentry."""
+
+import gzip
+import json
+import logging
+import logging.config
+import re
+import subprocess
+import sys
+import threading
+from http.server import BaseHTTPRequestHandler, HTTPServer
+from pathlib import Path
+
+import django
+import pytest
+from django.core import mail
+
+from django_pgbroker import Cancel, Discard, Snooze
+
+ROOT = Path(__file__).resolve().parents[2]
+PAGE = (ROOT / "docs/how-to/alerting.md").read_text()
+MAIL, ONCE, SENTRY = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
+
+
+@pytest.fixture
+def admin_mail(settings):
+    """The logger as the page configures it."""
+    # Django 5.2 wants pairs, later ones addresses
+    settings.ADMINS = [("Ops", "ops@example.com")] if django.VERSION < (6,) else ["ops@example.com"]
+    scope = {}
+    exec(MAIL, scope)
+    configuration = scope["LOGGING"]
+    logger = logging.getLogger("django_pgbroker")
+    before = logger.level
+    added = configuration["loggers"]["django_pgbroker"]
+    handlers = [
+        logging.config.DictConfigurator(configuration).configure_handler(configuration["handlers"][name])
+        for name in added["handlers"]
+    ]
+    logger.setLevel(added["level"])
+    for handler in handlers:
+        logger.addHandler(handler)
+    yield
+    logger.setLevel(before)
+    for handler in handlers:
+        logger.removeHandler(handler)
+
+
+@pytest.mark.filterwarnings("ignore:.*default mailer")  # how to configure one is the project's business
+def test_admins_get_one_mail_for_each_dead_letter_and_none_for_what_is_tried_again(
+    declare, run_until_empty, admin_mail
+):
+    runs = []
+
+    @declare(max_attempts=3)
+    def charge():
+        raise ValueError("no money")
+
+    @declare(no_retry_on=KeyError)
+    def look():
+        raise KeyError("no account")
+
+    @declare()
+    def give_up():
+        raise Discard("closed")
+
+    @declare()
+    def decide(how: str):
+        runs.append(how)
+        if how == "cancel":
+            raise Cancel("not wanted")
+        if runs.count(how) == 1:
+            raise Snooze(1)
+
+    handles = [each.enqueue() for each in (charge, look, give_up)]
+    decide.enqueue("cancel")
+    decide.enqueue("snooze")
+    run_until_empty()
+
+    assert len(mail.outbox) == 3
+    bodies = {handle.id: [each.body for each in mail.outbox if f"job={handle.id} " in each.body] for handle in handles}
+    [charged], [looked], [closed] = bodies.values()
+    assert "no money" in charged
+    assert "attempts spent" in charged
+    assert "KeyError is in no_retry_on of the job type" in looked
+    assert "closed" in closed
+    assert "Traceback (most recent call last)" in closed
+    assert {tuple(each.to) for each in mail.outbox} == {("ops@example.com",)}
+
+
+class Receiver(BaseHTTPRequestHandler):
+    """Takes envelopes as Sentry does."""
+
+    def do_POST(self):
+        data = self.rfile.read(int(self.headers["Content-Length"]))
+        if self.headers.get("Content-Encoding") == "gzip":
+            data = gzip.decompress(data)
+        self.server.envelopes.append(data)
+        self.send_response(200)
+        self.end_headers()
+
+    def log_message(self, *args):
+        """Be quiet."""
+
+
+@pytest.fixture
+def sentry():
+    server = HTTPServer(("127.0.0.1", 0), Receiver)
+    server.envelopes = []
+    thread = threading.Thread(target=server.serve_forever, daemon=True)
+    thread.start()
+    yield server
+    server.shutdown()
+    thread.join(10)
+    server.server_close()
+
+
+def read_events(envelopes):
+    lines = [line for data in envelopes for line in data.splitlines() if line.startswith(b"{")]
+    return [each for each in map(json.loads, lines) if "exception" in each or "logentry" in each]
+
+
+def test_sentry_gets_one_event_with_the_ids_as_tags_grouped_by_the_fingerprint(sentry):
+    dsn = f"http://public@127.0.0.1:{sentry.server_port}/1"
+    process = subprocess.run(
+        [sys.executable, "-m", "tests.worker.sentry_process", dsn],
+        input=SENTRY, text=True, capture_output=True, timeout=60, cwd=ROOT, check=False,
+    )  # fmt: skip
+    assert process.returncode == 0, process.stderr
+
+    [event] = read_events(sentry.envelopes)
+    assert event["level"] == "error"
+    assert event["exception"]["values"][-1]["type"] == "ValueError"
+    tags = event["tags"]
+    assert (tags["pgbroker.job"], tags["pgbroker.job_type"], tags["pgbroker.queue"]) == ("4711", "shop.charge", "money")
+    assert tags["pgbroker.attempt"] == "3"
+    assert event["fingerprint"] == ["django_pgbroker", "shop.charge", tags["pgbroker.fingerprint"]]
+    [crumb] = [each for each in event["breadcrumbs"]["values"] if each.get("category") == "django_pgbroker"]
+    assert crumb["message"].startswith("job.failed: ValueError")
+
+
+def test_a_fault_passes_the_filter_once_and_everything_without_a_fault_passes():
+    namespace = {}
+    exec(ONCE, namespace)
+    once = namespace["OncePerFault"]()
+    records = [logging.makeLogRecord({"fields": {"fingerprint": each}}) for each in ("a", "b", "a")]
+    assert [once.filter(record) for record in records] == [True, True, False]
+    assert [once.filter(logging.makeLogRecord({})) for _ in range(2)] == [True, True]

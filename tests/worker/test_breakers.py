@@ -1,0 +1,254 @@
+"""Failures open a breaker, what it guards is handed back at no cost, and a trial that succeeds closes it."""
+
+import threading
+
+import pytest
+from django.db import connection
+
+from django_pgbroker import Cancel, CircuitBreaker, Retry, Snooze
+from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance.gatekeeper import Gatekeeper
+from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.models import Breaker, BreakerChange, Job, JobType
+from tests.maintenance.waiting import wait_until
+from tests.worker.workers import QUICK
+
+
+@pytest.fixture
+def keep_gates(broker_database):
+    """Starts the duty, after the job types are declared, as the process of a worker does."""
+    stopping, runners = threading.Event(), []
+
+    def keep_gates():
+        runners.append(MaintenanceRunner("default", [Gatekeeper], stopping))
+        runners[-1].start()
+
+    yield keep_gates
+    stopping.set()
+    for runner in runners:
+        assert runner.join()
+
+
+def run(statement, *params):
+    with connection.cursor() as cursor:
+        cursor.execute(statement, params)
+
+
+def test_failures_in_a_row_open_the_breaker_and_what_it_guards_waits_without_a_lost_attempt(declare, start, keep_gates):
+    calls = []
+
+    @declare(breaker=CircuitBreaker(failures=3, open_for=3600), max_attempts=1)
+    def charge():
+        calls.append(1)
+        raise ConnectionError("refused")
+
+    for _ in range(500):
+        charge.enqueue()
+    keep_gates()
+    worker = start(concurrency=1)
+    wait_until(lambda: Job.objects.filter(state=JobState.PARKED).exists(), "jobs are set aside")
+    worker.drain()
+
+    breaker = Breaker.objects.get()
+    assert (breaker.name, breaker.state) == ("type:tests.charge", BreakerState.OPEN)
+    assert breaker.change_reason.endswith("calls failed within 60 s")
+    assert BreakerChange.objects.count() == 1
+    assert 3 <= len(calls) < 500
+    assert Job.objects.count() == 500 - len(calls)
+    assert set(Job.objects.values_list("attempt", flat=True)) == {0}
+
+
+def test_a_breaker_whose_trial_succeeds_closes_and_the_rest_is_done(declare, start, keep_gates):
+    is_down = [True]
+
+    @declare(breaker=CircuitBreaker(failures=2, open_for=1), max_attempts=5)
+    def charge():
+        if is_down[0]:
+            raise ConnectionError("refused")
+
+    handles = [charge.enqueue() for _ in range(5)]
+    keep_gates()
+    start(concurrency=1)
+    wait_until(lambda: Breaker.objects.filter(state=BreakerState.OPEN).exists(), "the breaker opens")
+    is_down[0] = False
+    wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in handles), "all are done")
+    wait_until(lambda: Breaker.objects.get().state == BreakerState.CLOSED, "the breaker closes")
+    moves = BreakerChange.objects.order_by("id").values_list("from_state", "to_state")
+    assert list(moves)[:1] == [(0, 1)]
+    assert list(moves)[-2:] == [(1, 2), (2, 0)]
+
+
+def test_a_trial_that_fails_opens_it_again_and_costs_the_job_no_attempt(declare, start, keep_gates):
+    @declare(breaker=CircuitBreaker(failures=1, open_for=1), max_attempts=3)
+    def charge():
+        raise ConnectionError("refused")
+
+    job = charge.enqueue()
+    keep_gates()
+    start(concurrency=1)
+    wait_until(lambda: BreakerChange.objects.filter(from_state=2, to_state=1).count() >= 2, "two trials have failed")
+    assert job.status() is not JobState.DEAD
+    live = Job.objects.get(pk=job.id)
+    assert live.max_attempts - live.attempt >= 2
+
+
+def test_snoozes_and_cancels_count_as_neither_and_retries_as_failures(declare, start):
+    @declare(breaker=CircuitBreaker(failures=2, open_for=3600), max_attempts=1)
+    def charge(how):
+        raise {"snooze": Snooze(3600), "cancel": Cancel(), "retry": Retry(0)}[how]
+
+    handles = [charge.enqueue(how=how) for how in ("snooze", "cancel", "cancel", "snooze", "retry")]
+    worker = start(concurrency=1)
+    wait_until(lambda: handles[-1].status() is JobState.DEAD, "all have run")
+    worker.drain()
+    breaker = Breaker.objects.get()
+    assert (breaker.window_failures, breaker.window_successes) == (1, 0)
+
+
+def test_a_share_of_failures_below_the_rule_leaves_it_closed(declare, run_until_empty):
+    @declare(breaker=CircuitBreaker(failures=3, share=0.5), max_attempts=1)
+    def charge(fails):
+        if fails:
+            raise ConnectionError("refused")
+
+    for number in range(20):
+        charge.enqueue(fails=number in (17, 18, 19))
+    run_until_empty(concurrency=1)
+    assert Breaker.objects.get().state == BreakerState.CLOSED
+
+
+def test_job_types_that_name_one_resource_share_its_breaker(declare, start, keep_gates):
+    stripe = CircuitBreaker(failures=1, open_for=3600, resource="stripe")
+
+    @declare(breaker=stripe, max_attempts=1)
+    def charge():
+        raise ConnectionError("refused")
+
+    @declare(breaker=stripe)
+    def refund():
+        raise AssertionError("must not run")
+
+    charge.enqueue()
+    keep_gates()
+    worker = start(concurrency=1)
+    wait_until(lambda: Breaker.objects.filter(state=BreakerState.OPEN).exists(), "the breaker opens")
+    refund.enqueue()
+    wait_until(lambda: Job.objects.filter(state=JobState.PARKED).exists(), "the refund is set aside")
+    worker.drain()
+    breaker = Breaker.objects.get(state=BreakerState.OPEN)
+    assert breaker.name == "resource:stripe"
+    assert set(breaker.job_type_ids) == set(
+        JobType.objects.filter(name__in=["tests.charge", "tests.refund"]).values_list("id", flat=True)
+    )
+
+
+def test_the_breaker_of_a_queue_holds_back_all_of_it_and_nothing_else(declare, start, settings):
+    settings.PGBROKER = QUICK | {
+        "QUEUES": {"default": {}, "mail": {"breaker": {"failures": 1, "open_for": 3600}}},
+    }
+
+    @declare(max_attempts=1)
+    def fail():
+        raise ConnectionError("refused")
+
+    @declare()
+    def succeed():
+        return None
+
+    fail.using(queue="mail").enqueue()
+    start("mail,default", concurrency=1)
+    wait_until(lambda: Breaker.objects.filter(state=BreakerState.OPEN).exists(), "the breaker opens")
+    held, free = succeed.using(queue="mail").enqueue(), succeed.using(queue="default").enqueue()
+    wait_until(lambda: free.status() is JobState.COMPLETED, "the other queue goes on")
+    assert held.status() is JobState.PENDING
+
+
+def test_claims_that_wait_in_a_worker_when_a_type_is_quarantined_elsewhere_go_back(declare, start, gate):
+    @declare(max_attempts=1)
+    def slow(number):
+        if number == 0:
+            gate.wait()
+        return number
+
+    @declare()
+    def quick():
+        return None
+
+    slow.enqueue(number=0)
+    worker = start(concurrency=1)
+    gate.wait_until_arrived()
+    run("update pgbroker.job_type set quarantined_at = now() where name = 'tests.slow'")
+    slow.enqueue(number=1)
+    gate.open()
+    done = quick.enqueue()
+    wait_until(lambda: done.status() is JobState.COMPLETED, "others run")
+    worker.drain()
+    assert list(Job.objects.values_list("attempt", flat=True)) == [0]
+
+
+@pytest.mark.parametrize("outcome", ["completes", "fails"])
+def test_a_breaker_costs_jobs_that_it_does_not_guard_nothing(declare, run_until_empty, outcome):
+    @declare(max_attempts=1)
+    def plain():
+        if outcome == "fails":
+            raise ValueError("no")
+
+    plain.enqueue()
+    run_until_empty()
+    assert not Breaker.objects.filter(name="type:tests.plain").exists()
+
+
+def test_a_worker_runs_on_while_an_operator_holds_the_type_of_a_death_and_counts_it_later(declare, start, rows):
+    @declare()
+    def work():
+        pass
+
+    worker = start(concurrency=1)
+    held = "select from pgbroker.job_type where name = 'tests.work' for no key update"
+    first = work.enqueue()
+    wait_until(lambda: first.status() is JobState.COMPLETED, "the worker is at work")
+    with rows.gateway.transaction():
+        rows.run(held)
+        # as when a child process dies under a handler
+        worker.worker._minder._deaths.append("tests.work")
+        handles = [work.enqueue() for _ in range(20)]
+        wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in handles), "all are done")
+        assert JobType.objects.get(name="tests.work").death_count == 0
+    wait_until(lambda: JobType.objects.get(name="tests.work").death_count == 1, "the death is counted")
+
+
+def test_a_breaker_that_somebody_has_deleted_is_made_again_and_guards(declare, start):
+    @declare(breaker=CircuitBreaker(failures=2, open_for=3600), max_attempts=1)
+    def charge():
+        raise ConnectionError("refused")
+
+    worker = start(concurrency=1)
+    wait_until(Breaker.objects.exists, "it is declared")
+    Breaker.objects.all().delete()
+    charge.enqueue()
+    wait_until(Breaker.objects.exists, "the worker misses it")
+    for _ in range(3):
+        charge.enqueue()
+    wait_until(lambda: Breaker.objects.get().state == 1, "it opens")
+    worker.drain()
+
+
+def test_a_job_that_fails_whatever_the_service_does_does_not_hold_the_others_back_for_ever(declare, start, keep_gates):
+    is_well = threading.Event()
+
+    @declare(breaker=CircuitBreaker(failures=2, open_for=1), max_attempts=20)
+    def charge(poison=False):
+        if poison or not is_well.is_set():
+            raise ConnectionError("refused")
+
+    poison = charge.enqueue(poison=True)
+    others = [charge.enqueue() for _ in range(4)]
+    worker = start(concurrency=1)
+    wait_until(lambda: Breaker.objects.filter(state=1).exists(), "it opens")
+    is_well.set()
+    keep_gates()
+    done = {JobState.COMPLETED}
+    wait_until(lambda: {handle.status() for handle in others} == done, "the others get their turn", seconds=30)
+    assert poison.status() is not JobState.COMPLETED
+    worker.drain()

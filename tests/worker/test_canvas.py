@@ -1,0 +1,349 @@
+"""chain, group and chord with real workers: what runs when, and whose results a step reads."""
+
+import pytest
+from asgiref.sync import async_to_sync
+from django.db import transaction
+
+from django_pgbroker.domain.errors import GroupNotFound, InvalidOption
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.models import ArchivedJob, Job, JobDependency, RunGroup
+from django_pgbroker.operations.workflows.canvas import chain, chord, group
+from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group
+from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
+from django_pgbroker.operations.workflows.run_groups import open_group
+
+pytestmark = pytest.mark.django_db
+
+
+@pytest.fixture
+def log():
+    return []
+
+
+@pytest.fixture
+def add(declare, log):
+    @declare(max_attempts=1)
+    def add(ctx, number):
+        log.append(number)
+        return number + sum(ctx.results)
+
+    return add
+
+
+@pytest.fixture
+def collect(declare):
+    @declare()
+    def collect(ctx):
+        return ctx.results
+
+    return collect
+
+
+@pytest.fixture
+def broken_once(declare):
+    broken = [True]
+
+    @declare(max_attempts=1)
+    def broken_once():
+        if broken:
+            broken.clear()
+            raise ValueError("broken")
+        return 0
+
+    return broken_once
+
+
+@pytest.fixture
+def fail(declare):
+    @declare(max_attempts=1)
+    def fail():
+        raise ValueError("broken")
+
+    return fail
+
+
+def test_the_steps_of_a_chain_run_one_after_the_other_with_the_result_of_the_one_before(add, log, run_until_empty):
+    last = chain(add.s(1), add.s(number=10), add.using(priority=7).s(100)).enqueue()
+
+    run_until_empty()
+
+    assert log == [1, 10, 100]
+    assert last.result() == 111
+
+
+def test_a_group_is_a_sealed_run_group_and_completes_with_its_last_member(add, log, run_until_empty):
+    handle = group(*(add.s(number) for number in range(5)), name="numbers").enqueue()
+
+    run_until_empty()
+
+    assert isinstance(handle, RunGroupHandle)
+    assert sorted(log) == [0, 1, 2, 3, 4]
+    stored = RunGroup.objects.get(pk=handle.id)
+    assert (stored.name, stored.member_count, stored.completed_count) == ("numbers", 5, 5)
+    assert stored.sealed_at is not None
+    assert stored.ended_at is not None
+
+
+@pytest.mark.parametrize("as_list", [False, True])
+def test_the_body_of_a_chord_runs_last_with_the_results_of_the_header_in_order(add, log, run_until_empty, as_list):
+    steps = [add.s(number) for number in (1, 2, 3)]
+
+    body = chord(steps if as_list else group(*steps), add.s(100)).enqueue()
+    run_until_empty()
+
+    assert log[-1] == 100
+    assert body.result() == 106
+
+
+def test_a_chord_without_a_header_runs_its_body(add, gateway, run_until_empty):
+    body = chord([], add.s(7)).enqueue()
+
+    with gateway.transaction():
+        GroupFolder().tick(gateway, 100)
+    run_until_empty()
+
+    assert body.result() == 7
+
+
+def test_a_step_after_a_group_in_a_chain_waits_for_all_of_it(add, log, run_until_empty):
+    last = chain(add.s(1), group(add.s(10), add.s(20)), add.s(100)).enqueue()
+
+    run_until_empty()
+
+    assert (log[0], log[-1]) == (1, 100)
+    assert last.result() == 100 + (10 + 1) + (20 + 1)
+
+
+@pytest.mark.parametrize("make", [chain, lambda *steps: chord(steps[:-1], steps[-1])])
+def test_a_chain_within_a_group_is_a_group_of_its_own_of_which_the_last_job_answers(add, run_until_empty, make):
+    body = chord([make(add.s(1), add.s(2)), add.s(5)], add.s(0)).enqueue()
+
+    run_until_empty()
+
+    assert body.result() == 3 + 5
+    inner = RunGroup.objects.get(is_chain=True)
+    assert (inner.member_count, inner.completed_count) == (2, 2)
+    assert (inner.parent.member_count, inner.parent.completed_count) == (2, 2)
+
+
+def test_of_a_released_chain_within_a_group_the_last_job_is_the_member(add, fail, run_until_empty):
+    body = chord([chain(fail.s(), add.s(2), on_failure="release"), add.s(5)], add.s(0)).enqueue()
+
+    run_until_empty()
+
+    assert body.result() == 2 + 5
+    assert RunGroup.objects.get().member_count == 2
+
+
+def test_of_a_chain_within_a_group_that_ends_in_a_group_this_one_answers(add, collect, run_until_empty):
+    steps = [chain(add.s(1), group(add.s(10), add.s(20))), chain(group(add.s(5), add.s(6)), add.s(7))]
+    body = chord([*steps, chain(add.s(8), chain(add.s(9), add.s(10)))], collect.s()).enqueue()
+
+    run_until_empty()
+
+    assert body.result() == [11, 21, 18, 27]
+
+
+def test_of_a_chain_that_failed_in_a_group_no_step_answers(add, fail, collect, run_until_empty):
+    header = group(chain(add.s(1), fail.s(), add.s(2)), add.s(5), completion="all_finished")
+    body = chord(header, collect.s()).enqueue()
+
+    run_until_empty()
+
+    assert body.result() == [5]
+
+
+def test_cancel_and_redrive_of_a_group_reach_all_steps_of_the_chains_in_it(add, broken_once, log, run_until_empty):
+    handle = group(chain(broken_once.s(), add.s(1), add.s(2)), chord([add.s(3)], add.s(4)), name="chains").enqueue()
+    run_until_empty()
+    assert log == [3, 4]
+    assert handle.status() is GroupState.FAILED
+
+    redrive_group("chains", actor="ada", reason="repaired")
+    run_until_empty()
+
+    assert log[-2:] == [1, 2]
+    assert handle.status() is GroupState.COMPLETED
+
+    handle = group(chain(add.s(1), add.s(2)), chord([add.s(3)], add.s(4)), name="cancelled").enqueue()
+    cancel_group("cancelled", actor="ada")
+    assert not Job.objects.exists()
+    assert ArchivedJob.objects.filter(state=JobState.CANCELLED).count() == 4
+
+
+def test_an_empty_group_in_a_chain_lets_nothing_overtake(add, collect, log):
+    last = chain(add.s(1), group(), collect.s()).enqueue()
+
+    edges = JobDependency.objects.filter(job_id=last.id)
+
+    assert edges.filter(depends_on_job_id=Job.objects.order_by("pk").first().pk).exists()
+    assert edges.filter(depends_on_group__isnull=False).exists()
+
+
+def test_a_group_within_a_group_counts_as_one_member_and_answers_in_its_place(add, collect, log, run_until_empty):
+    inner = group(add.s(2), group(add.s(3)), add.s(4))
+    body = chain(group(add.s(1), inner, add.s(5)), collect.s()).enqueue()
+
+    run_until_empty()
+
+    assert body.result() == [1, 2, 3, 4, 5]
+    outer = RunGroup.objects.get(parent=None)
+    assert (outer.member_count, outer.completed_count) == (3, 3)
+
+
+def test_a_handler_may_return_its_results_as_they_are(add, collect, run_until_empty):
+    body = chord([add.s(1), add.s(2)], collect.s()).enqueue()
+
+    run_until_empty()
+
+    assert body.result() == [1, 2]
+
+
+def test_what_follows_a_failed_step_is_cancelled_with_the_culprit(add, fail, log, run_until_empty):
+    last = chain(add.s(1), fail.s(), add.s(2), add.s(3)).enqueue()
+
+    run_until_empty()
+
+    assert log == [1]
+    ended = ArchivedJob.objects.get(pk=last.id)
+    culprit = ArchivedJob.objects.get(state=JobState.DEAD)
+    assert (ended.state, ended.culprit_id) == (JobState.CANCELLED, culprit.pk)
+
+
+def test_on_failure_release_goes_on_and_hold_waits(add, fail, log, run_until_empty):
+    released = chain(fail.s(), add.s(1), on_failure="release").enqueue()
+    held = chain(fail.s(), add.s(2), on_failure="hold").enqueue()
+
+    run_until_empty()
+
+    assert released.result() == 1
+    assert held.status() is JobState.BLOCKED
+
+
+@pytest.mark.parametrize("step", [lambda add: group(add.s(1)), lambda add: chord([add.s(1)], add.s(2))])
+def test_a_group_takes_what_becomes_of_it_from_the_chain_around_it(add, fail, log, run_until_empty, step):
+    chain(fail.s(), step(add), on_failure="release").enqueue()
+    chain(fail.s(), group(add.s(7)), on_failure="hold").enqueue()
+    chain(fail.s(), group(add.s(8), on_failure="cancel"), on_failure="release").enqueue()
+
+    run_until_empty()
+
+    assert log[:1] == [1]
+    assert not {7, 8} & set(log)
+    assert Job.objects.get().state == JobState.BLOCKED
+
+
+def test_the_pipe_makes_a_chain(add, run_until_empty):
+    assert chain(add.s(1), on_failure="hold") | add.s(2) == chain(add.s(1), add.s(2), on_failure="hold")
+
+    last = (add.s(1) | add.s(2) | group(add.s(10), add.s(20)) | add.s(100)).enqueue()
+    run_until_empty()
+
+    assert last.result() == 100 + 13 + 23
+
+
+def test_steps_come_from_any_iterable(add):
+    steps = (add.s(1), add.s(2))
+
+    assert group(iter(steps)) == group(list(steps)) == group(*steps)
+    assert chain(iter(steps)) == chain(*steps)
+    assert chord(iter(steps), add.s(3)) == chord(group(*steps), add.s(3))
+
+
+def test_a_group_may_be_the_member_of_an_open_one(add, run_until_empty):
+    parent = open_group("month", tenant="acme")
+    day = group(add.s(1), chain(add.s(2), add.s(3)), parent=parent).enqueue()
+    parent.seal()
+
+    run_until_empty()
+
+    assert RunGroup.objects.get(pk=day.id).parent_id == parent.id
+    assert set(ArchivedJob.objects.values_list("tenant__name", flat=True)) == {"acme"}
+    assert parent.status() is GroupState.COMPLETED
+    assert parent.results() == [1, 5]
+
+
+def test_a_group_tells_how_it_stands_and_what_its_members_answered(add, fail, run_until_empty):
+    handle = group(add.s(1), fail.s(), add.using(key="last").s(3)).enqueue()
+    assert handle.status() is GroupState.OPEN
+    assert handle.progress().sentence == "0 of 3 completed"
+    assert handle.results() == []
+
+    run_until_empty()
+
+    assert handle.status() is GroupState.FAILED
+    assert handle.progress().sentence == "2 of 3 completed, 1 dead"
+    assert handle.results() == [1, 3]
+    assert handle.results().by_name == {"last": 3}
+
+
+@pytest.mark.django_db(transaction=True)
+def test_async_code_asks_a_group_too(add):
+    async def ask():
+        handle = await group(add.s(1)).aenqueue()
+        return await handle.astatus(), await handle.aprogress(), await handle.aresults()
+
+    status, progress, results = async_to_sync(ask)()
+
+    assert (status, progress.members, results) == (GroupState.OPEN, 1, [])
+
+
+@pytest.mark.parametrize("ask", ["status", "progress", "results"])
+def test_a_group_that_does_not_exist_is_said(broker_database, ask):
+    with pytest.raises(GroupNotFound, match="no run group 77"):
+        getattr(RunGroupHandle(77, "gone"), ask)()
+
+
+def test_all_is_stored_or_nothing(add, broker_database):
+    with pytest.raises(InvalidOption):
+        chain(add.s(1), group(add.s(2), add.using(key="x" * 300).s(3))).enqueue()
+
+    assert not Job.objects.exists()
+    assert not RunGroup.objects.exists()
+
+
+def test_it_is_stored_with_the_callers_transaction(add, broker_database):
+    with transaction.atomic():
+        chain(add.s(1), group(add.s(2))).enqueue()
+        assert Job.objects.count() == 2
+        transaction.set_rollback(True)
+
+    assert not Job.objects.exists()
+    assert not RunGroup.objects.exists()
+
+
+@pytest.mark.parametrize(
+    ("make", "message"),
+    [
+        (lambda _: chain(), "at least one step"),
+        (chain, r"handler\.s\("),
+        (lambda add: group(add.s(1), "add"), r"a step of group\(\)"),
+        (lambda add: chord(add.s(1), add.s(2)), "the header"),
+        (lambda add: chord([add.s(1)], add), "the body"),
+        (lambda add: chord("add", add.s(1)), "the header"),
+        (group, r"not the job type '[\w.]+' itself; write add\.s\(\.\.\.\)$"),
+        (lambda add: group([add.using(priority=7)]), r"write add\.using\(\.\.\.\)\.s\(\.\.\.\)$"),
+        (lambda add: chord([add.s(1)], chain(add.s(1))), "the body .* not a chain$"),
+        (lambda add: chain(add.s(1), on_failure="ignore"), "on_failure must be one of"),
+        (lambda add: group(add.s(1), on_failure="ignore"), "on_failure must be one of"),
+        (lambda add: chord([add.s(1)], add.s(1), on_failure="ignore"), "on_failure must be one of"),
+        (lambda add: group(add.s(1), completion="most"), "completion must be"),
+        (lambda add: group(add.s(1), on_failed=add), r"on_failed .* itself; write add\.s"),
+        (lambda add: group(add.s(1), parent="month"), "parent must be the handle"),
+        (lambda add: group(add.s(1), name=""), "the name of a run group"),
+        (lambda add: group(add.s(1), using="other"), r"enqueue\(using=\.\.\.\)"),
+        (lambda add: group(add.s(1), complete="any"), "'complete' is no option. Did you mean .*'completion'"),
+        (lambda add: add.s(1) | add, "a step of chain"),
+        (lambda add: RunGroupHandle(7, "g").add(chain(add.s(1))), "not a chain. Larger steps"),
+    ],
+)
+def test_what_cannot_be_is_refused_before_anything_is_stored(add, make, message):
+    with pytest.raises(InvalidOption, match=message):
+        make(add)
+
+
+def test_a_group_within_a_group_has_no_other_parent(add):
+    with pytest.raises(InvalidOption, match="leave parent= out"):
+        group(group(add.s(1), parent=open_group("month"))).enqueue()

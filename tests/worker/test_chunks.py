@@ -1,0 +1,318 @@
+"""Chunked handlers: one call for several jobs, a verdict for each, and none of them pays for another."""
+
+import threading
+from dataclasses import dataclass
+
+import pytest
+from django.db import connection, transaction
+
+from django_pgbroker import ChunkJob, JobState, Snooze, cancel_job
+from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments
+from django_pgbroker.domain.states import Outcome
+from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.operations.job_types import job
+from tests.maintenance.waiting import wait_until
+
+
+@dataclass
+class Contact:
+    """What one job is about."""
+
+    contact_id: int
+    note: str = ""
+
+
+@pytest.fixture
+def push(declare):
+    """Answers how to declare a chunked handler around a function that gets the jobs."""
+
+    def make(handle, *, chunk=10, max_attempts=1, **options):
+        @declare(chunk=chunk, arguments=Contact, max_attempts=max_attempts, **options)
+        def push(jobs):
+            handle(jobs)
+
+        return push
+
+    return make
+
+
+def states():
+    return {each.id: JobState(each.state) for each in ArchivedJob.objects.all()}
+
+
+def test_the_jobs_of_one_call_come_in_order_with_their_arguments_and_are_done_when_it_returns(push, run_until_empty):
+    calls = []
+    job_type = push(calls.append)
+    handles = [job_type.enqueue(number, note=f"n{number}") for number in range(25)]
+
+    assert run_until_empty(concurrency=1) == 0
+    assert [len(call) for call in calls] == [10, 10, 5]
+    assert [each.arguments for call in calls for each in call] == [Contact(n, f"n{n}") for n in range(25)]
+    assert [each.id for call in calls for each in call] == [handle.id for handle in handles]
+    assert set(states().values()) == {JobState.COMPLETED}
+    assert Execution.objects.filter(outcome=Outcome.COMPLETED).count() == 25
+
+
+def test_each_job_is_decided_by_itself(push, start):
+    def decide(jobs):
+        done, failed, again, _left = jobs
+        done.complete({"sent": done.arguments.contact_id})
+        failed.fail(ValueError("no such contact"))
+        again.fail(Snooze(3600))
+
+    job_type = push(decide)
+    done, failed, again, left = [job_type.enqueue(number) for number in range(4)]
+
+    worker = start(concurrency=1)
+    wait_until(lambda: len(states()) == 3, "three have ended")
+    worker.drain()
+    assert done.result() == {"sent": 0}
+    dead = ArchivedJob.objects.get(id=failed.id)
+    assert (dead.state, dead.error_class, dead.error_message) == (13, "builtins.ValueError", "no such contact")
+    assert left.status() is JobState.COMPLETED
+    snoozed = Job.objects.get(id=again.id)
+    assert (snoozed.state, snoozed.attempt, snoozed.snoozes) == (JobState.SCHEDULED, 0, 1)
+
+
+def test_what_the_handler_raises_is_the_fault_of_those_that_were_not_decided(push, run_until_empty):
+    def decide(jobs):
+        jobs[0].complete()
+        jobs[1].fail(KeyError("x"))
+        raise RuntimeError("the service is away")
+
+    job_type = push(decide)
+    handles = [job_type.enqueue(number) for number in range(4)]
+
+    run_until_empty(concurrency=1)
+    errors = [ArchivedJob.objects.get(id=handle.id).error_class for handle in handles]
+    assert errors == [None, "builtins.KeyError", "builtins.RuntimeError", "builtins.RuntimeError"]
+
+
+def test_a_failed_job_comes_again_in_another_call_without_those_that_are_done(push, run_until_empty):
+    seen = []
+
+    def decide(jobs):
+        seen.append(sorted(each.arguments.contact_id for each in jobs))
+        for each in jobs:
+            if each.arguments.contact_id % 2 and each.attempt == 1:
+                each.fail(ValueError("odd"))
+
+    job_type = push(decide, max_attempts=2)
+    for number in range(6):
+        job_type.enqueue(number)
+
+    run_until_empty(concurrency=1)
+    assert seen[0] == [0, 1, 2, 3, 4, 5]
+    assert sorted(number for call in seen[1:] for number in call) == [1, 3, 5]
+    assert set(states().values()) == {JobState.COMPLETED}
+
+
+def test_arguments_that_do_not_fit_fail_their_job_alone(push, run_until_empty):
+    calls = []
+    job_type = push(calls.append)
+    good, bad = job_type.enqueue(1), job_type.enqueue(2)
+    with connection.cursor() as cursor:
+        cursor.execute("""update pgbroker.job_payload set arguments = '{"contact": 2}' where job_id = %s""", [bad.id])
+
+    run_until_empty(concurrency=1)
+    assert [each.id for each in calls[0]] == [good.id]
+    assert good.status() is JobState.COMPLETED
+    assert ArchivedJob.objects.get(id=bad.id).error_class == "builtins.TypeError"
+
+
+def test_a_transaction_that_is_left_open_fails_them_all_for_their_writes_are_gone(push, run_until_empty):
+    def decide(jobs):
+        transaction.set_autocommit(False)
+        connection.cursor().execute("select 1")
+        jobs[0].complete()
+
+    job_type = push(decide)
+    handles = [job_type.enqueue(number) for number in range(2)]
+    run_until_empty(concurrency=1)
+    assert [handle.status() for handle in handles] == [JobState.DEAD] * 2
+
+
+def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push, start, settings):
+    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "STOP_GRACE_SECONDS": 1.0}
+    began = threading.Event()
+    calls = []
+
+    def decide(jobs):
+        calls.append([(each.id, each.attempt) for each in jobs])
+        if len(calls) == 1:
+            began.set()
+            while True:
+                connection.cursor().execute("select pg_sleep(0.01)")
+
+    job_type = push(decide)
+    first, second, third = [job_type.enqueue(number) for number in range(3)]
+    worker = start(concurrency=1, until_empty=True)
+    assert began.wait(20)
+    cancel_job(second.id, actor="test")
+    worker.join()
+
+    assert second.status() is JobState.CANCELLED
+    assert calls[1:] == [[(first.id, 1), (third.id, 1)]]
+    assert [first.status(), third.status()] == [JobState.COMPLETED] * 2
+    reasons = Execution.objects.filter(outcome=Outcome.INTERRUPTED).values_list("reason", flat=True)
+    assert set(reasons) == {"its chunk was stopped for another job: cancelled while it ran"}
+
+
+def test_a_call_that_takes_too_long_times_out_for_each_of_its_jobs(push, run_until_empty, settings):
+    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "STOP_GRACE_SECONDS": 1.0}
+
+    def decide(jobs):
+        while True:
+            connection.cursor().execute("select pg_sleep(0.01)")
+
+    job_type = push(decide, timeout=1)
+    for number in range(3):
+        job_type.enqueue(number)
+    run_until_empty(concurrency=1)
+    assert {Outcome(each.outcome) for each in Execution.objects.all()} == {Outcome.TIMED_OUT}
+    assert list(states().values()) == [JobState.DEAD] * 3
+
+
+def test_a_call_that_never_ends_is_given_up_once_and_the_worker_goes_on(push, start, settings, gate, declare):
+    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "STOP_GRACE_SECONDS": 0.4, "DRAIN_SECONDS": 1}
+
+    def hang(jobs):
+        while True:
+            try:
+                gate.wait()
+            except BaseException:
+                continue
+            return
+
+    job_type = push(hang, timeout=1)
+
+    @declare()
+    def ordinary():
+        pass
+
+    for number in range(3):
+        job_type.enqueue(number)
+    worker = start(concurrency=1, max_hung=5)
+    wait_until(lambda: len(states()) == 3, "the three are given up")
+    handle = ordinary.enqueue()
+    wait_until(lambda: handle.status() is JobState.COMPLETED, "the slot works again")
+    assert worker.worker._pools.hung_count == 1
+    assert worker.worker._pools.running_ids() == set()
+    gate.open()
+    worker.drain()
+
+
+def test_chunks_and_ordinary_jobs_share_the_slots_and_all_are_done(push, declare, run_until_empty):
+    sizes, alone = [], []
+    job_type = push(lambda jobs: sizes.append(len(jobs)), chunk=50)
+
+    @declare()
+    def ordinary(number):
+        alone.append(number)
+
+    for number in range(200):
+        job_type.enqueue(number)
+        ordinary.enqueue(number)
+    run_until_empty(concurrency=4)
+    assert (sum(sizes), sorted(alone)) == (200, list(range(200)))
+    assert max(sizes) == 50
+    assert set(states().values()) == {JobState.COMPLETED}
+
+
+def test_the_arguments_of_one_job_are_checked_where_it_is_enqueued(push):
+    job_type = push(lambda jobs: None)
+    with pytest.raises(InvalidArguments, match="contact_id"):
+        job_type.enqueue(note="x")
+    with pytest.raises(InvalidArguments, match="'nota' is unknown|argument 'nota'"):
+        job_type.enqueue(1, nota="x")
+
+
+@pytest.mark.parametrize(
+    "spoil", [list.clear, lambda jobs: jobs.pop(0), lambda jobs: jobs.append(jobs[0]), lambda jobs: jobs.append("x")]
+)
+def test_whatever_it_does_to_its_list_each_job_gets_one_verdict(push, run_until_empty, spoil):
+    job_type = push(spoil)
+    for number in range(3):
+        job_type.enqueue(number)
+    run_until_empty(concurrency=1)
+    assert list(states().values()) == [JobState.COMPLETED] * 3
+    assert Execution.objects.count() == 3
+
+
+class Liar:
+    """Raises whenever somebody looks at it closely."""
+
+    @property
+    def __class__(self):
+        raise SystemExit("no class")
+
+
+class LyingError(Exception):
+    @property
+    def __class__(self):
+        raise SystemExit("no class")
+
+
+@pytest.mark.parametrize("decide", [lambda job: job.complete(Liar()), lambda job: job.fail(ValueError(Liar()))])
+def test_a_result_that_cannot_be_looked_at_fails_its_own_job(push, run_until_empty, decide):
+    job_type = push(lambda jobs: decide(jobs[0]))
+    first, second = job_type.enqueue(1), job_type.enqueue(2)
+    run_until_empty(concurrency=1)
+    assert (first.status(), second.status()) == (JobState.DEAD, JobState.COMPLETED)
+
+
+def test_an_error_that_lies_about_its_class_fails_the_call(push, run_until_empty):
+    def fail(jobs):
+        raise LyingError
+
+    job_type = push(fail)
+    handles = [job_type.enqueue(number) for number in range(2)]
+    run_until_empty(concurrency=1)
+    assert [handle.status() for handle in handles] == [JobState.DEAD] * 2
+
+
+def test_a_job_type_may_take_whatever_is_given_by_name(declare, run_until_empty):
+    seen = []
+
+    @declare(chunk=5, arguments=dict)
+    def anything(jobs):
+        seen.extend(each.arguments for each in jobs)
+
+    anything.enqueue(a=1, b=[2])
+    run_until_empty()
+    assert seen == [{"a": 1, "b": [2]}]
+
+
+def test_a_job_is_decided_once_and_by_an_exception(push, run_until_empty):
+    raised = []
+
+    def decide(jobs):
+        [only] = jobs
+        with pytest.raises(TypeError, match="takes an exception"):
+            only.fail("wrong")
+        only.complete()
+        with pytest.raises(RuntimeError, match="decided already"):
+            only.fail(ValueError())
+        raised.append(only.ctx.attempt)
+        assert isinstance(only, ChunkJob)
+
+    handle = push(decide).enqueue(1)
+    run_until_empty()
+    assert (raised, handle.status()) == ([1], JobState.COMPLETED)
+
+
+@pytest.mark.parametrize(
+    ("options", "message"),
+    [
+        ({"chunk": 1, "arguments": dict}, "from 2 to 1,000"),
+        ({"chunk": True, "arguments": dict}, "from 2 to 1,000"),
+        ({"chunk": 10}, "arguments="),
+        ({"arguments": dict}, "add chunk="),
+        ({"chunk": 10, "arguments": dict, "atomic": True}, "atomic=True"),
+        ({"chunk": 10, "arguments": dict, "executor": "process"}, "executor=process"),
+        ({"chunk": 10, "arguments": dict, "heartbeat_timeout": 5}, "heartbeat_timeout"),
+    ],
+)
+def test_what_a_chunked_handler_cannot_be_is_refused_where_it_is_declared(options, message):
+    with pytest.raises(ConfigurationError, match=message):
+        job("tests.chunked", **options)(lambda jobs: None)

@@ -1,0 +1,254 @@
+"""Failures through a worker: which are retried, how long they wait, and what the history says."""
+
+import json
+from datetime import timedelta
+from io import StringIO
+
+import pytest
+from django.core.management import call_command
+from django.utils import timezone
+
+from django_pgbroker import (
+    ByError,
+    ConfigurationError,
+    Constant,
+    Delays,
+    Discard,
+    InvalidOption,
+    InvalidPayload,
+    Linear,
+    Snooze,
+    enqueue,
+    job,
+    redrive_jobs,
+)
+from django_pgbroker.conf import read_settings
+from django_pgbroker.domain.own_headers import RETRY_HEADER
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload
+from tests.domain.errors import CardRefused
+from tests.maintenance.waiting import wait_until
+from tests.worker.workers import QUICK
+
+
+def test_an_error_that_is_not_retried_is_a_dead_letter_after_one_attempt(declare, run_until_empty):
+    @declare(no_retry_on=("tests.domain.errors.Refused",), max_attempts=9)
+    def charge():
+        raise CardRefused("no money")
+
+    handle = charge.enqueue()
+    run_until_empty()
+    dead = ArchivedJob.objects.get(pk=handle.id)
+    assert (dead.state, dead.attempt, dead.error_message) == (JobState.DEAD, 1, "no money")
+    assert dead.reason == "not retried: CardRefused is a Refused, which is in no_retry_on of the job type"
+
+
+def test_the_words_of_the_settings_hold_for_all_and_those_of_the_job_type_win(declare, run_until_empty, settings):
+    settings.PGBROKER = {**QUICK, "NO_RETRY_ON": ["builtins.ValueError"], "MAX_SNOOZES": 1}
+
+    @declare(max_attempts=2)
+    def plain():
+        raise ValueError
+
+    @declare(max_attempts=2, retry_on=ValueError)
+    def stubborn():
+        raise ValueError
+
+    @declare()
+    def sleepy():
+        raise Snooze(1)
+
+    handles = [each.enqueue() for each in (plain, stubborn, sleepy)]
+    run_until_empty()
+    dead = [ArchivedJob.objects.get(pk=handle.id) for handle in handles]
+    assert [each.reason for each in dead] == [
+        "not retried: ValueError is in no_retry_on of the settings", "attempts spent", "snoozed 2 times, 1 allowed",
+    ]  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        ({"retry_on": ValueError, "no_retry_on": [ValueError]}, "both in retry_on and in no_retry_on"),
+        ({"retry_on": "ValueError"}, "must name exception classes"),
+        ({"retry": 30}, "retry must be a policy"),
+        ({"retry": lambda: 5}, "must take"),
+        ({"max_snoozes": 0}, "max_snoozes must be"),
+    ],
+)
+def test_options_that_make_no_sense_are_refused_with_the_name_of_the_job_type(options, words):
+    with pytest.raises(ConfigurationError, match=rf"job type 'tests\.wrong': .*{words}"):
+        job("tests.wrong", **options)(lambda: None)
+
+
+def test_settings_that_make_no_sense_are_refused():
+    with pytest.raises(ConfigurationError, match=r"PGBROKER: builtins\.ValueError is both"):
+        read_settings({"RETRY_ON": [ValueError], "NO_RETRY_ON": ["builtins.ValueError"]}, ["default"])
+    with pytest.raises(ConfigurationError, match=r"PGBROKER\['NO_RETRY_ON'\] must name exception classes"):
+        read_settings({"NO_RETRY_ON": ["ValueError"]}, ["default"])
+
+
+def test_a_discard_keeps_its_cause_and_can_be_redriven_and_begins_to_count_snoozes_anew(declare, run_until_empty):
+    runs = []
+
+    @declare(max_snoozes=1)
+    def charge():
+        runs.append(1)
+        if len(runs) == 2:
+            try:
+                raise KeyError("account")
+            except KeyError as error:
+                raise Discard("the account is closed") from error
+        if len(runs) in {1, 3}:
+            raise Snooze(1)
+
+    handle = charge.enqueue()
+    run_until_empty()
+    dead = ArchivedJob.objects.get(pk=handle.id)
+    assert (dead.state, dead.attempt, dead.reason) == (JobState.DEAD, 1, "the account is closed")
+    assert "KeyError: 'account'" in Execution.objects.get(job_id=handle.id, outcome=Outcome.FAILED).traceback
+
+    redrive_jobs([handle.id], actor="test")
+    run_until_empty()
+    assert handle.status() is JobState.COMPLETED
+    assert len(runs) == 4
+
+
+def wait_of(handle):
+    wait_until(lambda: handle.status() is JobState.SCHEDULED, "it waits")
+    return (Job.objects.get(pk=handle.id).available_at - timezone.now()).total_seconds()
+
+
+def test_a_policy_that_is_given_with_one_job_is_stronger_than_that_of_its_type(declare, start):
+    @declare(retry=Constant(600))
+    def fail():
+        raise ConnectionError
+
+    handles = [
+        fail.using(retry=Constant(5_000)).enqueue(),
+        enqueue("tests.fail", retry=ByError({OSError: Delays([9_000])})),
+        fail.enqueue(),
+    ]
+    start()
+    waits = [wait_of(handle) for handle in handles]
+    assert all(least - 60 < wait <= least * 1.2 for wait, least in zip(waits, (5_000, 9_000, 600), strict=True))
+
+
+def test_it_holds_on_an_event_loop_and_by_hand_and_for_the_next_attempt(declare, start, broker_database):
+    @declare(retry=Constant(0))
+    async def fail_async():
+        raise ValueError
+
+    @declare(retry=Constant(0))
+    def fail():
+        raise ValueError
+
+    by_hand = fail.using(retry=Constant(5_000, jitter=0), queue="by_hand").enqueue()
+    with pytest.raises(SystemExit):
+        call_command("pgbroker_run", str(by_hand.id), stdout=StringIO())
+    assert 4_900 < wait_of(by_hand) <= 5_000
+
+    handle = fail_async.using(retry=Linear(2_000, cap_seconds=90_000, jitter=0)).enqueue()
+    start()
+    assert 1_900 < wait_of(handle) <= 2_000
+    Job.objects.filter(pk=handle.id).update(available_at=timezone.now() - timedelta(seconds=1))
+    wait_until(lambda: Execution.objects.filter(job_id=handle.id).count() == 2, "it fails again")
+    assert 3_900 < wait_of(handle) <= 4_000
+
+
+def test_it_is_kept_with_the_job_and_shown_to_operators_but_not_to_its_handler(declare, run_until_empty):
+    seen = []
+
+    @declare()
+    def look(ctx):
+        seen.append(ctx.headers)
+
+    handle = look.using(retry=Linear(10)).enqueue()
+    assert JobPayload.objects.get(pk=handle.id).headers[RETRY_HEADER]["kind"] == "linear"
+    out = StringIO()
+    call_command("pgbroker_jobs", "show", str(handle.id), stdout=out)
+    assert "10 s more each time, 4 min 16 s at most, up to 20% more" in out.getvalue()
+    assert "attempt 1: 10 s to 12 s, attempt 2: 20 s to 24 s" in out.getvalue()
+    run_until_empty()
+    assert seen == [{}]
+
+
+@pytest.mark.parametrize("policy", [lambda attempt: 5, ByError({ValueError: lambda attempt: 5}), 30])
+def test_a_policy_that_cannot_be_kept_is_refused_and_nothing_is_stored(declare, broker_database, policy):
+    @declare()
+    def noop():
+        """Nothing."""
+
+    with pytest.raises(InvalidOption, match="retry"):
+        noop.using(retry=policy).enqueue()
+    assert not Job.objects.exists()
+
+
+def test_one_that_cannot_be_read_any_more_is_replaced_by_that_of_the_type_and_the_reason_says_so(declare, start):
+    @declare(retry=Constant(600, jitter=0))
+    def fail():
+        raise ValueError
+
+    handle = fail.using(retry=Constant(5)).enqueue()
+    JobPayload.objects.filter(pk=handle.id).update(headers={RETRY_HEADER: {"kind": "of a later release"}})
+    start()
+    assert 500 < wait_of(handle) <= 600
+    failed = Execution.objects.get(job_id=handle.id)
+    assert failed.reason == "a stored retry policy cannot be read: KeyError; waits as by its job type"
+
+
+class TakesTheHeader:
+    """Middleware that would write what is the broker's own."""
+
+    def __init__(self, call):
+        self.call = call
+
+    def __call__(self, ctx):
+        return self.call(ctx)
+
+    @staticmethod
+    def capture_headers():
+        return {RETRY_HEADER: {"kind": "constant", "seconds": 0}}
+
+
+def test_middleware_cannot_take_the_name_of_the_header(declare, broker_database, settings):
+    @declare()
+    def noop():
+        """Nothing."""
+
+    settings.PGBROKER = {"MIDDLEWARE": [f"{__name__}.TakesTheHeader"]}
+    with pytest.raises(InvalidPayload, match="the broker's own"):
+        noop.enqueue()
+
+
+@pytest.mark.parametrize(("own", "low"), [(None, 600), (Constant(5_000, jitter=0), 5_000)])
+def test_a_lost_job_waits_as_its_type_or_the_job_itself_says(declare, gateway, rows, own, low):
+    @declare(retry=Constant(600, jitter=0))
+    def noop():
+        """Nothing."""
+
+    handle = noop.using(retry=own).enqueue()
+    rows.run(
+        "update pgbroker.job set state = 1, attempt = 1, lease_token = 5, leased_at = now(), started_at = now(),"
+        " lease_expires_at = now() - interval '1 s', worker_id = 77 where id = %s",
+        handle.id,
+    )
+    Reclaimer().tick(gateway, batch=10)
+    assert low - 60 < wait_of(handle) <= low
+
+
+def test_the_json_of_a_job_has_its_policy_and_its_next_waits(declare, broker_database):
+    @declare(retry=Delays([5, 30], jitter=0), max_attempts=3)
+    def noop():
+        """Nothing."""
+
+    out = StringIO()
+    call_command("pgbroker_jobs", "show", str(noop.enqueue().id), "--json", stdout=out)
+    assert json.loads(out.getvalue())["retry"] == {
+        "policy": "5.0 s, 30 s, then the last again",
+        "waits": [
+            {"attempt": 1, "least_seconds": 5.0, "most_seconds": 5.0},
+            {"attempt": 2, "least_seconds": 30.0, "most_seconds": 30.0},
+        ],
+    }

@@ -1,0 +1,252 @@
+"""Hooks of a job type: what they are told, once, after the commit, and that a bad one harms nobody."""
+
+import logging
+import threading
+
+import pytest
+
+from django_pgbroker import ConfigurationError, Discard, JobFailure, Snooze, job
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.maintenance.overdue import Overdue
+from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.models import ArchivedJob, Execution
+from django_pgbroker.runtime.signal_sender import HookCall, SignalSender, flush_signals
+from django_pgbroker.store.reclaim import reclaim_jobs
+from tests.maintenance.waiting import wait_until
+
+HOOKS = ("on_failure", "on_dead", "on_lost")
+
+
+class Told(list):
+    """(option, failure) in the order in which they came."""
+
+    @property
+    def hooks(self):
+        return {option: lambda failure, option=option: self.append((option, failure)) for option in HOOKS}
+
+    @property
+    def names(self):
+        return [option for option, _ in self]
+
+
+@pytest.fixture
+def told():
+    return Told()
+
+
+def test_a_job_that_fails_and_dies(declare, run_until_empty, told):
+    @declare(max_attempts=2, **told.hooks)
+    def fail(order: int):
+        raise ValueError("wrong")
+
+    handle = fail.using(tenant="acme").enqueue(7)
+    run_until_empty()
+
+    assert told.names == ["on_failure", "on_failure", "on_dead"]
+    first, last, dead = (failure for _, failure in told)
+    assert [failure.attempt for failure in (first, last, dead)] == [1, 2, 2]
+    assert (first.job_id, first.job_type, first.queue, first.tenant) == (handle.id, "tests.fail", "default", "acme")
+    assert (first.outcome, first.next_state, first.reason) == (Outcome.FAILED, JobState.PENDING, None)
+    assert (dead.next_state, dead.reason, dead.arguments) == (JobState.DEAD, "attempts spent", {"order": 7})
+    assert (first.error.error_class, first.error.message) == ("builtins.ValueError", "wrong")
+    assert first.delay_seconds == 0
+    assert 0 < first.run_seconds < 5
+
+
+def test_a_hook_finds_the_job_as_it_is_told_and_runs_in_no_slot(declare, run_until_empty):
+    seen = []
+
+    def look(failure):
+        seen.append((ArchivedJob.objects.get(pk=failure.job_id).state, threading.current_thread().name))
+
+    @declare(on_dead=look)
+    def give_up():
+        raise Discard
+
+    give_up.enqueue()
+    run_until_empty()
+    assert seen == [(JobState.DEAD, "pgbroker-signals")]
+
+
+def test_success_snoozes_and_cancels_are_told_to_nobody(declare, run_until_empty, told):
+    runs = []
+
+    @declare(**told.hooks)
+    def patient():
+        runs.append(1)
+        if len(runs) == 1:
+            raise Snooze(1)
+
+    patient.enqueue()
+    run_until_empty()
+    assert runs == [1, 1]
+    assert not told
+
+
+def test_a_job_that_is_dead_for_too_many_snoozes_has_not_failed(declare, run_until_empty, told):
+    @declare(max_snoozes=1, **told.hooks)
+    def wait_for_ever():
+        raise Snooze(1)
+
+    wait_for_ever.enqueue()
+    run_until_empty()
+    assert told.names == ["on_dead"]
+    assert told[0][1].reason == "snoozed 2 times, 1 allowed"
+
+
+def test_a_job_that_runs_on_an_event_loop(declare, run_until_empty, told):
+    @declare(max_attempts=1, **told.hooks)
+    async def fail():
+        raise ValueError
+
+    fail.enqueue()
+    run_until_empty()
+    assert told.names == ["on_failure", "on_dead"]
+
+
+def lapse_and_take_back(rival):
+    """In one transaction: the worker renews its leases as ever, and would hold the row just then."""
+    with rival.transaction():
+        rival.connection.execute("update pgbroker.job set lease_expires_at = now() - interval '1 s'")
+        return [taken.next_state for taken in reclaim_jobs(rival, batch=10)]
+
+
+@pytest.mark.parametrize("ends_well", [True, False])
+def test_a_verdict_that_the_fence_refuses_is_told_to_on_lost_alone(declare, start, *, gate, rival, told, ends_well):
+    @declare(max_attempts=1, **told.hooks)
+    def quick():
+        gate.wait()
+        if not ends_well:
+            raise ValueError("never recorded")
+
+    handle = quick.enqueue()
+    worker = start(concurrency=1)
+    gate.wait_until_arrived()
+    assert lapse_and_take_back(rival) == [JobState.DEAD]
+    gate.open()
+    wait_until(lambda: told, "the hook is called")
+    worker.drain()
+
+    [(option, failure)] = told
+    assert (option, failure.job_id, failure.attempt) == ("on_lost", handle.id, 1)
+    assert failure.outcome is (Outcome.COMPLETED if ends_well else Outcome.FAILED)
+    assert [each.outcome for each in Execution.objects.filter(job_id=handle.id)] == [Outcome.LOST]
+
+
+def test_a_claim_that_was_made_anew_in_the_same_worker_is_lost_once_and_done_once(declare, start, gate, rival, told):
+    @declare(**told.hooks)
+    def quick():
+        gate.wait()
+
+    handle = quick.enqueue()
+    worker = start(concurrency=2)
+    gate.wait_until_arrived()
+    assert lapse_and_take_back(rival) == [JobState.PENDING]
+    gate.wait_until_arrived()
+    gate.open()
+    wait_until(lambda: handle.status() is JobState.COMPLETED, "the second claim ends")
+    worker.drain()
+
+    [(option, failure)] = told
+    assert (option, failure.attempt, failure.outcome) == ("on_lost", 1, Outcome.COMPLETED)
+
+
+def take_back(duty, gateway):
+    for report in duty.tick(gateway, batch=10).reports:
+        report()
+    assert flush_signals(10)
+
+
+@pytest.fixture
+def run_elsewhere(broker_database, rows):
+    """Makes a job look as if a worker far away ran it for an hour."""
+
+    def run_elsewhere(handle, lease_in):
+        rows.run(
+            "update pgbroker.job set state = 1, attempt = 1, lease_token = 5, leased_at = now() - interval '1 h',"
+            " started_at = now() - interval '1 h', lease_expires_at = now() + %s * interval '1 s', worker_id = 77"
+            " where id = %s",
+            lease_in,
+            handle.id,
+        )
+
+    return run_elsewhere
+
+
+@pytest.mark.parametrize(("max_attempts", "names"), [(1, ["on_dead"]), (2, [])])
+def test_the_reclaimer_tells_of_dead_letters(declare, gateway, *, run_elsewhere, told, caplog, max_attempts, names):
+    @declare(max_attempts=max_attempts, **told.hooks)
+    def noop():
+        """Nothing."""
+
+    handle = noop.enqueue()
+    run_elsewhere(handle, -60)
+    with caplog.at_level(logging.INFO, "django_pgbroker"):
+        take_back(Reclaimer(), gateway)
+
+    assert told.names == names
+    assert [(failure.job_id, failure.outcome, failure.reason) for _, failure in told] == [
+        (handle.id, Outcome.LOST, "worker lost")
+    ] * len(names)
+    errors = [record for record in caplog.records if record.levelno >= logging.ERROR]
+    assert [(record.event, record.exc_info) for record in errors] == [("job.dead", None)] * len(names)
+
+
+def test_a_job_long_beyond_its_time_out_has_failed_and_may_be_dead(declare, gateway, run_elsewhere, told, caplog):
+    @declare(max_attempts=1, timeout=60, **told.hooks)
+    def noop():
+        """Nothing."""
+
+    run_elsewhere(noop.enqueue(), 600)
+    take_back(Overdue(), gateway)
+
+    assert told.names == ["on_failure", "on_dead"]
+    assert {failure.outcome for _, failure in told} == {Outcome.TIMED_OUT}
+    assert [record.event for record in caplog.records] == ["job.overdue", "job.dead"]
+
+
+@pytest.mark.parametrize("error", [RuntimeError("no"), SystemExit()])
+def test_a_hook_that_raises_is_logged_and_the_next_one_is_called(declare, run_until_empty, told, caplog, error):
+    def fail_too(failure):
+        raise error
+
+    @declare(max_attempts=1, on_failure=fail_too, on_dead=told.hooks["on_dead"])
+    def fail():
+        raise ValueError
+
+    fail.enqueue()
+    assert run_until_empty() == 0
+
+    assert told.names == ["on_dead"]
+    [record] = [record for record in caplog.records if record.event == "hook.failed"]
+    assert "on_failure of tests.fail" in record.getMessage()
+    assert record.exc_info[1] is error
+
+
+def make_failure(name="tests.slow"):
+    return JobFailure(1, name, "default", None, 1, Outcome.FAILED, JobState.DEAD, None, None, 0.0, None, None)
+
+
+def test_a_hook_that_takes_too_long_is_told_of_once_by_its_name(caplog):
+    release = threading.Event()
+    sender = SignalSender(slow_seconds=0.001)
+    call = HookCall("on_dead", lambda failure: release.wait(10), make_failure())
+    sender.put([call])
+    wait_until(lambda: not sender._waiting, "it is called")
+    wait_until(lambda: sender.put([call]) or "hook.slow" in caplog.text, "those who bring more find it slow")
+    sender.put([call])
+    release.set()
+    assert sender.flush(10)
+    assert caplog.text.count("hook.slow") == 1
+    assert "on_dead of tests.slow takes longer than 0.001 s" in caplog.text
+
+
+async def tell_later(failure):
+    """An async function."""
+
+
+@pytest.mark.parametrize("hook", [5, "path.to.it", lambda: None, lambda failure, more: None, tell_later])
+@pytest.mark.parametrize("option", HOOKS)
+def test_what_cannot_be_a_hook_is_refused_when_it_is_declared(option, hook):
+    with pytest.raises(ConfigurationError, match=rf"job type 'tests\.hooks': {option} must"):
+        job("tests.hooks", **{option: hook})(lambda: None)

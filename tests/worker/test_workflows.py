@@ -1,0 +1,177 @@
+"""Real workers run chains, fan-ins and callbacks to their ends, without any duty."""
+
+import pytest
+
+from django_pgbroker import enqueue
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
+from tests.maintenance.rows import Rows
+from tests.maintenance.waiting import wait_until
+from tests.store.workflow_scene import Workflow
+
+
+class Flow(Workflow):
+    """Jobs of the handlers of a test, that wait for each other."""
+
+    def __init__(self, rows: Rows) -> None:
+        super().__init__(rows)
+        self.rows.run("update pgbroker.queue set paused_at = now()")
+
+    def ask(self, handler, *parents: int, group: int | None = None, **edge) -> int:
+        job_id = enqueue(handler).id
+        for parent in parents:
+            self.edge(job_id, job=parent, **edge)
+        if group is not None:
+            self.join_group(job_id, group)
+        return job_id
+
+    def begin(self) -> None:
+        """From now on workers find the jobs: all edges are there."""
+        self.rows.run("update pgbroker.queue set paused_at = null")
+
+
+@pytest.fixture
+def flow(rows) -> Flow:
+    return Flow(rows)
+
+
+@pytest.fixture
+def handlers(declare):
+    """A handler that goes well, one that fails for good, and who ran in which order."""
+
+    @declare(max_attempts=1)
+    def good() -> None: ...
+
+    @declare(max_attempts=1)
+    def bad() -> None:
+        raise ValueError("no")
+
+    return good, bad
+
+
+def ends(flow, *ids):
+    return all((state := flow.state(job_id)) is not None and state.is_finished for job_id in ids)
+
+
+def test_a_chain_that_breaks_is_cancelled_behind_the_break_without_a_duty(start, flow, handlers):
+    good, bad = handlers
+    chain = [flow.ask(good)]
+    for handler in (good, bad, *[good] * 12):
+        chain.append(flow.ask(handler, chain[-1]))
+    saved = flow.ask(good, chain[3], on_failure=OnFailure.RELEASE)
+    flow.begin()
+
+    worker = start()
+    wait_until(lambda: ends(flow, *chain[:3], saved), "the chain runs")
+    wait_until(lambda: ends(flow, *chain), "the rest is cancelled")
+    worker.drain()
+
+    assert flow.states(*chain) == [
+        JobState.COMPLETED, JobState.COMPLETED, JobState.DEAD, *[JobState.CANCELLED] * 12,
+    ]  # fmt: skip
+    assert flow.archived(chain[-1])["culprit_id"] == chain[2]
+    assert flow.state(saved) is JobState.COMPLETED
+
+
+def test_a_fan_in_of_a_group_runs_its_callback_once_after_the_last_member(start, flow, handlers):
+    good, _ = handlers
+    group = flow.group()
+    members = [flow.ask(good, group=group) for _ in range(200)]
+    callback = flow.ask(good)
+    flow.edge(callback, group=group, callback=Callback.COMPLETED)
+    flow.begin()
+
+    workers = [start(concurrency=4), start(concurrency=4)]
+    wait_until(lambda: ends(flow, callback), "the callback runs")
+    for worker in workers:
+        worker.drain()
+
+    assert set(flow.states(*members)) == {JobState.COMPLETED}
+    assert flow.group_state(group) is GroupState.COMPLETED
+    last = flow.rows.one("select max(finished_at) from pgbroker.archived_job where run_group_id = %s", group)
+    assert flow.rows.one("select leased_at from pgbroker.execution where job_id = %s", callback) > last
+    assert flow.rows.one("select count(*) from pgbroker.execution where job_id = %s", callback) == 1
+
+
+def test_a_group_with_a_dead_member_runs_what_waits_for_its_failure_and_cancels_the_other(start, flow, handlers):
+    good, bad = handlers
+    group = flow.group()
+    members = [flow.ask(handler, group=group) for handler in (good, bad, good)]
+    on = {callback: flow.ask(good) for callback in Callback}
+    for callback, job_id in on.items():
+        flow.edge(job_id, group=group, callback=callback)
+    flow.begin()
+
+    worker = start()
+    wait_until(lambda: ends(flow, *members, *on.values()), "all is over")
+    worker.drain()
+
+    assert flow.states(*on.values()) == [JobState.CANCELLED, JobState.COMPLETED, JobState.COMPLETED]
+    assert flow.group_row(group)["culprit_id"] == members[1]
+
+
+def test_nested_groups_end_from_the_inside_out(start, flow, handlers):
+    good, _ = handlers
+    outer = flow.group("outer")
+    inner = [flow.group(f"inner {number}", parent=outer) for number in range(3)]
+    for group in inner:
+        for _ in range(5):
+            flow.ask(good, group=group)
+    callback = flow.ask(good)
+    flow.edge(callback, group=outer, callback=Callback.COMPLETED)
+    flow.begin()
+
+    worker = start()
+    wait_until(lambda: ends(flow, callback), "the callback runs")
+    worker.drain()
+
+    assert {flow.group_state(each) for each in (outer, *inner)} == {GroupState.COMPLETED}
+
+
+def test_a_worker_that_runs_until_empty_runs_the_callbacks_too(run_until_empty, flow, handlers):
+    good, _ = handlers
+    group = flow.group()
+    flow.ask(good, group=group)
+    callback = flow.ask(good)
+    flow.edge(callback, group=group)
+    flow.begin()
+    assert run_until_empty() == 0
+    assert flow.state(callback) is JobState.COMPLETED
+
+
+def test_a_group_that_somebody_holds_for_a_moment_is_folded_when_it_is_free(start, rival, flow, handlers):
+    good, _ = handlers
+    group = flow.group()
+    member = flow.ask(good, group=group)
+    callback = flow.ask(good)
+    flow.edge(callback, group=group)
+    with rival.transaction():
+        rival.connection.execute("select 1 from pgbroker.run_group for share")
+        flow.begin()
+        worker = start()
+        wait_until(lambda: ends(flow, member), "the member runs")
+        assert flow.group_state(group) is GroupState.OPEN
+    wait_until(lambda: ends(flow, callback), "the callback runs")
+    worker.drain()
+
+
+def test_jobs_without_groups_that_go_well_ask_nothing_more_of_the_database(start, flow, handlers, monkeypatch):
+    from django_pgbroker.store.gateway import Gateway
+
+    asked: list[str] = []
+    send = Gateway.send
+
+    def note(self, name, params=None):
+        asked.append(name)
+        return send(self, name, params)
+
+    monkeypatch.setattr(Gateway, "send", note)
+    good, _ = handlers
+    jobs = [flow.ask(good) for _ in range(20)]
+    flow.begin()
+    worker = start()
+    wait_until(lambda: ends(flow, *jobs), "they run")
+    worker.drain()
+    assert "acknowledge_jobs" in asked
+    by_the_worker = {"lock_groups", "fold_groups", "lock_endings_of"}
+    assert by_the_worker.isdisjoint(asked)
