@@ -17,11 +17,16 @@ from tests.worker.workers import QUICK
 
 @pytest.fixture
 def keep_gates(broker_database):
-    """Starts the duty, after the job types are declared, as the process of a worker does."""
+    """Starts the duty, after the job types are declared, as the process of a worker does.
+
+    Its first tick is over when this returns. That one declares the breakers and holds their rows meanwhile, so a worker
+    beside it would tell its failures later, and run an unknown number of attempts until then.
+    """
     stopping, runners = threading.Event(), []
 
     def keep_gates():
         runners.append(MaintenanceRunner("default", [Gatekeeper], stopping))
+        runners[-1].run_once()
         runners[-1].start()
 
     yield keep_gates
@@ -70,7 +75,7 @@ def test_a_breaker_whose_trial_succeeds_closes_and_the_rest_is_done(declare, sta
     handles = [charge.enqueue() for _ in range(5)]
     keep_gates()
     start(concurrency=1)
-    wait_until(lambda: Breaker.objects.filter(state=BreakerState.OPEN).exists(), "the breaker opens")
+    wait_until(BreakerChange.objects.exists, "the breaker opens")
     is_down[0] = False
     wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in handles), "all are done")
     wait_until(lambda: Breaker.objects.get().state == BreakerState.CLOSED, "the breaker closes")
@@ -91,6 +96,21 @@ def test_a_trial_that_fails_opens_it_again_and_costs_the_job_no_attempt(declare,
     assert job.status() is not JobState.DEAD
     live = Job.objects.get(pk=job.id)
     assert live.max_attempts - live.attempt >= 2
+
+
+def test_failures_while_another_holds_the_breaker_are_all_counted_afterwards(declare, start, rows):
+    @declare(breaker=CircuitBreaker(failures=1, window=3600, open_for=3600), max_attempts=3)
+    def charge():
+        raise ConnectionError("refused")
+
+    start(concurrency=1)
+    wait_until(Breaker.objects.exists, "it is declared")
+    with rows.gateway.transaction():
+        rows.run("select from pgbroker.breaker for no key update")
+        job = charge.enqueue()
+        wait_until(lambda: job.status() is JobState.DEAD, "the worker does not wait for the row")
+    wait_until(BreakerChange.objects.exists, "it opens")
+    assert Breaker.objects.get().change_reason.startswith("3 of 3 calls failed")
 
 
 def test_snoozes_and_cancels_count_as_neither_and_retries_as_failures(declare, start):
