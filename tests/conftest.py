@@ -9,7 +9,7 @@ from typing import IO
 import pytest
 from django.db import connections
 
-pytest_plugins = ["tests.fixtures.database", "tests.fixtures.schedules"]
+pytest_plugins = ["tests.fixtures.database", "tests.fixtures.schedules", "tests.fixtures.statistics"]
 
 LOCKS = Path(__file__).parent.parent / ".tools"
 

@@ -67,8 +67,6 @@ _FILL = {
     from generate_series(1, %(schedules)s) as n, generate_series(0, 2) as more""",
 }
 
-#: The partition that holds the rows of a table.
-_STORED = {"archived_job": "archived_job_finished_default"}
 
 _PARAMS = {
     "definition": json.dumps(read_schedule({"job": "x", "cron": "0 7 * * *", "tz": "Europe/Berlin"}).as_json()),
@@ -93,7 +91,6 @@ def recurring_work(statistics: str) -> Iterator[None]:
     rows = Rows(open_gateway("default", "test recurring", **PATIENT, **PLAIN))
     forget_statistics()
     try:
-        _set_autovacuum(rows, "set (autovacuum_enabled = off)")
         if statistics == "of emptied tables":
             _fill(rows, _FEW)
             empty_broker_tables()
@@ -104,7 +101,6 @@ def recurring_work(statistics: str) -> Iterator[None]:
         yield
     finally:
         empty_broker_tables()
-        _set_autovacuum(rows, "reset (autovacuum_enabled)")
         forget_statistics()
         rows.gateway.connection.close()
 
@@ -112,8 +108,3 @@ def recurring_work(statistics: str) -> Iterator[None]:
 def _fill(rows: Rows, params: Mapping[str, Any]) -> None:
     for table, values in _FILL.items():
         rows.gateway.connection.execute(f"insert into pgbroker.{table} {values}", params)
-
-
-def _set_autovacuum(rows: Rows, change: str) -> None:
-    for table in _FILL:
-        rows.run(f"alter table pgbroker.{_STORED.get(table, table)} {change}")

@@ -17,7 +17,7 @@ from tests.fixtures.statistics import analyse_broker_tables
 from tests.maintenance.rows import Rows
 from tests.store.scene import PATIENT
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 PAGE = 100
 

@@ -16,7 +16,7 @@ from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP
 from tests.admin.recurring import BUSY, STATISTICS, recurring_work
 from tests.admin.screens import detail_url, list_url
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 PAGE = 100
 #: As small a part of the tables as the real one is of large ones.

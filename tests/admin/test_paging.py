@@ -16,7 +16,7 @@ from tests import factories
 from tests.admin.screens import MODELS, list_url
 from tests.fixtures.statistics import forget_statistics
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 PER_PAGE = 100
 

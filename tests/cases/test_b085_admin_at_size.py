@@ -15,7 +15,7 @@ from tests.maintenance.rows import Rows
 from tests.plans.years import Years
 from tests.store.scene import PATIENT
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 PAGE = 100
 FULL_SIZE = 2_000_000

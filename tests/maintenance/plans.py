@@ -89,22 +89,6 @@ def _note(plan: Plan, node: dict[str, Any]) -> None:
         plan.rows_read[table] = plan.rows_read.get(table, 0) + each * node["Actual Loops"]
 
 
-TABLES = ("job", "job_payload", "stat_minute", "worker", "queue")
-
-
-def forget_statistics(rows: Rows) -> None:
-    """As if no table had ever been analysed, and none is while the test runs."""
-    for table in TABLES:
-        rows.run(f"alter table pgbroker.{table} set (autovacuum_enabled = off)")
-    statistics.forget_statistics()
-
-
-def restore_autovacuum(rows: Rows) -> None:
-    """The end of ``forget_statistics``."""
-    for table in TABLES:
-        rows.run(f"alter table pgbroker.{table} reset (autovacuum_enabled)")
-
-
 def fill(rows: Rows, size: int) -> None:
     """``size`` jobs of each live state in three queues, a hundredth of them overdue, and counters of a month."""
     queues = [rows.queue(name) for name in ("first", "second", "third")]

@@ -2,17 +2,18 @@
 
 import pytest
 
+from tests.fixtures.statistics import forget_statistics
 from tests.maintenance import plans
+
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
 JOBS_A_STATE = 10_000
 
 
 @pytest.fixture
 def seeded(rows, request):
-    plans.forget_statistics(rows)
+    forget_statistics()
     request.param(rows, JOBS_A_STATE)
-    yield
-    plans.restore_autovacuum(rows)
 
 
 @pytest.mark.parametrize("seeded", plans.STATES, indirect=True, ids=lambda state: state.__name__)

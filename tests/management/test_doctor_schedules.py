@@ -15,6 +15,8 @@ from django_pgbroker.registry import registry
 from tests.fixtures.schedules import JOB, NOON
 from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
 
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
+
 MINUTE = timedelta(minutes=1)
 SECOND = timedelta(seconds=1)
 HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}

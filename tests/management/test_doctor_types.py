@@ -9,6 +9,8 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import forget_statistics
 
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
+
 
 @pytest.fixture
 def look(rows):

@@ -8,6 +8,8 @@ from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
 
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
+
 TABLES = """
 select relname from pg_class where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p')
 """

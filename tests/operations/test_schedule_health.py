@@ -12,6 +12,8 @@ from django_pgbroker.operations.schedules.schedule_overview import LATE_AFTER, l
 from tests.fixtures.schedules import NOON
 from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
 
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
+
 MINUTE = timedelta(minutes=1)
 SECOND = timedelta(seconds=1)
 

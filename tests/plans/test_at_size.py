@@ -17,7 +17,7 @@ from tests.store.scene import PATIENT, Scene
 from tests.store.statistics import BATCH, HONEST, NAMES, STATES, Size, most_rows
 
 # The mark has the test database made, which no fixture of one module alone does.
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 #: What starts empty in every state; the history stays.
 LIVE = ("job", "job_payload", "job_dependency", "stat_minute")

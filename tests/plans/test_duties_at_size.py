@@ -5,11 +5,12 @@ from collections.abc import Iterator
 import pytest
 
 from django_pgbroker.runtime.connections import open_gateway
+from tests.fixtures.statistics import forget_statistics
 from tests.maintenance import plans
 from tests.maintenance.rows import Rows
 from tests.store.scene import PATIENT, PLAIN
 
-pytestmark = pytest.mark.drill
+pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 JOBS_A_STATE = 200_000
 
@@ -23,10 +24,7 @@ def patient_rows(broker_database) -> Iterator[Rows]:
 
 @pytest.mark.parametrize("state", plans.STATES, ids=lambda state: state.__name__)
 def test_the_statements_of_the_duties_use_their_index_among_a_million_jobs(gateway, patient_rows, state):
-    plans.forget_statistics(patient_rows)
-    try:
-        state(patient_rows, JOBS_A_STATE // 4 if state is plans.many else JOBS_A_STATE)
-        assert patient_rows.one("select count(*) from pgbroker.job") >= 5 * JOBS_A_STATE
-        plans.check_statements(gateway)
-    finally:
-        plans.restore_autovacuum(patient_rows)
+    forget_statistics()
+    state(patient_rows, JOBS_A_STATE // 4 if state is plans.many else JOBS_A_STATE)
+    assert patient_rows.one("select count(*) from pgbroker.job") >= 5 * JOBS_A_STATE
+    plans.check_statements(gateway)

@@ -30,7 +30,7 @@ SMALL = Size(few=30_000, many=100_000)
 TABLES = (
     "job", "job_payload", "job_dependency", "archived_job", "execution", "stat_minute", "job_progress", "job_step",
 )  # fmt: skip
-_TUNED = ("job", "job_payload", "job_dependency")
+_LIVE = ("job", "job_payload", "job_dependency")
 
 
 class Fields:
@@ -50,14 +50,11 @@ class Fields:
         assert gateway.connection.info.dbname.startswith("test_"), "this empties tables"
         for table in empties:
             rows.run(f"truncate pgbroker.{table}")
-        for table in _TUNED:
-            rows.run(f"alter table pgbroker.{table} set (autovacuum_enabled = off)")
         forget_statistics()
         self.shop = Shop(rows)
 
     def restore(self) -> None:
-        for table in _TUNED:
-            self.rows.run(f"alter table pgbroker.{table} reset (autovacuum_enabled)")
+        for table in _LIVE:
             self.rows.run(f"truncate pgbroker.{table}")
         forget_statistics()
 
@@ -83,7 +80,7 @@ def all_running(fields: Fields) -> None:
 
 def drained(fields: Fields) -> None:
     fields.shop.fill(fields.size.few)
-    for table in _TUNED:
+    for table in _LIVE:
         fields.rows.run(f"delete from pgbroker.{table}")
         fields.rows.run(f"vacuum (truncate off, analyze) pgbroker.{table}")
     fields.shop.fill(fields.size.few)

@@ -12,6 +12,8 @@ from tests.store.plans import explain
 from tests.store.statistics import ENQUEUED
 from tests.store.test_group_plans import set_session
 
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
+
 COUNT = 30_000
 
 TABLES = ("job", "job_payload", "job_dependency", "job_name", "run_group", "signal", "archived_job", "parent_ending")
@@ -117,13 +119,9 @@ def fill(rows):
 
 @pytest.fixture(params=STATISTICS)
 def filled(request, rows):
-    for table in TABLES[:3]:
-        rows.run(f"alter table pgbroker.{table} set (autovacuum_enabled = off)")
     fill(rows)
     STATISTICS[request.param]()
-    yield rows
-    for table in TABLES[:3]:
-        rows.run(f"alter table pgbroker.{table} reset (autovacuum_enabled)")
+    return rows
 
 
 @pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic_plan"])

@@ -9,7 +9,7 @@ from django_pgbroker.store.statement import statement
 from tests import factories
 from tests.fixtures.statistics import STATISTICS, forget_statistics
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 MANY = """
 insert into pgbroker.job (tenant_id, queue_id, job_type_id, created_at, available_at, claim_order, state, parked_on)

@@ -15,6 +15,8 @@ from tests.fixtures.statistics import STATISTICS, analyse_broker_tables
 from tests.store.jobs import Shop
 from tests.store.plans import explain
 
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
+
 GROUPS = 50
 BATCH = 100
 

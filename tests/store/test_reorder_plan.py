@@ -2,7 +2,10 @@
 
 import pytest
 
+from tests.fixtures.statistics import forget_statistics
 from tests.maintenance import plans
+
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
 JOBS_A_STATE = 10_000
 BATCH = 500
@@ -10,12 +13,10 @@ BATCH = 500
 
 @pytest.fixture
 def seeded(rows, request):
-    plans.forget_statistics(rows)
+    forget_statistics()
     request.param(rows, JOBS_A_STATE)
     rows.run("update pgbroker.queue set ageing_seconds = 7 where name = 'first'")
     rows.run("update pgbroker.job set priority = 1 where id %% 2 = 0")
-    yield
-    plans.restore_autovacuum(rows)
 
 
 @pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic_plan"])

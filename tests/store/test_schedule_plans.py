@@ -13,6 +13,8 @@ from tests.maintenance.rows import Rows
 from tests.store.plans import explain
 from tests.store.scene import PATIENT, PLAIN
 
+pytestmark = pytest.mark.usefixtures("without_autovacuum")
+
 SCHEDULES = 10_000
 RUNS_EACH = 20
 DUE = 100
@@ -124,13 +126,11 @@ def filled(broker_database, request):
     opened = open_gateway("default", "test rows", **PLAIN, **PATIENT)
     rows = Rows(opened)
     for table in TABLES[:4]:
-        rows.run(f"alter table pgbroker.{table} set (autovacuum_enabled = off)")
         rows.run(f"truncate pgbroker.{table}")
     rows.run("alter sequence pgbroker.schedule_id_seq restart")
     STATES[request.param](rows)
     yield rows, request.param
     for table in TABLES[:4]:
-        rows.run(f"alter table pgbroker.{table} reset (autovacuum_enabled)")
         rows.run(f"truncate pgbroker.{table}")
     forget_statistics()
     opened.connection.close()
