@@ -17,20 +17,19 @@ LOCKS = Path(__file__).parent.parent / ".tools"
 #: Folders and files whose tests start whole projects and processes: together they take as long as all others.
 SLOW = {
     "bench", "browser", "cases", "drills", "example", "histories", "migrations", "plans", "pooler", "scenarios",
-    "shell", "versions", "admin/test_escaping.py", "admin/test_groups_at_size.py", "admin/test_lists_at_size.py",
-    "admin/test_paging.py", "admin/test_verb_permissions.py", "domain/test_recurrence.py",
-    "domain/test_year_of_zones.py", "management/test_exits.py", "management/test_processes.py",
-    "management/test_reaper.py", "management/test_status_watch.py", "management/test_worker.py",
-    "operations/test_scheduling.py", "operations/verbs/test_races.py", "store/test_dependency_plans.py",
-    "store/test_group_plans.py", "store/test_operator_plans.py", "store/test_partitions.py",
-    "store/test_reorder_plan.py", "store/test_schedule_plans.py", "store/test_schedule_races.py",
-    "store/test_settle_races.py", "store/test_workflow_plans.py",
+    "shell", "versions", "admin/test_escaping.py", "admin/test_groups_at_size.py", "admin/test_job_lists_at_size.py",
+    "admin/test_lists_at_size.py", "admin/test_paging.py", "admin/test_verb_permissions.py",
+    "domain/test_recurrence.py", "domain/test_year_of_zones.py", "management/test_exits.py",
+    "management/test_processes.py", "management/test_reaper.py", "management/test_status_watch.py",
+    "management/test_worker.py", "operations/test_scheduling.py", "operations/verbs/test_races.py",
+    "store/test_dependency_plans.py", "store/test_group_plans.py", "store/test_operator_plans.py",
+    "store/test_partitions.py", "store/test_reorder_plan.py", "store/test_schedule_plans.py",
+    "store/test_schedule_races.py", "store/test_settle_races.py", "store/test_workflow_plans.py",
     "worker/test_alerts.py", "worker/test_b063_time_outs.py", "worker/test_breakers.py", "worker/test_bulk_job.py",
-    "worker/test_child_stops.py", "worker/test_children.py", "worker/test_chunks.py",
-    "worker/test_event_loop_stops.py", "worker/test_group_job.py", "worker/test_leases.py",
-    "worker/test_local_orders.py", "worker/test_lost_claims.py", "worker/test_orders.py", "worker/test_outage.py",
-    "worker/test_progress.py", "worker/test_recycling.py", "worker/test_renewals.py", "worker/test_steps.py",
-    "worker/test_timeouts.py",
+    "worker/test_child_stops.py", "worker/test_children.py", "worker/test_chunks.py", "worker/test_event_loop_stops.py",
+    "worker/test_group_job.py", "worker/test_leases.py", "worker/test_local_orders.py", "worker/test_lost_claims.py",
+    "worker/test_orders.py", "worker/test_outage.py", "worker/test_progress.py", "worker/test_recycling.py",
+    "worker/test_renewals.py", "worker/test_steps.py", "worker/test_timeouts.py",
 }  # fmt: skip
 
 

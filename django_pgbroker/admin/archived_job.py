@@ -68,8 +68,8 @@ class ArchivedJobScreen(ActingScreen):
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With names joined, and the start of the error for the list."""
-        rows = with_titles(super().get_queryset(request).select_related("queue", "job_type", "tenant", "run_group"))
-        with_start: Rows = rows.annotate(error_start=Left("error_message", 200))
+        rows = with_titles(super().get_queryset(request).select_related("queue", "job_type", "tenant"))
+        with_start: Rows = rows.prefetch_related("run_group").annotate(error_start=Left("error_message", 200))
         return with_start
 
     def phrase_of(self, row: Any) -> str:

@@ -1,6 +1,7 @@
 """The screen of dead letters: the same rows as the archive's, read from their own partition."""
 
 from collections.abc import Mapping
+from typing import ClassVar
 
 from django.contrib import admin
 
@@ -18,6 +19,7 @@ class DeadLetterScreen(ArchivedJobScreen):
 
     states = frozenset({JobState.DEAD})
     is_whole_list_offered = True
+    filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id", "fingerprint": "fingerprint"}
     list_display = ["number", "ending", job_type, "queue", "attempts", "finished"]
     list_filter = (FingerprintFilter, RunGroupFilter, QueueFilter, JobTypeFilter)
     note = "Jobs that failed for good: their attempts are spent, or their error may not be retried."

@@ -51,7 +51,7 @@ class ExecutionScreen(ReadOnlyScreen):
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With names joined, and the start of the error for the list."""
-        rows = super().get_queryset(request).select_related("queue", "job_type", "worker")
+        rows = super().get_queryset(request).select_related("queue", "job_type").prefetch_related("worker")
         with_start: Rows = rows.annotate(error_start=Left("error_message", 200))
         return with_start
 

@@ -39,6 +39,9 @@ from django_pgbroker.operations.audit_log import AuditQuery
 #: Reasons of which a page tells more.
 _BARRED = (ParkedReason.QUARANTINE, ParkedReason.BREAKER)
 
+#: The indexes of the first two lead with the queue, and the running are few.
+_FOUND_BY_QUEUE = (JobState.PENDING, JobState.SCHEDULED, JobState.RUNNING)
+
 
 class JobChangeList(KeysetChangeList):
     """The column of progress is there when a job on the page tells some."""
@@ -66,9 +69,9 @@ class JobScreen(ActingScreen):
     empty_note = "No job waits or runs."
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """With names, worker and progress joined."""
-        joined = ("queue", "job_type", "tenant", "worker", "progress", "run_group")
-        return with_titles(super().get_queryset(request).select_related(*joined))
+        """With names joined; worker, progress and run group are read apart, as screen.py says."""
+        named = super().get_queryset(request).select_related("queue", "job_type", "tenant")
+        return with_titles(named.prefetch_related("worker", "progress", "run_group"))
 
     def phrase_of(self, row: Any) -> str:
         """With its job type and queue."""
@@ -83,8 +86,10 @@ class JobScreen(ActingScreen):
         return {"queue": row.queue.name, "tenant": row.tenant.name}
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Every state has a partial index, and those of the waiting states lead with the queue; groups have one."""
-        return chosen.keys() == {"run_group"} or ("state" in chosen and set(chosen) <= {"state", "queue"})
+        """Every state has a partial index, and groups have one."""
+        if chosen.keys() == {"state", "queue"}:
+            return int(chosen["state"]) in _FOUND_BY_QUEUE
+        return set(chosen) in ({"state"}, {"run_group"})
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         """Without a column that would be empty."""

@@ -68,7 +68,7 @@ def execution_sections(site: AdminSite, request: HttpRequest, job_id: int) -> li
     if not request.user.has_perm("django_pgbroker.view_execution"):
         return []
     newest_first = Execution.objects.for_job(job_id).order_by("-lease_token")
-    rows = newest_first.select_related("worker").annotate(read_at=Clock()).defer("traceback")[: SHOWN_EXECUTIONS + 1]
+    rows = newest_first.prefetch_related("worker").annotate(read_at=Clock()).defer("traceback")[: SHOWN_EXECUTIONS + 1]
     executions = list(rows)
     table = Table(
         ("Attempt", "Outcome", "Started", "Ran for", "Worker", "Error"),

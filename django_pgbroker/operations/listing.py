@@ -1,7 +1,7 @@
 """Read one page of the jobs that match a filter, live or finished. For ``pgbroker_jobs list``."""
 
 from dataclasses import replace
-from typing import Any
+from typing import Any, cast
 
 from django.db.models import Model, QuerySet
 from django.db.models.functions import Left
@@ -14,7 +14,7 @@ from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.querysets import in_group
+from django_pgbroker.models.querysets import ArchivedJobQuerySet, in_group
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
@@ -84,6 +84,11 @@ def list_jobs(
     narrowed = _narrow(wanted, chosen, database)
     if group is not None:
         return _read_members(everything, narrowed, chosen, (group, database), before, limit)
+    if chosen.fingerprint is not None and is_served:
+        of_error = cast("ArchivedJobQuerySet", wanted).died_of(read_fingerprint(chosen.fingerprint))
+        return read_page(
+            everything, of_error, before=before, limit=limit, is_served=True, order=("-fingerprint", "-pk")
+        )
     return read_page(everything, narrowed, before=before, limit=limit, is_served=is_served)
 
 
@@ -113,7 +118,7 @@ def _list_live(chosen: JobFilter, database: str, before: int | None, limit: int,
         if getattr(chosen, name) is not None:
             raise InvalidOption(f"{name} is known of finished jobs only: choose their states, such as dead")
     everything = Job.objects.using(database)
-    wanted = everything.with_names().select_related("worker").annotate(read_at=Clock())
+    wanted = everything.with_names().prefetch_related("worker").annotate(read_at=Clock())
     states = chosen.chosen_states
     if states:
         wanted = wanted.filter(state__in=states) if len(states) > 1 else wanted.filter(state=min(states))

@@ -95,7 +95,7 @@ def test_many_steps_are_cut_and_the_page_says_so(operator: Client):
 
     assert page.count("3 min ago") == 50
     assert "The newest 50." in page
-    assert len(captured) <= 11
+    assert len(captured) <= 13
 
 
 @pytest.mark.parametrize(

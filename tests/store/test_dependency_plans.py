@@ -54,6 +54,7 @@ STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
     ),
     ("find_run_group", {"id": 7, "tenant": None, "name": None}, 2),
     ("find_run_group", {"id": None, "tenant": "default", "name": "g7"}, 2),
+    ("announce_seal", {"ids": "{7}"}, 4),
     ("seal_run_groups", {"ids": "{7}", "reason": None, "fails_when_empty": None}, 4),
     ("find_cycle",
         {"job_id": None, "group_id": 7, "target_job_ids": "{1,2}", "target_group_ids": "{9}"}, 40,

@@ -66,6 +66,7 @@ STATEMENTS = [
         },
         400,
     ),
+    ("find_cutoff", {}, 1),
     ("find_bulk_progress", {"target": '{"bulk": 7}'}, 20),
 ]  # fmt: skip
 

@@ -54,6 +54,7 @@ STATEMENTS = [
     ),
     ("find_live_schedules", {"ids": IDS}, 0, 20 * DUE, set()),
     ("keep_live_runs", {"schedule_id": 7}, 0, 40, set()),
+    ("find_occurrences", {"schedule_id": 7, "instants": '{"2026-11-30T11:58Z","2026-11-30T11:59Z"}'}, 0, 2, set()),
     ("find_last_runs", {"ids": IDS}, 0, DUE, set()),
     ("make_occurrences", {**NEW, **JOBS}, 0, 0, {"schedule_run_occurrence_key"}),
     ("note_occurrences", {**NEW, "states": each("1")}, 0, 0, {"schedule_run_occurrence_key"}),

@@ -1,6 +1,6 @@
 """The filters beside the list of errors, and that of dead letters by their error."""
 
-from typing import Any
+from typing import Any, cast
 
 from django.contrib.admin import ModelAdmin, SimpleListFilter
 from django.contrib.admin.options import IncorrectLookupParameters
@@ -13,6 +13,7 @@ from django_pgbroker.admin.job_sections import shorten_error
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.models import ErrorGroup, ErrorGroupMember
+from django_pgbroker.models.querysets import ArchivedJobQuerySet
 
 #: So many errors with dead letters are offered beside the list of these; others work in a link.
 _OFFERED = 20
@@ -92,6 +93,6 @@ class FingerprintFilter(SimpleListFilter):
         if chosen is None:
             return queryset
         try:
-            return queryset.filter(fingerprint=read_fingerprint(chosen))
+            return cast("ArchivedJobQuerySet", queryset).died_of(read_fingerprint(chosen))
         except InvalidOption as error:
             raise IncorrectLookupParameters(str(error)) from None

@@ -111,12 +111,13 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
         raise ErrorGroupNotFound(_describe_missing(number, database))
     _count_members([group], database)
     members = _rows("ErrorGroupMember", database).filter(fingerprint=number)
-    dead = _rows("DeadLetter", database).filter(fingerprint=number).defer("arguments", "headers", "result", "progress")
+    letters: Any = _rows("DeadLetter", database)
+    dead = letters.died_of(number).order_by("-fingerprint", "-pk").defer("arguments", "headers", "result", "progress")
     names = ("tenant", "queue", "job_type")
     return ErrorDetail(
         group,
         tuple(members.select_related(*names).order_by("-seen_count", "pk")[:SHOWN_MEMBERS]),
-        tuple(dead.select_related(*names).annotate(read_at=_clock()).order_by("-pk")[:SHOWN_DEAD_LETTERS]),
+        tuple(dead.select_related(*names).annotate(read_at=_clock())[:SHOWN_DEAD_LETTERS]),
     )
 
 

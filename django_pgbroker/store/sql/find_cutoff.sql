@@ -4,5 +4,4 @@
 -- moves:
 -- locks:   none
 -- index:   job_pkey
-select coalesce(max(id), 0), pgbroker.clock()
-from pgbroker.job
+select coalesce((select id from pgbroker.job order by id desc limit 1), 0), pgbroker.clock()

@@ -1,11 +1,15 @@
 -- purpose: say which instants of a schedule have been made already
--- params:  schedule_id bigint, instants timestamptz[]
+-- params:  schedule_id bigint, instants timestamptz[] (unique)
 -- returns: scheduled_for
 -- moves:
 -- locks:   none
 -- index:   schedule_run_occurrence_key
 select scheduled_for
-from pgbroker.schedule_run
-where schedule_id = %(schedule_id)s::bigint and scheduled_for = any(%(instants)s::timestamptz[])
-    and state = 0
+from unnest(%(instants)s::timestamptz[]) as instant
+cross join lateral (
+    select scheduled_for
+    from pgbroker.schedule_run
+    where schedule_id = %(schedule_id)s::bigint and scheduled_for = instant and state = 0
+    offset 0
+) as made
 order by scheduled_for;

@@ -11,7 +11,8 @@ set seal_by = pgbroker.clock(), at_deadline = 1
 where id = any (array(
     select id
     from pgbroker.run_group
-    where id = any (%(ids)s::bigint[]) and sealed_at is null
+    where id = any (%(ids)s::bigint[])
+      and num_nulls(sealed_at) = 1  -- in these words, or the index of all that are unsealed might be read
     order by id
     for no key update
 ))
