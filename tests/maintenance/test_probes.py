@@ -5,6 +5,7 @@ import pytest
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.operations.failures.quarantine import quarantine_job_type, release_job_type
 from tests.maintenance.breaker_scene import FAILED, Scene
 
 
@@ -127,3 +128,20 @@ def test_a_probe_that_is_dropped_gives_its_attempt_back_and_one_that_failed_has_
     scene.execute(first, FAILED)
     scene.tick()
     assert (scene.state, rows.one(attempts)) == (BreakerState.OPEN, [4, 3])
+
+
+def test_what_was_parked_by_a_quarantine_is_tried_once_its_type_is_released(scene, rows):
+    first, second = scene.job(), scene.job()
+    scene.open()
+    scene.make_due()
+    quarantine_job_type("shop.charge", actor="ada")
+    scene.tick()
+    assert (scene.state, scene.probes) == (BreakerState.HALF_OPEN, [])
+
+    release_job_type("shop.charge", actor="ada")
+    scene.tick()
+
+    assert scene.probes == [first]
+    scene.complete(first)
+    scene.tick()
+    assert (scene.state, rows.state_of(second)) == (BreakerState.CLOSED, JobState.PENDING)

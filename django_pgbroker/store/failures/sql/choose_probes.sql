@@ -11,6 +11,7 @@
 -- What waits for a guarded type is parked: the oldest are looked at, and those after some random moment, so that jobs that
 -- nobody would claim do not hide the others for long. A probe that fails has spent an attempt in vain, so it gets one more;
 -- those with fewest attempts come first, so that a job that fails whatever the service does is not tried again and again.
+-- What a quarantine of its type has parked counts too once that is over: nothing else wakes it behind a tripped breaker.
 with other as materialized (
     select state, queue_id, job_type_ids, probe_ids
     from pgbroker.breaker
@@ -103,7 +104,7 @@ fit as materialized (
     ) as guarded
     where job.id = any (array(select id from waiting))
       and (job.queue_id, job.job_type_id) in (select queue_id, job_type_id from served)
-      and (job.state not in (1, 2, 3, 4) or job.parked_reason = 6)
+      and (job.state not in (1, 2, 3, 4) or (job.parked_reason in (5, 6) and job.parked_on = -job.job_type_id))
       and job.expires_at > pgbroker.clock()
       and job.limit_ids is null
       and job.sequence_id is null
