@@ -1,10 +1,15 @@
 """The settler tells what nobody else has told, ends waits that took too long, and passes by what others hold."""
 
 import pytest
+from django.db import transaction
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
+from django_pgbroker.domain.workflows.edges import Standing
 from django_pgbroker.maintenance.settler import Settler
+from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows.group_reads import read_edges
 from tests.store.workflow_scene import Workflow
 
 
@@ -68,3 +73,39 @@ def test_a_batch_that_others_hold_does_not_keep_what_is_behind_it(gateway, rival
     while tick(gateway, duty, batch=2).moved:
         pass
     assert set(flow.states(*children)) == {JobState.CANCELLED}
+
+
+@pytest.mark.parametrize("policy", OnFailure)
+def test_deadlines_of_jobs_that_have_ended_do_not_hide_those_of_jobs_that_wait(gateway, flow, policy):
+    ended, waiting = [flow.job() for _ in range(3)], flow.job()
+    for job_id in ended:
+        flow.edge(job_id, signal="s", deadline_in=-60, on_failure=policy)
+    flow.edge(waiting, signal="s", deadline_in=-1)
+    cancel_jobs(ended, actor="ada")
+
+    flow.settle(gateway, batch=2)
+
+    assert flow.state(waiting) is JobState.CANCELLED
+    edges = read_edges(CallerGateway("default"), ended, (), 10)
+    assert [edge.beside({}).standing for edge in edges] == [Standing.NOT_MET] * 3
+    redrive_jobs(ended, actor="ada")
+    assert (flow.state(ended[0]), flow.edges(ended[0])) == (JobState.BLOCKED, [(False, False, None)])
+
+
+@pytest.mark.parametrize("is_under_way", [False, True])
+def test_a_deadline_that_passed_while_its_job_was_cancelled_counts_when_that_is_revived(gateway, flow, is_under_way):
+    parent = flow.job()
+    child = flow.child(parent)
+    flow.edge(child, signal="s", deadline_in=3600, on_failure=OnFailure.HOLD)
+    flow.kill(parent)
+    flow.settle(gateway)
+    flow.rows.run("update pgbroker.job_dependency set deadline_at = now() where signal = 's'")
+    if not is_under_way:
+        flow.settle(gateway)
+
+    with transaction.atomic():
+        redrive_jobs([parent], actor="ada")
+        flow.settle(gateway)
+    flow.settle(gateway)
+
+    assert flow.edges(child) == [(False, False, None), (False, True, "no signal 's' by its deadline")]

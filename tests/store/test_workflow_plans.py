@@ -88,6 +88,7 @@ PARAMS = {
     "find_edges_of_jobs": {**SOME, "parents": DEAD_IDS, "batch": BATCH},
     "find_edges_of_groups": {**SOME, "parents": LIVE_IDS, "batch": BATCH},
     "find_late_edges": {"batch": BATCH},
+    "close_late_edges": {"ids": BLOCKED_IDS, "reason": "late"},
     "lock_blocked_jobs": {"ids": BLOCKED_IDS},
     "find_blocked_jobs": {"ids": BLOCKED_IDS},
     "lock_edges": {"ids": BLOCKED_IDS},

@@ -28,6 +28,9 @@ class Standing(StrEnum):
 #: How the reason of an edge begins that an operator has satisfied.
 RELEASED_BY = "released by "
 
+#: The reason of an edge that is closed although it did nothing to its job.
+LATE_AFTER_END = "its job had ended before the deadline"
+
 
 class Edge(NamedTuple):
     """One edge, as ``read_edges.sql`` reads it: ``job_id`` waits for one of the four.
@@ -54,6 +57,8 @@ class Edge(NamedTuple):
     @property
     def standing(self) -> Standing:
         """How it stands."""
+        if self.reason == LATE_AFTER_END:
+            return Standing.SATISFIED if self.satisfied else Standing.NOT_MET
         if self.satisfied:
             is_released = self.failed_at is not None or (self.reason or "").startswith(RELEASED_BY)
             return Standing.RELEASED if is_released else Standing.SATISFIED

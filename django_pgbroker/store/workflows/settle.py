@@ -19,6 +19,7 @@ from django_pgbroker.domain.workflows.edge_fates import (
     describe_missing_group,
     fail_edge,
 )
+from django_pgbroker.domain.workflows.edges import LATE_AFTER_END
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params, Row
 from django_pgbroker.store.workflows.edge_changes import Changed, apply_changes
@@ -109,12 +110,22 @@ def settle_late_edges(gateway: Gateway, batch: int) -> Settled:
     if not rows:
         return Settled()
     changed = apply_changes(gateway, [_fail_late(row) for row in rows])
+    closed = _close_edges_of_ended(gateway, [row[0] for row in rows if row[0] not in changed.busy])
     return Settled(
         edges=changed.edges,
         woken_queues=changed.woken_queues,
         group_ids=changed.group_ids,
-        has_more=len(rows) >= batch and changed.edges > 0,
+        has_more=len(rows) >= batch and changed.edges + closed > 0,
     )
+
+
+def _close_edges_of_ended(gateway: Gateway, ids: Iterable[int]) -> int:
+    """Late edges of jobs that have ended would fill every batch. Held first, so that a job that came back is seen."""
+    held = gateway.fetch("lock_edges", {"ids": array_of_integers(ids)})
+    left = [edge_id for edge_id, satisfied, has_failed in held if not (satisfied or has_failed)]
+    if not left:
+        return 0
+    return len(gateway.fetch("close_late_edges", {"ids": array_of_integers(left), "reason": LATE_AFTER_END}))
 
 
 def _fail_late(row: Row) -> Change:
