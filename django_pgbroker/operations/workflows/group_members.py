@@ -1,6 +1,7 @@
 """Carry out a verb on all members of a run group and of the groups within it, batch by batch. For ``group_verbs``."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from datetime import datetime
 from itertools import batched
 
@@ -8,6 +9,7 @@ from django_pgbroker.domain.verb_report import RefusalKind, VerbReport
 from django_pgbroker.domain.verbs import CANCEL_GROUP, CANCEL_JOB, REDRIVE_GROUP, REDRIVE_JOB
 from django_pgbroker.operations.job_batch import BATCH, JobChange
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows.group_fold import fold_groups
 from django_pgbroker.store.workflows.group_reads import count_group_members, find_failed_members, find_live_members
 
 #: What the audit calls a batch of members: the group has one entry of its own.
@@ -38,17 +40,39 @@ def change_members(
     Raises:
         django.db.DatabaseError: as the server answered; the batches before stay done.
     """
+    if change.verb is not CANCEL_GROUP:
+        return _redrive_members(change, group_ids, finished_before, on_step)
     report = VerbReport(change.verb.name)
     for group_id in group_ids:
-        found = (
-            _walk_live(change.gateway, group_id)
-            if change.verb is CANCEL_GROUP
-            else _walk_failed(change.gateway, group_id, finished_before)
-        )
-        for ids in found:
+        for ids in _walk_live(change.gateway, group_id):
             on_step(report)
             report += _leave_out_ended(change.change_by_id(ids))
     return report
+
+
+def _redrive_members(
+    change: JobChange, group_ids: Sequence[int], finished_before: datetime | None, on_step: Callable[[VerbReport], None]
+) -> VerbReport:
+    """Round by round: a member that waits for another of these groups is refused until that one is open again."""
+    report = VerbReport(change.verb.name)
+    batches: Iterable[Sequence[int]] = (
+        ids for group_id in group_ids for ids in _walk_failed(change.gateway, group_id, finished_before)
+    )
+    while True:
+        changed_before = report.changed
+        refused: list[int] = []
+        for ids in batches:
+            on_step(report)
+            done = _leave_out_ended(change.change_by_id(ids))
+            refused += [refusal.job_id for refusal in done.refusals]
+            report += done
+        if not refused or report.changed == changed_before:
+            return report
+        for some in batched(group_ids, BATCH):
+            with change.gateway.all_or_nothing():
+                fold_groups(change.gateway, some)
+        report = replace(report, refused=0, refusals=())
+        batches = batched(sorted(refused), BATCH)
 
 
 def estimate_members(change: JobChange, group_ids: Sequence[int]) -> tuple[int, bool]:

@@ -1,0 +1,68 @@
+"""The redrive of a run group whose members wait for groups within it."""
+
+import pytest
+
+from django_pgbroker import cancel_group, cancel_job, enqueue, redrive_group, run_group
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.maintenance.settler import Settler
+from django_pgbroker.models import ParentEnding, RunGroupDelta
+from tests.fixtures.schedules import JOB
+from tests.operations.ties import finish
+
+pytestmark = pytest.mark.usefixtures("schedules")
+
+
+def come_to_rest(gateway):
+    for _ in range(20):
+        for duty in (Settler(), GroupFolder()):
+            with gateway.transaction():
+                duty.tick(gateway, 100)
+        if not (ParentEnding.objects.exists() or RunGroupDelta.objects.exists()):
+            return
+    raise AssertionError("it does not come to rest")
+
+
+def make_stages(after=None):
+    """A group within it, a member that waits for that, and both once more."""
+    steps = []
+    with run_group("daily") as outer:
+        for name in ("load", "bill"):
+            with run_group(name, parent=outer) as inner:
+                steps.append(inner.enqueue(JOB, {}, depends_on=after))
+            after = outer.enqueue(JOB, {}, depends_on=inner)
+            steps.append(after)
+    return outer, steps
+
+
+@pytest.mark.parametrize("ending", ["cancelled", "dead"])
+def test_one_redrive_brings_all_stages_back_and_they_run_in_their_order(gateway, ending):
+    outer, steps = make_stages()
+    if ending == "dead":
+        finish(steps[0], JobState.DEAD)
+    else:
+        cancel_group("daily", actor="ada")
+    come_to_rest(gateway)
+    assert outer.status() is GroupState.FAILED
+
+    assert redrive_group("daily", actor="ada").refusals == ()
+
+    for position, step in enumerate(steps):
+        come_to_rest(gateway)
+        assert [each.status() for each in steps[position:]] == [JobState.PENDING, *[JobState.BLOCKED] * (3 - position)]
+        finish(step)
+    come_to_rest(gateway)
+    assert outer.status() is GroupState.COMPLETED
+
+
+def test_members_that_wait_in_vain_for_something_outside_are_refused_once_each(gateway):
+    outside = enqueue(JOB, {})
+    _, steps = make_stages(outside)
+    cancel_job(outside.id, actor="ada")
+    come_to_rest(gateway)
+
+    report = redrive_group("daily", actor="ada")
+
+    assert (report.changed, report.refused) == (0, 4)
+    assert {refusal.job_id for refusal in report.refusals} == {step.id for step in steps}
