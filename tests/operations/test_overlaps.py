@@ -5,9 +5,14 @@ from datetime import timedelta
 import pytest
 
 from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance.group_folder import GroupFolder
 from django_pgbroker.maintenance.settler import Settler
+from django_pgbroker.models import Job
 from django_pgbroker.operations.cancel import cancel_job
+from django_pgbroker.operations.handles import JobHandle
 from tests.fixtures.schedules import JOB, NOON
+from tests.operations.ties import finish
 
 MINUTE = timedelta(minutes=1)
 EARLIER = ("pending", "scheduled", "running", "blocked", "parked")
@@ -243,10 +248,35 @@ def test_queue_behind_has_the_first_members_wait_for_the_group_before(schedules)
     waits_for = schedules.rows.one(
         "select array_agg(edge.depends_on_group_id) from pgbroker.job_dependency as edge"
         " join pgbroker.job on job.id = edge.job_id"
-        " where job.run_group_id = %s and edge.depends_on_group_id is not null and callback is null",
+        " where job.run_group_id = %s and edge.depends_on_group_id is not null",
         story.second.run_group_id,
     )
     assert waits_for == [story.first.run_group_id]
+
+
+@pytest.mark.parametrize("is_completed_before", [False, True])
+def test_queue_behind_waits_for_the_last_member_of_a_group_that_is_completed_early(
+    schedules, gateway, is_completed_before
+):
+    def complete(job_id):
+        finish(JobHandle(job_id, "default"))
+        with gateway.transaction():
+            GroupFolder().tick(gateway, 100)
+            Settler().tick(gateway, 100)
+
+    mirrors = {"jobs": {"quick": {"job": JOB}, "slow": {"job": JOB}}, "completion": "any"}
+    story = Story(schedules, "queue_behind", run_group=mirrors)
+    quick, slow = Job.objects.values_list("id", flat=True)
+    if is_completed_before:
+        complete(quick)
+    assert schedules.tick().made == 1
+    if not is_completed_before:
+        complete(quick)
+
+    following = Job.objects.filter(run_group_id=story.second.run_group_id)
+    assert {job.state for job in following.all()} == {JobState.BLOCKED}
+    complete(slow)
+    assert {job.state for job in following.all()} == {JobState.PENDING}
 
 
 def test_cancel_previous_cancels_the_members_of_the_group_before(schedules):

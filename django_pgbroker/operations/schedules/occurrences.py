@@ -19,7 +19,8 @@ from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.domain.schedules.schedule_plan import DueSchedule, Planned
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
-from django_pgbroker.domain.workflows.dependencies import Dependency
+from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, Links, TargetKind, read_links
+from django_pgbroker.domain.workflows.dependency_states import Callback
 from django_pgbroker.operations.cancel import cancel_job
 from django_pgbroker.operations.enqueue import collect_headers, decide, store_job
 from django_pgbroker.operations.handles import JobHandle
@@ -304,13 +305,24 @@ def _store(
     gateway: CallerGateway, plan: JobPlan, schedule: DueSchedule, planned: Planned, more: dict[str, Any]
 ) -> JobHandle:
     job_type = registry.get(plan.job)
+    options = _options(plan, schedule.tenant, schedule.name, **more)
     return store_job(
         job_type,
         job_type.bind((), plan.arguments),
-        _options(plan, schedule.tenant, schedule.name, **more),
+        options,
         gateway.alias,
+        _link(options),
         own_headers=_own_headers(schedule, planned),
     )
+
+
+def _link(options: JobOptions) -> Links:
+    """An earlier group is waited for until it has ended: it may be completed while some of its members still run."""
+    links = read_links(options) or NO_LINKS
+    edges = (
+        edge._replace(callback=Callback.ENDED) if edge.target.kind is TargetKind.GROUP else edge for edge in links.edges
+    )
+    return links._replace(edges=tuple(edges))
 
 
 def _store_group(

@@ -10,7 +10,7 @@ from django.db.models import Q, QuerySet
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
+from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState, OnFailure
 from django_pgbroker.domain.workflows.edges import Edge, JobLabel
 from django_pgbroker.domain.workflows.group_counts import GroupCounts, describe_need
 from django_pgbroker.domain.workflows.group_filter import EVERY_GROUP, GroupFilter
@@ -186,10 +186,15 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
             group.pk,
         ),
         nested=tuple(within),
-        callbacks=tuple(edge for edge in edges if edge.callback is not None),
-        waiting=tuple(edge for edge in edges if edge.callback is None),
+        callbacks=tuple(edge for edge in edges if _is_callback(edge)),
+        waiting=tuple(edge for edge in edges if not _is_callback(edge)),
         labels=labels,
     )
+
+
+def _is_callback(edge: Edge) -> bool:
+    """The next occurrence of a schedule waits for an ending too, but is never cancelled for it."""
+    return edge.callback is not None and edge.on_failure is OnFailure.CANCEL
 
 
 def overview_groups(groups: Iterable[Any], using: str | None = None) -> list[GroupOverview]:

@@ -40,10 +40,10 @@ _NAMED = (TargetKind.MEMBER, TargetKind.KEY, TargetKind.GROUP_NAME)
 
 
 class _Ties(NamedTuple):
-    """What a job waits for, as it is stored, and which of its parents have ended badly."""
+    """What a job waits for, as it is stored, and the parents whose ending is still to be told to it."""
 
     edges: list[StoredEdge]
-    failed: list[Target]
+    untold: list[Target]
 
 
 def store_linked_job(gateway: CallerGateway, spec: JobSpec, arguments: str, headers: str | None, links: Links) -> int:
@@ -63,10 +63,10 @@ def store_linked_job(gateway: CallerGateway, spec: JobSpec, arguments: str, head
     try:
         with gateway.all_or_nothing():
             ties = _tie(gateway, spec.tenant, links)
-            stored = enqueue_linked_job(gateway, spec, arguments, headers, links, ties.edges, ties.failed)
+            stored = enqueue_linked_job(gateway, spec, arguments, headers, links, ties.edges, ties.untold)
             if stored is None:
                 create_missing_names(gateway, spec)
-                stored = enqueue_linked_job(gateway, spec, arguments, headers, links, ties.edges, ties.failed)
+                stored = enqueue_linked_job(gateway, spec, arguments, headers, links, ties.edges, ties.untold)
             if stored is None:
                 raise EnqueueConflict(describe_new_names(spec))
             return stored.id
@@ -119,9 +119,11 @@ def _tie(gateway: CallerGateway, tenant: str, links: Links) -> _Ties:
     open_parents = [each for each in parents.values() if not each.is_completed]
     if held is not None:
         _check_cycle(gateway, held, open_parents)
+    # whether the one ending that such an edge waits for has come is for the settler to say
+    completed = [edge.target for edge in edges if edge.callback is not None and parents[edge.target].is_completed]
     return _Ties(
         [_store_edge(edge, parents, sent, held) for edge in edges],
-        [Target(each.kind, each.id) for each in open_parents if each.has_failed],
+        [Target(each.kind, each.id) for each in open_parents if each.has_failed] + completed,
     )
 
 
@@ -241,7 +243,7 @@ def _store_edge(
         case TargetKind.JOB:
             return stored._replace(job_id=target.id, is_satisfied=parents[target].is_completed)
         case TargetKind.GROUP:
-            # a callback is told of one ending alone; that has not come, for the group is as new as the job
+            # a callback is told of one ending alone
             is_satisfied = edge.callback is None and parents[target].is_completed
             return stored._replace(group_id=target.id, is_satisfied=is_satisfied)
         case TargetKind.SIGNAL:

@@ -235,7 +235,7 @@ def enqueue_linked_job(  # noqa: PLR0917
         spec, arguments, headers: as for ``enqueue_job``.
         links: its group and its names.
         edges: what it waits for.
-        failed: those of its parents that have ended badly; a duty settles their edges.
+        failed: those of its parents that have ended without satisfying it at once; a duty settles their edges.
 
     Raises:
         django.db.IntegrityError: a name is taken; the constraint says which.
