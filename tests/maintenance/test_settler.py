@@ -109,3 +109,19 @@ def test_a_deadline_that_passed_while_its_job_was_cancelled_counts_when_that_is_
     flow.settle(gateway)
 
     assert flow.edges(child) == [(False, False, None), (False, True, "no signal 's' by its deadline")]
+
+
+@pytest.mark.parametrize("kind", ["job", "group"])
+def test_a_deadline_does_not_overtake_the_news_of_what_was_completed_in_time(gateway, flow, kind):
+    group = flow.group()
+    parent = flow.member(group)
+    children = [flow.job() for _ in range(5)]
+    for child in children:
+        flow.edge(child, deadline_in=3600, **{kind: parent if kind == "job" else group})
+    flow.end(parent, JobState.COMPLETED)
+    flow.fold(gateway, group)
+    flow.rows.run("update pgbroker.job_dependency set deadline_at = now()")
+
+    flow.settle(gateway, batch=2)
+
+    assert set(flow.states(*children)) == {JobState.PENDING}
