@@ -270,3 +270,26 @@ def test_the_stop_says_its_kind(declare, start, gate):
     handle.cancel(actor="ada")
     end_of(handle)
     assert kinds == [StopKind.CANCELLED]
+
+
+def test_a_handler_that_a_cancel_makes_raise_is_logged_as_cancelled_not_as_tried_again(
+    declare, start, gate, settings, caplog
+):
+    settings.PGBROKER = {**settings.PGBROKER, "STOP_GRACE_SECONDS": 60}
+    caplog.set_level("INFO", "django_pgbroker")
+
+    @declare()
+    def cut_off(ctx):
+        gate.wait()
+        wait_until(ctx.should_stop, "it is told")
+        raise ConnectionError("as a statement that was ended")
+
+    handle = cut_off.enqueue()
+    worker = start()
+    gate.wait_until_arrived()
+    handle.cancel(actor="ada")
+    gate.open()
+    assert end_of(handle) == CANCELLED
+    worker.drain()
+    assert "job.failed" not in caplog.text
+    assert "job.cancelled: ConnectionError" in caplog.text

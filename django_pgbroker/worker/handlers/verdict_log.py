@@ -64,7 +64,7 @@ def _tell(
         tell("job.dead", f"{words}; it is a dead letter", exc_info=error if is_shown else None, **fields)
     elif verdict.outcome is Outcome.TIMED_OUT:
         telemetry.warning("job.timed_out", again, **fields)
-    elif is_asked or error is None:
+    elif is_asked or error is None or verdict.outcome is Outcome.CANCELLED:
         telemetry.info(f"job.{verdict.outcome.label}", words or "as the handler asked", **fields)
     else:
         # its traceback is in the history; the log has one for the job, when it is given up
