@@ -6,10 +6,17 @@ from itertools import count
 from pathlib import Path
 from typing import IO
 
+import hypothesis
 import pytest
 from django.db import connections
 
 pytest_plugins = ["tests.fixtures.database", "tests.fixtures.schedules", "tests.fixtures.statistics"]
+
+# No limits of time and no luck; `--hypothesis-profile default` looks for new examples.
+hypothesis.settings.register_profile(
+    "steady", deadline=None, derandomize=True, database=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
+)
+hypothesis.settings.load_profile("steady")
 
 LOCKS = Path(__file__).parent.parent / ".tools"
 

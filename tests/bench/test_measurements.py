@@ -14,7 +14,10 @@ def check_conditions(report, measurement):
 
 
 def is_quotient(report, numerator, denominator):
-    return report["ratio"] == pytest.approx(report[numerator] / report[denominator], rel=0.02)
+    """As far as rounding lets it be seen: rates are whole, times have one decimal at least, ratios three."""
+    above, below = report[numerator], report[denominator]
+    half = 0.5 if isinstance(above, int) else 0.05
+    return (above - half) / (below + half) - 0.0005 <= report["ratio"] <= (above + half) / (below - half) + 0.0005
 
 
 def test_drain_of_nothing_beside_the_bare_statements():
@@ -48,7 +51,7 @@ def test_enqueue_one_by_one_with_a_rest_of_a_transaction():
     report = run_bench("enqueue", "--jobs", "150", "--runs", "3")
     check_conditions(report, "enqueue")
     for run in report["runs"]:
-        assert run["ratio"] == pytest.approx(run["jobs_per_second"] / run["floor_jobs_per_second"], rel=0.02)
+        assert is_quotient(run, "jobs_per_second", "floor_jobs_per_second")
     assert report["ratio"] == sorted(run["ratio"] for run in report["runs"])[1], "the median of the pairs"
 
 
@@ -71,13 +74,13 @@ def test_backlog_large_beside_small():
 
 
 def test_churn_with_an_old_snapshot_in_the_middle():
-    report = run_bench("churn", "--seconds", "12", "--old-snapshot-seconds", "4")
+    report = run_bench("churn", "--seconds", "16", "--old-snapshot-seconds", "3")
     check_conditions(report, "churn")
     assert report["jobs"] > 0
     assert 0 < report["p50_ms"] <= report["p99_ms"]
     assert 0 < report["probe_p50_ms"] <= report["probe_p99_ms"]
     before, beside = report["snapshot_before_p99_ms"], report["snapshot_p99_ms"]
-    assert report["snapshot_ratio"] == pytest.approx(beside / before, rel=0.02)
+    assert report["snapshot_ratio"] == pytest.approx(beside / before, abs=0.001)
     sizes = [
         sum(size for name, size in report[when].items() if not name.startswith("job_payload"))
         for when in ("sizes_after_first_minute", "sizes_at_end")

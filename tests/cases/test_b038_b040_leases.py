@@ -15,9 +15,10 @@ def test_b038_a_job_comes_back_although_its_dead_worker_seems_to_live_under_the_
     first = start_process("--concurrency", "1", "--no-maintenance")
     handle = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun") == 1, "it runs")
-    first.kill()
-    story.open("open")
     second = start_process("--concurrency", "1")
+    first.kill()
+    killed_at = rows.one("select now()")
+    story.open("open")
     rows.run(
         "update pgbroker.worker set heartbeat_at = now() + interval '1 hour', (name, hostname, process_id) ="
         " (select name, hostname, process_id from pgbroker.worker order by id desc limit 1)"
@@ -29,8 +30,8 @@ def test_b038_a_job_comes_back_although_its_dead_worker_seems_to_live_under_the_
     assert second.lives
     lost, done = Execution.objects.order_by("lease_token")
     assert (lost.outcome, done.outcome) == (Outcome.LOST, Outcome.COMPLETED)
-    # a lease of 2 s, perhaps renewed once, and a sweep every 0.2 s; the rest is for a busy machine
-    assert (lost.finished_at - lost.leased_at).total_seconds() < 8
+    # a lease of 2 s and a sweep every 0.2 s; the rest is for a busy machine
+    assert (lost.finished_at - killed_at).total_seconds() < 8
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ def test_b052_b084_such_jobs_stand_aside_with_a_reason_and_the_good_one_behind_t
     assert set(Job.objects.values_list("parked_reason", "attempt")) == {(ParkedReason.UNKNOWN_TYPE, 0)}
     assert not Execution.objects.exclude(job_id=good.id).exists()
     for name in names:
-        assert worker.says(f"job_type={name}") or worker.says(name), "people are told"
+        wait_until(lambda name=name: worker.says(name), "people are told, after the commit")
     assert not mark.exists()
     assert worker.lives
 

@@ -33,16 +33,20 @@ def test_b086_workers_that_come_and_go_run_nothing_of_a_paused_queue_until_it_is
     assert Execution.objects.filter(queue__name="default").count() == 100
 
 
-def test_b086_no_claim_begins_after_the_pause_was_committed_and_what_runs_finishes(declare, start, rows, settings):
+def test_b086_no_claim_begins_after_the_pause_was_committed_and_what_runs_finishes(
+    declare, start, rows, settings, gate
+):
     # or the two would have claimed all of them before the pause
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "PREFETCH_LIMIT": 20}
-    noop = declare("tests.noop")(lambda: 1)
-    for _ in range(800):
-        noop.enqueue()
+    # however late the pause comes, they are no further than half-way
+    work = declare("tests.work")(lambda number: number < 400 or gate.wait())
+    for number in range(800):
+        work.enqueue(number)
     for _ in range(2):
         start(concurrency=2)
     wait_until(Execution.objects.exists, "they run")
     paused_at = pause(rows)
+    gate.open()
     wait_until(lambda: not Job.objects.filter(state=JobState.RUNNING).exists(), "what was claimed is done")
     left = Job.objects.count()
 

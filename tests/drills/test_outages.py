@@ -12,6 +12,12 @@ from tests.drills.crew import Crew
 from tests.maintenance.waiting import wait_until
 from tests.shell.clones import Clone
 
+_TURNS = """
+select pg_terminate_backend(pid, 5000)
+from pg_stat_activity
+where datname = current_database() and application_name like 'pgbroker worker%'
+"""
+
 _BACKENDS = """
 select pg_terminate_backend(pid)
 from pg_stat_activity
@@ -65,6 +71,7 @@ def test_a_server_that_stops_fast_and_then_at_once_and_comes_back_loses_no_confi
 
 
 def test_backends_that_are_terminated_under_load_lose_nothing(crew):
+    crew.settings = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 5}  # no lease may lapse by chance
     worker = crew.start_worker("--concurrency", "4")
     worker.wait_until_ready()
     cuts = 0
@@ -72,6 +79,9 @@ def test_backends_that_are_terminated_under_load_lose_nothing(crew):
         crew.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
         crew.one(_BACKENDS, str(cuts), 1 + cuts % 4)
         cuts += 1
+    # the lots may have spared the connection of the turns every time
+    wait_until(lambda: crew.one(_TURNS), "the connection of the turns is cut")
+    crew.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
     crew.finish()
     crew.check()
     assert worker.says("worker.database_back")

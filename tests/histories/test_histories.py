@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import psycopg
 import pytest
-from hypothesis import HealthCheck, Phase, settings
+from hypothesis import HealthCheck, Phase, seed, settings
 from hypothesis.stateful import run_state_machine_as_test
 
 from django_pgbroker.store import gateway as gateway_module
@@ -27,23 +27,23 @@ HISTORIES = settings(
 )
 
 
-def run(broker: BrokerOfHistories, with_settings: settings) -> int:
+def run(broker: BrokerOfHistories, with_settings: settings, with_seed: int | None = None) -> int:
     """Write histories; answers how many steps they took."""
     before = Histories.steps
-    run_state_machine_as_test(lambda: Histories(broker), settings=with_settings)
+    run_state_machine_as_test(seed(with_seed)(lambda: Histories(broker)), settings=with_settings)
     return Histories.steps - before
 
 
 def test_the_tables_equal_the_model_after_each_of_ten_thousand_random_steps(broker):
     steps = 0
     while steps < 10_000:
-        steps += run(broker, HISTORIES)
+        steps += run(broker, HISTORIES, with_seed=steps)
 
 
 @pytest.mark.drill
 def test_the_tables_equal_the_model_for_as_long_as_one_likes(broker):
     until = time.monotonic() + DRILL_SECONDS
-    long = settings(HISTORIES, stateful_step_count=300, max_examples=20)
+    long = settings(HISTORIES, stateful_step_count=300, max_examples=20, derandomize=False)
     while time.monotonic() < until:
         run(broker, long)
 

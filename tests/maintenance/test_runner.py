@@ -4,7 +4,7 @@ import logging
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from itertools import pairwise
 
 import psycopg
@@ -208,9 +208,10 @@ class Blocked(Duty):
 
 def test_after_a_lock_time_out_the_batch_is_halved_and_grows_back_slowly(rival, rows):
     rows.queue()
-    with running(Blocked):
+    with ExitStack() as stack:
         with rival.transaction():
             rival.connection.execute("select 1 from pgbroker.queue for update")
+            stack.enter_context(running(Blocked))
             wait_until(lambda: len(Blocked.batches) >= 2, "a second try")
         assert Blocked.batches[:2] == [100, 50]
         wait_until(lambda: Blocked.batches[-1] == 100, "the full batch is back")

@@ -1,6 +1,7 @@
 """``pgbroker_run JOB_ID``: in this thread, claimed and recorded like in any worker."""
 
 import os
+import re
 import signal
 import threading
 
@@ -56,7 +57,7 @@ def test_a_job_is_run_in_the_main_thread_and_completed(greet, run):
 
     assert status == 0
     assert handle.result() == {"text": "hello you", "is_main": True}
-    assert f"Job {handle.id}: completed after 0.0" in said
+    assert re.search(rf"Job {handle.id}: completed after \d\.\d{{3}} s\.", said)
     assert '"hello you"' in said
     assert "It is completed now." in said
     assert other.status() is JobState.PENDING

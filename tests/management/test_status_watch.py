@@ -211,9 +211,10 @@ def test_hostile_names_are_printed_and_never_obeyed():
 
 
 @pytest.mark.django_db
-def test_rates_are_executions_a_second_of_this_minute_and_the_one_before():
+def test_rates_are_executions_a_second_of_this_minute_and_the_one_before(monkeypatch):
     queue, kind = factories.QueueFactory(name="mail"), factories.JobTypeFactory()
     minute = timezone.now().replace(second=0, microsecond=0)
+    monkeypatch.setattr("django_pgbroker.operations.board.read_clock", lambda _using: minute + timedelta(seconds=15))
     for number, (outcome, jobs) in enumerate([(1, 600), (2, 60), (4, 999)]):
         for ago, share in ((1, jobs), (5, 10_000)):
             StatMinute.objects.create(
@@ -230,9 +231,8 @@ def test_rates_are_executions_a_second_of_this_minute_and_the_one_before():
             )
 
     board = read_board("default")
-    seconds = 60 + board.read_at.second + board.read_at.microsecond / 1e6
 
-    assert board.rates["mail"] == pytest.approx((600 / seconds, 60 / seconds))
+    assert board.rates["mail"] == pytest.approx((600 / 75, 60 / 75))
 
 
 @pytest.mark.django_db

@@ -24,10 +24,12 @@ def workers(*arguments, **options):
 
 def test_the_list_shows_state_size_queues_and_orders(one):
     Worker.objects.update(ordered_concurrency=20, started_at=timezone.now() - timedelta(hours=2))
+    # an age that is told in minutes stays the same while the test runs
+    Worker.objects.update(heartbeat_seconds=300, heartbeat_at=timezone.now() - timedelta(minutes=3))
     WorkerFactory(name="gone", stopped_at=timezone.now(), stop_reason="stopped")
     [row] = workers("list").rows
     assert row == [
-        str(one.pk), "w1", "alive", "just now", "2/10", "bulk:5, mail", "bulk", "20", "host", "11", "0.1.0", "2 h",
+        str(one.pk), "w1", "alive", "3 min ago", "2/10", "bulk:5, mail", "bulk", "20", "host", "11", "0.1.0", "2 h",
     ]  # fmt: skip
     [shown] = workers("list", "--json").json["workers"]
     assert (shown["id"], shown["presence"], shown["ordered_concurrency"]) == (one.pk, "alive", 20)

@@ -1,17 +1,18 @@
 """What holds up one schedule costs the others one short time-out at most: arrears of its kind, keys, names, rows."""
 
 import itertools
-import time
 from contextlib import contextmanager
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
-from django.db import connection
+from django.db import DatabaseError, connection
 
 from django_pgbroker.domain.schedules.occurrence_note import name_occurrence
 from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.operations.schedules import scheduling
 from django_pgbroker.operations.schedules.scheduling import PATIENCE_MILLISECONDS
+from django_pgbroker.store.errors import is_locked_out
 from tests.fixtures.schedules import JOB, NOON
 from tests.operations.test_overlaps import TEMPLATE
 
@@ -21,8 +22,8 @@ BACK_OFF = timedelta(seconds=5)
 
 TIED = [{"run_group": TEMPLATE}, {"overlap": "queue_behind"}, {"overlap": "cancel_previous"}]
 
-#: Of the clock on the wall: what a tick used to wait, twice, for one key that is held.
-TOO_LONG_SECONDS = 2.0
+#: What a tick used to wait, twice, for one key that is held.
+TOO_LONG_MILLISECONDS = 2_000
 
 
 @pytest.fixture(autouse=True)
@@ -59,9 +60,22 @@ def locking(rival, ids):
 
 
 def tick_in_time(schedules, **more):
-    began = time.monotonic()
-    tick = schedules.tick(**more)
-    assert time.monotonic() - began < TOO_LONG_SECONDS
+    """Its waits for locks are added up by their limits: the clock on the wall would count the work too."""
+    limits, waits = [], []
+
+    def note(execute, sql, params, many, context):
+        if "lock_timeout" in sql:
+            limits.append(int(sql.rpartition("= ")[2]))
+        try:
+            return execute(sql, params, many, context)
+        except DatabaseError as error:
+            if is_locked_out(error):
+                waits.append(limits[-1])
+            raise
+
+    with connection.execute_wrapper(note):
+        tick = schedules.tick(**more)
+    assert sum(waits) < TOO_LONG_MILLISECONDS
     return tick
 
 
@@ -165,7 +179,10 @@ def test_a_tick_waits_long_for_one_lock_alone(schedules, rival):
     assert max(limits[1:]) * 10 < PATIENCE_MILLISECONDS
 
 
-def test_however_many_keys_are_held_all_is_found_in_the_end_and_healthy_ones_are_made(schedules, rival):
+def test_however_many_keys_are_held_all_is_found_in_the_end_and_healthy_ones_are_made(schedules, rival, monkeypatch):
+    """The time of a tick is over after twenty transactions."""
+    clock = itertools.count(step=scheduling.LOTS_SECONDS / 20)
+    monkeypatch.setattr(scheduling, "time", SimpleNamespace(monotonic=lambda: next(clock)))
     every = add(schedules, 60)
     held = every[::3]
 
@@ -175,6 +192,7 @@ def test_however_many_keys_are_held_all_is_found_in_the_end_and_healthy_ones_are
             ticks.append(schedules.tick())
 
     assert sorted(each.id for tick in ticks for each in tick.failed) == held
+    assert len(ticks) > 1
     assert all(tick.failed for tick in ticks)
     assert [bool(schedules.made(each)) for each in every] == [False, True, True] * 20
 

@@ -52,7 +52,8 @@ def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
     def start(bouncer: Bouncer, *arguments: str, wait: bool = True, **settings: Any) -> ManageProcess:
         process = ManageProcess(
             ("pgbroker_worker", *arguments),
-            {**POOLED, **settings},
+            # a heartbeat queues for a server connection like everybody else
+            {**POOLED, "LEASE_SECONDS": 10, **settings},
             bouncer.database,
             {"DJANGO_SETTINGS_MODULE": "tests.pooler.settings", "POOLER_DIRECT": json.dumps(bouncer.direct)},
         )

@@ -117,7 +117,7 @@ def test_a_second_signal_hands_everything_back_at_once(bouncer, start, story):
 
 
 def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, story):
-    for worker in [start(bouncer, "--concurrency", "1", wait=False) for _ in range(2)]:
+    for worker in [start(bouncer, "--concurrency", "1", wait=False, LEASE_SECONDS=2) for _ in range(2)]:
         worker.wait_until_ready()
     handle = story.enqueue(jobs.kill_the_first_time)
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the other one completes it", seconds=30)
@@ -125,7 +125,7 @@ def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, story):
 
 
 def test_a_pooler_that_is_killed_and_comes_back_under_load_loses_nothing(bouncer, start, story):
-    workers = [start(bouncer, "--concurrency", "4", wait=False, LEASE_SECONDS=10) for _ in range(2)]
+    workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(2)]
     for worker in workers:
         worker.wait_until_ready()
     handles = []
@@ -144,7 +144,7 @@ def test_a_pooler_that_is_killed_and_comes_back_under_load_loses_nothing(bouncer
 
 
 def test_server_connections_that_are_killed_behind_the_pooler_lose_nothing(bouncer, start, story, rows):
-    worker = start(bouncer, "--concurrency", "4", LEASE_SECONDS=10)
+    worker = start(bouncer, "--concurrency", "4")
     handles = [story.enqueue(jobs.sleepy, seconds=0.02) for _ in range(150)]
     own = [rows.one("select pg_backend_pid()")]
     for target in (10, 40, 70):

@@ -1,9 +1,11 @@
 """Probes over HTTP while a worker starts, works and drains; with several processes, and with a port that is taken."""
 
 import json
+import os
 import re
 import signal
 import socket
+from contextlib import suppress
 from http.client import HTTPConnection
 
 import pytest
@@ -30,9 +32,16 @@ def ports_of(worker):
     return [int(port) for port in re.findall(r"health: http://127\.0\.0\.1:(\d+)/livez", worker.output)]
 
 
-def free_port():
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return server.getsockname()[1]
+def free_pair_of_ports():
+    """The first of two in a row, below those that the kernel gives to whoever connects or asks for any port."""
+    for port in range(20_000 + 2 * (os.getpid() % 5_000), 32_000, 2):
+        with (
+            suppress(OSError),
+            socket.create_server(("127.0.0.1", port)),
+            socket.create_server(("127.0.0.1", port + 1)),
+        ):
+            return port
+    raise AssertionError("no two ports in a row are free")
 
 
 def test_probes_are_answered_from_the_start_to_the_end_of_the_drain(start, story):
@@ -69,7 +78,7 @@ def test_a_port_that_is_taken_is_told_at_the_start(start, processes):
 
 
 def test_each_of_several_processes_has_a_port_of_its_own(start):
-    first = free_port()
+    first = free_pair_of_ports()
     supervisor = start("--processes", "2", "--health-port", str(first), wait=False).wait_until_ready(2)
     wait_until(lambda: sorted(ports_of(supervisor)) == [first, first + 1], "both say where")
     workers = {ask(port, "/livez")[1]["worker_id"] for port in (first, first + 1)}

@@ -38,8 +38,13 @@ def test_a_killed_process_is_started_again_and_every_job_is_done(supervise, stor
     handles = [story.enqueue(jobs.sleepy, seconds=0.05) for _ in range(100)]
     victim = workers()[-1]
     wait_until(lambda: story.count("done") > 20, "they work", seconds=SECONDS)
-    wait_until(lambda: Job.objects.filter(worker_id=victim.pk).exists(), "the victim holds jobs", seconds=SECONDS)
+    # as many as there are slots: the victim holds one when it dies, however soon the others are done
+    gated = [story.enqueue(jobs.gated, gate="open") for _ in range(6)]
+    handles += gated
+    held = Job.objects.filter(worker_id=victim.pk, pk__in=[handle.id for handle in gated])
+    wait_until(held.exists, "the victim holds jobs", seconds=SECONDS)
     os.kill(victim.process_id, signal.SIGKILL)
+    story.open("open")
 
     wait_until(lambda: supervisor.output.count("worker.started") == 4, "another one is started", seconds=SECONDS)
     ids = [handle.id for handle in handles]

@@ -14,7 +14,7 @@ SECONDS = 60
 
 def test_a_worker_ends_after_its_jobs_and_says_so_by_its_status(start, story):
     handles = [story.enqueue(jobs.quick) for _ in range(8)]
-    worker = start("--concurrency", "2", "--max-jobs", "3")
+    worker = start("--concurrency", "2", "--max-jobs", "3", wait=False)
     assert worker.wait() == RECYCLED
     assert story.count("done") == 3
     assert worker.says("worker.recycled: 3 jobs done")

@@ -44,7 +44,7 @@ def test_a_worker_that_is_killed_in_a_step_has_only_this_step_done_again(start, 
         story.open(f"step {number}")
     story.open("die in 2")
     handle = story.enqueue(jobs.stepwise, steps=4)
-    start("--concurrency", "1")
+    start("--concurrency", "1", wait=False)
     wait_until(lambda: story.count("begun 2"), "it comes to the third step and dies")
     start("--concurrency", "1")
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the other worker completes it")

@@ -12,6 +12,12 @@ BATCH = 20
 SHARE = 0.25
 
 
+@pytest.fixture(autouse=True)
+def same_luck(gateway):
+    """The budget draws lots on the server."""
+    gateway.connection.execute("select setseed(0.5)")
+
+
 @pytest.fixture
 def storm(shop):
     """Answers how to add retries, all due: as many jobs have failed at once, some time ago."""
@@ -37,10 +43,11 @@ def test_while_as_many_fresh_jobs_wait_retries_are_their_share_of_the_batch_and_
     storm(BATCH * 2)
     shop.fill(BATCH)
 
+    began = shop.rows.one("select now()")
     promotion = promote(gateway, shop)
     assert (promotion.moved, promotion.put_off) == (5, 15)
     assert count(shop, "state = 0 and attempt = 1") == 5
-    put_off = "state = 2 and available_at between now() and now() + interval '16 s'"
+    put_off = f"state = 2 and available_at between '{began}' and now() + interval '16 s'"
     assert count(shop, put_off) == 15
     # spread, so that they do not come back together
     assert count(shop, f"{put_off} and available_at < now() + interval '8 s'") not in {0, 15}
@@ -142,7 +149,8 @@ def test_jobs_of_a_host_that_died_come_back_over_time_the_longer_the_more_there_
     assert len(reclaim_jobs(gateway, 400)) == 400
 
     waits = shop.rows.one(
-        "select array_agg(extract(epoch from available_at - now())::float8 order by available_at) from pgbroker.job"
+        "select array_agg(extract(epoch from available_at - finished_at)::float8 order by available_at)"
+        " from pgbroker.job join pgbroker.execution on job_id = job.id"
     )
     # the first back-off alone is a second at most
     assert 3 < waits[-1] <= 5

@@ -1,5 +1,6 @@
 """Two connections at one edge: nothing is lost, nothing is done twice, and nobody waits for whom they must not."""
 
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -14,6 +15,10 @@ from django_pgbroker.store.workflows.settle import settle_endings, settle_ending
 from tests.maintenance.waiting import wait_until
 from tests.store.jobs import completed
 from tests.store.workflow_scene import Workflow
+
+UNDER_WAY = (
+    "select exists (select from pgbroker.job where state in (0, 1)) or exists (select from pgbroker.parent_ending)"
+)
 
 
 @pytest.fixture
@@ -277,11 +282,13 @@ def test_acknowledges_and_settlers_in_a_crowd_never_deadlock_and_leave_nobody_bl
         for number in range(60)
     ]
 
+    deadline = time.monotonic() + 60
+
     def run(rival):
-        idle = 0
-        while idle < 20:
+        # a job becomes pending, or a notice is left, in the transaction that ends what was before
+        while rival.connection.execute(UNDER_WAY).fetchone()[0]:
+            assert time.monotonic() < deadline, "the work does not end"
             claims = flow.claim(rival, 5)
-            idle = 0 if claims else idle + 1
             if not claims:
                 settle(rival)
                 continue

@@ -48,20 +48,21 @@ def test_many_dead_letters_are_redriven_while_workers_run_them(declare, start, r
 
 
 def test_it_keeps_its_pace_and_ends_where_it_is_cancelled(start, rows):
-    add_dead_letters(rows, 500, queue=MAIL)
+    add_dead_letters(rows, 5_000, queue=MAIL)
     bulk = JobHandle(redrive_jobs(JobFilter(queue=MAIL), per_second=100, actor="ada").background_job_id)
     began = time.monotonic()
     start(concurrency=1)
     wait_until(lambda: Job.objects.filter(queue__name=MAIL).count() >= 200, "some are redriven", seconds=20)
     assert time.monotonic() - began >= 1, "200 at 100 a second, of which the first hundred come at once"
-    assert JobProgress.objects.get(job_id=bulk.id).total == 500
+    wait_until(JobProgress.objects.filter(job_id=bulk.id).exists, "its progress is written, once a second")
+    assert JobProgress.objects.get(job_id=bulk.id).total == 5_000
 
     cancel_job(bulk.id, actor="grace", reason="too many")
     wait_until(lambda: bulk.status() is JobState.CANCELLED, "it has stopped")
     redriven = Job.objects.filter(queue__name=MAIL).count()
-    assert 200 <= redriven < 500
+    assert 200 <= redriven < 5_000
     assert audited(bulk.id) == redriven
-    assert ArchivedJob.objects.filter(state=JobState.DEAD).count() == 500 - redriven
+    assert ArchivedJob.objects.filter(state=JobState.DEAD).count() == 5_000 - redriven
 
 
 @pytest.mark.parametrize("chosen", [JobFilter(queue=MAIL), JobFilter(fingerprint=42)], ids=["a queue", "an error"])

@@ -152,7 +152,8 @@ def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push
     worker.join()
 
     assert second.status() is JobState.CANCELLED
-    assert calls[1:] == [[(first.id, 1), (third.id, 1)]]
+    # in one call or in two: their verdicts may go with different turns
+    assert sorted(each for call in calls[1:] for each in call) == [(first.id, 1), (third.id, 1)]
     assert [first.status(), third.status()] == [JobState.COMPLETED] * 2
     reasons = Execution.objects.filter(outcome=Outcome.INTERRUPTED).values_list("reason", flat=True)
     assert set(reasons) == {"its chunk was stopped for another job: cancelled while it ran"}

@@ -7,8 +7,8 @@ import pytest
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.store.acknowledge import acknowledge_jobs
+from django_pgbroker.worker import group_endings
 from django_pgbroker.worker.group_endings import GroupEndings
-from tests.maintenance.waiting import wait_until
 from tests.store.jobs import completed, verdict
 from tests.store.workflow_scene import Workflow
 
@@ -16,6 +16,22 @@ from tests.store.workflow_scene import Workflow
 @pytest.fixture
 def flow(rows) -> Workflow:
     return Workflow(rows)
+
+
+class Clock:
+    """Stands still until it is moved."""
+
+    now = 100.0
+
+    def monotonic(self) -> float:
+        return self.now
+
+
+@pytest.fixture
+def clock(monkeypatch) -> Clock:
+    clock = Clock()
+    monkeypatch.setattr(group_endings, "time", clock)
+    return clock
 
 
 def end(flow, gateway, state=JobState.COMPLETED):
@@ -41,7 +57,7 @@ def test_a_retry_is_no_ending(gateway, flow):
     assert endings.seconds_left is None
 
 
-def test_an_idle_worker_folds_at_once_and_a_busy_one_keeps_its_pace(gateway, flow):
+def test_an_idle_worker_folds_at_once_and_a_busy_one_keeps_its_pace(gateway, flow, clock):
     group = flow.group()
     for _ in range(3):
         flow.member(group)
@@ -55,12 +71,12 @@ def test_an_idle_worker_folds_at_once_and_a_busy_one_keeps_its_pace(gateway, flo
     assert flow.group_row(group)["completed_count"] == 2
     assert endings.seconds_left is None
     endings.note([end(flow, gateway)])
-    wait_until(lambda: endings.seconds_left == 0.0, "its time has come")
+    clock.now += endings.seconds_left
     endings.settle(gateway, is_idle=False)
     assert flow.group_state(group) is GroupState.COMPLETED
 
 
-def test_a_busy_group_is_tried_again_less_and_less_often_and_then_left_to_the_duty(gateway, rival, flow):
+def test_a_busy_group_is_tried_again_less_and_less_often_and_then_left_to_the_duty(gateway, rival, flow, clock):
     group = flow.group()
     flow.member(group)
     endings = GroupEndings()
@@ -70,7 +86,7 @@ def test_a_busy_group_is_tried_again_less_and_less_often_and_then_left_to_the_du
         rival.connection.execute("select 1 from pgbroker.run_group for share")
         while (left := endings.seconds_left) is not None:
             waits.append(left)
-            wait_until(lambda: endings.seconds_left == 0.0, "its time has come")
+            clock.now += left
             endings.settle(gateway, is_idle=True)
     assert len(waits) == 7
     assert waits[1:] == sorted(waits[1:])

@@ -174,6 +174,9 @@ def test_what_it_has_claimed_ahead_of_the_queue_goes_back_uncounted_and_nothing_
 ):
     # Otherwise a backlog in which nothing moves would be handed back after a second, order or not.
     monkeypatch.setattr("django_pgbroker.worker.stations._STALL_SECONDS", 3600)
+    # All are claimed ahead and kept, however long the first handlers happen to take.
+    monkeypatch.setattr("django_pgbroker.worker.fetcher._PREFETCH_SECONDS", 3600)
+    monkeypatch.setattr("django_pgbroker.worker.fetcher._PATIENCE_SECONDS", 3600)
     ran = []
 
     @declare()

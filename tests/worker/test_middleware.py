@@ -2,6 +2,7 @@
 
 import asyncio
 import logging
+import re
 from zoneinfo import ZoneInfo
 
 import pytest
@@ -269,7 +270,7 @@ def test_the_log_says_when_a_handler_begins_and_ends_with_its_ids(declare, run_u
     begun, ended = [record for record in caplog.records if record.name == "django_pgbroker.jobs.tests.fail"]
     assert (begun.event, ended.event) == ("handler.started", "handler.finished")
     assert begun.fields["job"] == ended.fields["job"] == handle.id
-    assert ended.getMessage().startswith("raised ValueError after 0.0")
+    assert re.match(r"raised ValueError after \d\.\d+ s", ended.getMessage())
     assert 0 <= ended.fields["seconds"] < 5
 
 

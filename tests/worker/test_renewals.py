@@ -202,6 +202,7 @@ def test_a_handler_that_shows_progress_keeps_its_lease_and_one_that_stalls_loses
     ]
     let_go.set()
     wait_until(lambda: lost.status() is JobState.COMPLETED, "the second attempt ran")
+    wait_until(lambda: kept.status().is_finished, "the diligent one has ended too")
     assert kept.result() == "kept"
     assert runs == [1, 2]
     assert outcomes(lost) == [Outcome.LOST, Outcome.COMPLETED]

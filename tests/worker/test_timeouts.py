@@ -78,16 +78,20 @@ def test_an_error_after_the_time_is_kept_with_the_time_out(declare, run_until_em
     assert ArchivedJob.objects.get().error_message == "broken by the stop"
 
 
-def test_a_deadline_ends_a_running_job_too(declare, run_until_empty):
+def test_a_deadline_ends_a_running_job_too(declare, start):
     @declare(max_attempts=1)
     def slow(ctx):
         wait_until(ctx.should_stop, "it is told")
         ctx.raise_if_stopped()
 
-    handle = slow.using(deadline=1).enqueue()
-    run_until_empty()
+    # a job whose deadline passes while its worker starts would never begin
+    first = declare("tests.noop")(lambda: 1).enqueue()
+    start()
+    wait_until(lambda: first.status() is JobState.COMPLETED, "the worker is at work")
+    handle = slow.using(deadline=3).enqueue()
+    wait_until(lambda: handle.status().is_finished, "it is ended")
     assert outcomes(handle) == [Outcome.TIMED_OUT]
-    assert ArchivedJob.objects.get().reason == "its deadline has passed"
+    assert ArchivedJob.objects.get(pk=handle.id).reason == "its deadline has passed"
 
 
 def test_time_that_a_claim_waits_for_a_slot_does_not_count(declare, start, gate):
