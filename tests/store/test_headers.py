@@ -87,7 +87,7 @@ def test_time_is_read_through_the_clock_of_the_broker_alone(each: Statement):
 @pytest.mark.parametrize("each", ALL)
 def test_no_statement_pages_by_offset(each: Statement):
     """``offset 0`` keeps the planner from flattening a lateral look-up; anything else wades."""
-    assert set(re.findall(r"\boffset\s+(\S+)", each.text, re.IGNORECASE)) <= {"0"}
+    assert set(re.findall(r"\boffset\s+([^\s)]+)", each.text, re.IGNORECASE)) <= {"0"}
 
 
 @pytest.mark.parametrize("each", ALL)
