@@ -12,6 +12,7 @@ from django_pgbroker.store.workflows.run_groups import (
     OverdueGroup,
     cancel_waiting_members,
     hold_overdue_groups,
+    require_all_members,
     seal_run_groups,
 )
 
@@ -54,7 +55,8 @@ def _cancel_within(gateway: Gateway, group: OverdueGroup, reason: str, batch: in
     cancelled = 0
     for each in find_nested_groups(gateway, group.id, _MOST_NESTED):
         if each != group.id:
-            seal_run_groups(gateway, [each], reason=reason)
+            seal_run_groups(gateway, [each], reason=f"cancelled by pgbroker: {reason}", is_cancel=True)
+        require_all_members(gateway, [each])
         count, has_more = cancel_waiting_members(gateway, each, reason, batch - cancelled)
         cancelled += count
         if has_more or cancelled >= batch:
@@ -68,6 +70,5 @@ def _seal(gateway: Gateway, group: OverdueGroup) -> Callable[[], None]:
         seal_run_groups(gateway, [group.id], reason=reason)
     else:
         reason = f"cancelled by pgbroker: nobody had sealed it by {group.seal_by:%Y-%m-%d %H:%M:%S %Z}"
-        # it has come to nothing, although it may be empty
-        seal_run_groups(gateway, [group.id], reason=reason, fails_when_empty=True)
+        seal_run_groups(gateway, [group.id], reason=reason, is_cancel=True)
     return partial(telemetry.warning, "group.overdue", reason, run_group=group.name)

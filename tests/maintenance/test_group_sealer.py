@@ -43,7 +43,6 @@ def test_a_group_is_sealed_and_says_by_whom_and_its_members_run_on(gateway):
     assert row.reason == "sealed by pgbroker: nobody had sealed it by 2026-01-02 03:04:05 UTC"
     assert set(Job.objects.values_list("state", flat=True)) == {JobState.PENDING}
     assert list(RunGroupDelta.objects.values_list("run_group_id", "members")) == [(group.id, 0)]
-    assert not row.fails_when_empty
     assert tick(gateway).moved == 0
 
 
@@ -63,12 +62,6 @@ def test_the_members_of_a_cancelled_group_that_wait_are_cancelled_in_batches_and
         (JobState.CANCELLED, "cancelled by pgbroker: run group 'stream' was not sealed by 2026-01-02 03:04:05 UTC")
     }
     assert sum(RunGroupDelta.objects.values_list("cancelled", flat=True)) == 4
-
-
-def test_a_cancelled_group_without_members_fails(gateway):
-    overdue("cancel")
-    tick(gateway)
-    assert RunGroup.objects.get().fails_when_empty
 
 
 def test_a_group_whose_time_has_not_come_or_that_is_sealed_stays_as_it_is(gateway):

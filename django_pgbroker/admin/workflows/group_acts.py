@@ -36,7 +36,10 @@ CANCEL = Act(
     _cancel,
     "Cancel {}",
     condition=lambda group: group.ended_at is None,
-    consequence="It takes no members any more. Those that wait end at once, those that run are asked to.",
+    consequence=(
+        "It takes no members any more. Those that wait end at once, those that run are asked to. "
+        "If it is not sealed yet, it can never be completed."
+    ),
     is_destructive=True,
 )
 

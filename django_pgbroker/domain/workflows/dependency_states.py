@@ -44,7 +44,7 @@ class CompletionPolicy(IntEnum):
     """When a sealed group is completed. It has failed when no member is left and it is not.
 
     ALL: every member completed. ANY: one did. AT_LEAST: so many did. SHARE: so large a part did.
-    ALL_FINISHED: every member ended, however.
+    ALL_FINISHED: every member ended, however. NEVER: it was cancelled before it was sealed, so members may be missing.
     """
 
     ALL = 0
@@ -52,6 +52,7 @@ class CompletionPolicy(IntEnum):
     AT_LEAST = 2
     SHARE = 3
     ALL_FINISHED = 4
+    NEVER = 5
 
     @property
     def label(self) -> str:

@@ -66,4 +66,6 @@ def describe_need(policy: CompletionPolicy, threshold: float | None, members: in
             return f"needs {100 * share:.6g}% ({ceil(round(share * members, 6)):,} of {members:,})"
         case CompletionPolicy.ALL_FINISHED:
             return "needs all to end, however"
+        case CompletionPolicy.NEVER:
+            return "cancelled before it was sealed"
     return "needs all"

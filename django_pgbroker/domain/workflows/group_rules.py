@@ -62,15 +62,15 @@ def decide_group(group: GroupCounts) -> GroupVerdict:
 
 
 def _is_met(group: GroupCounts) -> bool:
-    if group.members == 0:
-        return not group.fails_when_empty
     match group.policy:
+        case CompletionPolicy.NEVER:
+            return False
+        case _ if group.members == 0:
+            return not group.fails_when_empty
         case CompletionPolicy.ALL:
             return group.open <= 0 and group.lost == 0
-        case CompletionPolicy.ANY:
-            return group.completed >= 1
-        case CompletionPolicy.AT_LEAST:
-            return group.completed >= (group.threshold or 0)
+        case CompletionPolicy.ANY | CompletionPolicy.AT_LEAST:
+            return group.completed >= (group.threshold or 1)
         case CompletionPolicy.SHARE:
             # 0.07 * 100 is a little more than 7
             return group.completed >= (group.threshold or 0) * group.members * _NEARLY_ONE

@@ -89,7 +89,7 @@ alter table pgbroker.run_group
     add column culprit_id       bigint,
     add column reason           text,
     add constraint run_group_state_check check (state in (0, 1, 2)),
-    add constraint run_group_policy_check check (completion_policy in (0, 1, 2, 3, 4)),
+    add constraint run_group_policy_check check (completion_policy in (0, 1, 2, 3, 4, 5)),
     set (fillfactor = 50, autovacuum_vacuum_threshold = 200, autovacuum_vacuum_cost_delay = 1);
 create index run_group_parent on pgbroker.run_group (parent_id, id) where parent_id is not null;
 create index run_group_unsealed on pgbroker.run_group (seal_by, id) where sealed_at is null;

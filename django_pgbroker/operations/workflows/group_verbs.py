@@ -8,7 +8,7 @@ from django_pgbroker.domain import verbs
 from django_pgbroker.domain.errors import VerbRefused
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb
-from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.domain.workflows.dependency_states import AtDeadline, GroupState
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.bulk_job import describe_obstacle
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -22,7 +22,7 @@ from django_pgbroker.operations.workflows.group_members import MEMBER_VERBS, cha
 from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_reads import FoundGroup, find_nested_groups
-from django_pgbroker.store.workflows.run_groups import announce_seal, seal_run_groups
+from django_pgbroker.store.workflows.run_groups import announce_seal, require_all_members, seal_run_groups
 
 #: A group whose row somebody holds for longer is left to them.
 _LOCK_TIMEOUT_MILLISECONDS = 3_000
@@ -40,6 +40,9 @@ def cancel_group(
 ) -> VerbReport:
     """Seal a run group and the groups within it, cancel all members that wait, and ask those that run to stop.
 
+    Each of them that is open needs all of its members from then on, whatever its policy was: it fails, unless they are
+    completed after all. One that was not sealed is never completed, for members may be missing.
+
     The members go in batches, each in a transaction of its own unless the caller has one: after an error the batches
     before stay done, and it may be called again.
 
@@ -54,7 +57,7 @@ def cancel_group(
 
     Returns:
         How many members were cancelled or asked to stop, and which were not and why. Where none was open, but a group
-        was sealed by it, ``changed`` is 1 and there are no ids. Of very many: the id of the broker's own job.
+        was changed by it, ``changed`` is 1 and there are no ids. Of very many: the id of the broker's own job.
 
     Raises:
         GroupNotFound: there is no such group.
@@ -66,16 +69,12 @@ def cancel_group(
     verb = verbs.CANCEL_GROUP
     acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
     with wrapping_errors(verb):
-        _announce(gateway, _find_within(gateway, group.id))
-        with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-            within, sealed = _seal_all(gateway, group.id)
-            if sealed:
-                _write_audit(gateway, verb, group, acting, {"sealed": sealed})
+        within, is_changed = _cancel_groups(gateway, group, acting)
         change = JobChange(verb, {}, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[verb.name])
         report = _change(change, group, within, in_background)
-        if not sealed:
+        if not is_changed:
             _note_members(change, group, report)
-    if sealed and not _is_something(report):
+    if is_changed and not _is_something(report):
         return VerbReport(verb.name, changed=1)
     return _refuse_nothing(report, f"the run group {group.name!r} is sealed and has no member that waits or runs")
 
@@ -137,7 +136,7 @@ def seal_group(
     verb = verbs.SEAL_GROUP
     acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
     with wrapping_errors(verb):
-        _announce(gateway, [group.id])
+        _announce(gateway, [group.id], AtDeadline.SEAL)
         with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
             if not seal_run_groups(gateway, [group.id]):
                 return False
@@ -157,20 +156,32 @@ def _begin(  # noqa: PLR0917
     return acting, gateway, group
 
 
-def _announce(gateway: CallerGateway, ids: list[int]) -> None:
+def _announce(gateway: CallerGateway, ids: list[int], at_deadline: AtDeadline) -> list[int]:
     """Let nobody add members any more, so that the seal waits only for those who are about to."""
-    if not gateway.is_in_transaction:
-        announce_seal(gateway, ids)
+    return [] if gateway.is_in_transaction else announce_seal(gateway, ids, at_deadline)
 
 
-def _seal_all(gateway: CallerGateway, group_id: int) -> tuple[list[int], list[int]]:
+def _cancel_groups(gateway: CallerGateway, group: FoundGroup, acting: Actor) -> tuple[list[int], bool]:
+    """What a cancel does to the groups themselves; answers all of them, and whether any was changed."""
+    announced = _announce(gateway, _find_within(gateway, group.id), AtDeadline.CANCEL)
+    reason = ": ".join(filter(None, (f"cancelled by {acting.name}", acting.reason)))
+    with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+        within, sealed = _seal_all(gateway, group.id, reason)
+        # the duty may have been quicker to seal those that were announced
+        changes = {"sealed": sorted({*announced, *sealed}), "need_all": require_all_members(gateway, within)}
+        if after := {change: ids for change, ids in changes.items() if ids}:
+            _write_audit(gateway, verbs.CANCEL_GROUP, group, acting, after)
+    return within, bool(after)
+
+
+def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[int], list[int]]:
     """Seal a group and all within it; answers all of them, and those that were not sealed before.
 
     From the outside in: a group that is being added within one is seen once that one is sealed.
     """
     within, sealed = [group_id], list[int]()
     while True:
-        sealed += seal_run_groups(gateway, within)
+        sealed += seal_run_groups(gateway, within, reason=reason, is_cancel=True)
         found = _find_within(gateway, group_id)
         if set(found) <= set(within):
             return within, sealed

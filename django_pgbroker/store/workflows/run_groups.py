@@ -81,13 +81,16 @@ def create_run_group(gateway: CallerGateway, spec: GroupSpec) -> int | None:
     return int(rows[0][0]) if rows else None
 
 
-def announce_seal(gateway: CallerGateway, ids: Iterable[int]) -> None:
-    """Have some groups take no more members from the commit of this on; they are to be sealed next.
+def announce_seal(gateway: CallerGateway, ids: Iterable[int], at_deadline: AtDeadline = AtDeadline.SEAL) -> list[int]:
+    """Have some groups take no more members from the commit of this on; answers those that are to be sealed next.
+
+    A duty does ``at_deadline`` to them where the caller does not get that far.
 
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    gateway.fetch("announce_seal", {"ids": array_of_integers(ids)})
+    params: Params = {"ids": array_of_integers(ids), "at_deadline": int(at_deadline)}
+    return [int(each) for (each,) in gateway.fetch("announce_seal", params)]
 
 
 def seal_run_groups(
@@ -95,7 +98,7 @@ def seal_run_groups(
     ids: Iterable[int],
     *,
     reason: str | None = None,
-    fails_when_empty: bool | None = None,
+    is_cancel: bool = False,
 ) -> list[int]:
     """Take no more members into some groups; answers those that were not sealed before.
 
@@ -105,13 +108,22 @@ def seal_run_groups(
         gateway: in a transaction, or not.
         ids: of the groups.
         reason: why, where it is not its producer who seals them.
-        fails_when_empty: changes what the groups say of that; ``None`` leaves it.
+        is_cancel: they are cut short, and shall never be completed.
 
     Raises:
         django.db.DatabaseError, psycopg.Error: as the server answered.
     """
-    params: Params = {"ids": array_of_integers(ids), "reason": reason, "fails_when_empty": fails_when_empty}
+    params: Params = {"ids": array_of_integers(ids), "reason": reason, "is_cancel": is_cancel}
     return [int(each) for (each,) in gateway.fetch("seal_run_groups", params)]
+
+
+def require_all_members(gateway: CallerGateway | Gateway, ids: Iterable[int]) -> list[int]:
+    """Have open groups need all of their members, before these are cancelled; answers those that needed less.
+
+    Raises:
+        django.db.DatabaseError, psycopg.Error: as the server answered.
+    """
+    return sorted(int(each) for (each,) in gateway.fetch("require_all_members", {"ids": array_of_integers(ids)}))
 
 
 def find_run_group(

@@ -1,13 +1,13 @@
 -- purpose: have run groups take no more members from now on, before whoever seals them waits for those that are being added:
 --          a seal that only waited would be passed by ever new ones
--- params:  ids bigint[]
--- returns: nothing of interest
+-- params:  ids bigint[], at_deadline smallint
+-- returns: id
 -- moves:
 -- locks:   the groups' rows by id, waiting for a fold or a seal, and for nobody who adds
 -- index:   run_group_pkey
--- Should the seal not come, the duty does it at once.
+-- Should the seal not come, the duty seals or cancels at once.
 update pgbroker.run_group
-set seal_by = pgbroker.clock(), at_deadline = 1
+set seal_by = pgbroker.clock(), at_deadline = %(at_deadline)s::smallint
 where id = any (array(
     select id
     from pgbroker.run_group

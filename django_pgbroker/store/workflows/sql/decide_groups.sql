@@ -38,5 +38,9 @@ set state = (%(states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])],
         when (%(ended)s::boolean[])[width_bucket(id, %(ids)s::bigint[])] then coalesce(ended_at, pgbroker.clock())
     end,
     culprit_id = (%(culprits)s::bigint[])[width_bucket(id, %(ids)s::bigint[])],
-    reason = (%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])]
+    reason = case
+        -- who cancelled it says more than its counters; who sealed it is kept until it fails
+        when completion_policy = 5 then reason
+        else coalesce((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])], case when state <> 2 then reason end)
+    end
 where id = any (%(ids)s::bigint[])

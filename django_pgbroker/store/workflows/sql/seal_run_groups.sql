@@ -1,5 +1,5 @@
 -- purpose: close run groups for new members, and have them judged by what they hold
--- params:  ids bigint[]; reason text (null: as it is); fails_when_empty boolean (null: as it is)
+-- params:  ids bigint[]; reason text (null: as it is); is_cancel boolean
 -- returns: id; no row for one that is sealed already
 -- moves:
 -- locks:   the groups' rows by id, waiting for transactions that add members
@@ -17,7 +17,7 @@ sealed as (
     update pgbroker.run_group
     set sealed_at = pgbroker.clock(),
         reason = coalesce(%(reason)s::text, reason),
-        fails_when_empty = coalesce(%(fails_when_empty)s::boolean, fails_when_empty)
+        completion_policy = case when %(is_cancel)s::boolean then 5 else completion_policy end
     where id = any (array(select id from target))
     returning id
 ),

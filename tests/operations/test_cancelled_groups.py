@@ -1,0 +1,121 @@
+"""A cancel never makes a run group pass for completed, whatever its policy and however far it had come."""
+
+import pytest
+
+from django_pgbroker import (
+    BrokerDatabaseError,
+    at_least,
+    cancel_group,
+    enqueue,
+    open_group,
+    redrive_group,
+    run_group,
+    share,
+)
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.models import ArchivedJob, AuditEntry, RunGroup
+from django_pgbroker.operations.workflows import group_verbs
+from tests.fixtures.schedules import JOB
+from tests.maintenance.test_group_sealer import make_overdue, tick
+from tests.operations.test_nested_redrive import come_to_rest
+from tests.operations.ties import finish
+
+pytestmark = pytest.mark.usefixtures("schedules")
+
+
+@pytest.fixture(params=["operator", "deadline"])
+def cancel(request, gateway):
+    def cancel(group):
+        if request.param == "operator":
+            cancel_group(group.id, actor="ada", reason="wrong data")
+        else:
+            make_overdue(group)
+            tick(gateway)
+        come_to_rest(gateway)
+
+    return cancel
+
+
+@pytest.mark.parametrize(
+    ("completion", "completed"),
+    [("all", 0), ("all", 2), ("any", 1), ("all_finished", 1), (at_least(1), 1), (share(0.5), 1)],
+)
+def test_an_unsealed_group_fails_although_all_its_members_so_far_are_completed(cancel, completion, completed):
+    group = open_group("payouts", completion=completion)
+    for _ in range(completed):
+        finish(group.enqueue(JOB, {}))
+    receipt = enqueue(JOB, {}, depends_on=group)
+
+    cancel(group)
+
+    assert (group.status(), receipt.status()) == (GroupState.FAILED, JobState.CANCELLED)
+    assert "(payouts) has failed: cancelled by " in ArchivedJob.objects.get(pk=receipt.id).reason
+
+
+def test_the_groups_within_it_fail_too_but_for_those_that_were_completed(cancel, gateway):
+    outer = open_group("payouts")
+    unsealed, lenient, done = (open_group(name, parent=outer, completion="all_finished") for name in "abc")
+    lenient.enqueue(JOB, {})
+    lenient.seal()
+    finish(done.enqueue(JOB, {}), JobState.DEAD)
+    done.seal()
+    come_to_rest(gateway)
+
+    cancel(outer)
+
+    assert [each.status() for each in (outer, unsealed, lenient)] == [GroupState.FAILED] * 3
+    assert done.status() is GroupState.COMPLETED
+
+
+def test_a_redrive_runs_the_members_of_an_unsealed_group_but_cannot_make_up_for_those_never_added(cancel, gateway):
+    group = open_group("payouts")
+    member = group.enqueue(JOB, {})
+    cancel(group)
+
+    redrive_group("payouts", actor="ada")
+    come_to_rest(gateway)
+    finish(member)
+    come_to_rest(gateway)
+
+    assert group.status() is GroupState.FAILED
+    assert RunGroup.objects.get().reason.startswith("cancelled by ")
+
+
+def test_a_sealed_group_that_takes_any_ending_fails_and_is_completed_after_a_redrive(gateway):
+    with run_group("payouts", completion="all_finished") as group:
+        member = group.enqueue(JOB, {})
+
+    cancel_group("payouts", actor="ada")
+    come_to_rest(gateway)
+    assert group.status() is GroupState.FAILED
+    assert AuditEntry.objects.get(action="run_group.cancel").after == {"need_all": [group.id]}
+
+    redrive_group("payouts", actor="ada")
+    finish(member)
+    come_to_rest(gateway)
+    assert group.status() is GroupState.COMPLETED
+
+
+def test_a_cancel_that_does_not_get_to_the_seal_is_finished_by_the_duty_as_a_cancel(gateway, rival, monkeypatch):
+    monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    group = open_group("payouts", at_deadline="seal")
+    with rival.transaction():
+        rival.connection.execute("select from pgbroker.run_group for key share")
+        with pytest.raises(BrokerDatabaseError):
+            cancel_group("payouts", actor="ada")
+
+    tick(gateway)
+    come_to_rest(gateway)
+
+    assert group.status() is GroupState.FAILED
+
+
+def test_a_group_that_its_deadline_has_sealed_still_says_so_when_it_is_completed(gateway):
+    group = open_group("payouts", at_deadline="seal")
+    make_overdue(group)
+    tick(gateway)
+    come_to_rest(gateway)
+
+    assert group.status() is GroupState.COMPLETED
+    assert RunGroup.objects.get().reason.startswith("sealed by pgbroker")
