@@ -1,6 +1,9 @@
 """Count what ended in run groups where no worker does: members that expired, were cancelled, or whose worker died."""
 
+from functools import partial
+
 from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.runtime.waiting_log import tell_held
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.group_fold import find_uncounted_groups, fold_groups
 from django_pgbroker.store.workflows.settle import settle_through
@@ -32,4 +35,5 @@ class GroupFolder(Duty):
             folded.deltas,
             has_more=bool(len(ids) >= batch or folded.unfinished or settled.group_ids),
             woken_queues=settled.woken_queues,
+            reports=(partial(tell_held, settled.holds),),
         )

@@ -164,6 +164,12 @@ def find_busiest_queue(gateway: Gateway) -> tuple[int, str] | None:
     return (int(rows[0][0]), str(rows[0][1])) if rows else None
 
 
+def find_held_dependants(gateway: Gateway, batch: int) -> tuple[dict[int, str], bool]:
+    """Why the first jobs are held, by their ids, and whether there may be more than ``batch`` steps have found."""
+    rows = gateway.fetch("find_held_dependants", {"batch": batch})
+    return {job_id: reason for job_id, reason, is_live in rows if is_live}, len(rows) >= batch
+
+
 def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNode]:
     """The nodes that read tables in the plan of a claim; nothing is claimed.
 

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shlex
 from io import StringIO
 from typing import Any, NamedTuple
 
@@ -56,6 +57,15 @@ def run(command: str, *arguments: str, terminal: bool = False) -> Ran:
     except CommandError as refusal:
         return Ran(refusal.returncode, out.getvalue(), error.getvalue() + str(refusal))
     return Ran(0, out.getvalue(), error.getvalue())
+
+
+def follow(advice: str) -> None:
+    """Run every command that the advice names, as it stands there; none may be refused."""
+    lines = re.findall(r"manage\.py (.+?)(?:[.;](?: |$)|$)", advice, re.MULTILINE)
+    assert lines, advice
+    for line in lines:
+        ran = run(*shlex.split(line))
+        assert ran.status == 0, ran
 
 
 def make_user(username: str, *codenames: str) -> Any:

@@ -57,6 +57,11 @@ class Change(NamedTuple):
     cancels: bool = False
     revives: bool = False
 
+    @property
+    def holds(self) -> bool:
+        """Whether its job waits for a person from now on."""
+        return self.failed and self.edge.on_failure is OnFailure.HOLD
+
 
 def describe_job(job_id: int, state: int | None, job_type: str | None, culprit_id: int | None) -> Parent:
     """A job as what an edge waits for; without a state it exists nowhere."""

@@ -91,6 +91,7 @@ drop table pgbroker.signal;
 drop table pgbroker.parent_ending;
 
 delete from pgbroker.job_dependency where signal is not null or wanted is not null or depends_on_job_id > job_id;
+drop index pgbroker.job_dependency_held;
 drop index pgbroker.job_dependency_deadline;
 drop index pgbroker.job_dependency_wanted;
 drop index pgbroker.job_dependency_signal;

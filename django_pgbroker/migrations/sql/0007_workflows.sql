@@ -46,6 +46,8 @@ create index job_dependency_wanted on pgbroker.job_dependency (id)
     where wanted is not null and not satisfied and failed_at is null;
 create index job_dependency_deadline on pgbroker.job_dependency (deadline_at, id)
     where deadline_at is not null and not satisfied and failed_at is null;
+create index job_dependency_held on pgbroker.job_dependency (job_id, id)
+    where on_failure = 2 and not satisfied and failed_at is not null;
 
 -- What ended and has dependants still to be told. Written by whatever ends a job or a group, read by a duty.
 create table pgbroker.parent_ending (

@@ -16,6 +16,7 @@ from django_pgbroker.operations.doctor import (
     sessions,
     silent_schedules,
     tables,
+    waiting,
     workers,
 )
 from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject
@@ -34,6 +35,7 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "duties": workers.examine_duties,
     "unknown_types": workers.examine_unknown_types,
     "untaken_types": workers.examine_untaken_types,
+    "held_jobs": waiting.examine_held_jobs,
     "schedules": schedules.examine_schedules,
     "failing_schedules": schedules.examine_failing_schedules,
     "silent_schedules": silent_schedules.examine_silent_schedules,

@@ -31,6 +31,7 @@ EXPECTED_INDEXES = {
         "job_dependency_child",
         "job_dependency_deadline",
         "job_dependency_group",
+        "job_dependency_held",
         "job_dependency_parent",
         "job_dependency_signal",
         "job_dependency_wanted",

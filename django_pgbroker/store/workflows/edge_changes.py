@@ -15,7 +15,8 @@ from django_pgbroker.store.workflows.revive import recount_unmet
 class Changed(NamedTuple):
     """What was done: ``busy`` are ids of edges that others hold, or whose jobs they hold.
 
-    ``job_ids``: of jobs that were cancelled or revived, whose own dependants are to be told.
+    ``job_ids``: of jobs that were cancelled or revived, whose own dependants are to be told. ``holds``: the changes
+    that leave their jobs waiting for a person.
     """
 
     edges: int = 0
@@ -23,6 +24,7 @@ class Changed(NamedTuple):
     woken_queues: frozenset[str] = frozenset()
     group_ids: frozenset[int] = frozenset()
     job_ids: frozenset[int] = frozenset()
+    holds: tuple[Change, ...] = ()
 
 
 def apply_changes(gateway: Gateway | CallerGateway, changes: Sequence[Change]) -> Changed:
@@ -48,7 +50,12 @@ def apply_changes(gateway: Gateway | CallerGateway, changes: Sequence[Change]) -
     groups = _cancel(gateway, [change for change in marked if change.cancels])
     revived, revived_groups, revived_queues = _revive(gateway, {c.edge.child_id for c in marked if c.revives})
     return Changed(
-        len(marked), busy, woken | revived_queues, groups | revived_groups, job_ids=frozenset(cancelled | revived)
+        len(marked),
+        busy,
+        woken | revived_queues,
+        groups | revived_groups,
+        job_ids=frozenset(cancelled | revived),
+        holds=tuple(change for change in marked if change.holds),
     )
 
 

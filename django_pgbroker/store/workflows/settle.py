@@ -31,7 +31,7 @@ class Settled(NamedTuple):
     ``told``: endings of which everybody knows now. ``edges``: that have changed. ``woken_queues`` have new pending
     jobs; members of ``group_ids`` were cancelled or came back. ``has_more``: there is more to do at once. ``reached``:
     the last notice that was looked at. ``job_ids`` were cancelled or came back: their own dependants are next.
-    ``is_stuck``: nothing of a full batch could be settled.
+    ``is_stuck``: nothing of a full batch could be settled. ``holds``: for ``tell_held``, after the commit.
     """
 
     told: int = 0
@@ -42,6 +42,7 @@ class Settled(NamedTuple):
     reached: int = 0
     job_ids: frozenset[int] = frozenset()
     is_stuck: bool = False
+    holds: tuple[Change, ...] = ()
 
 
 class _Notice(NamedTuple):
@@ -115,6 +116,7 @@ def settle_late_edges(gateway: Gateway, batch: int) -> Settled:
         edges=changed.edges,
         woken_queues=changed.woken_queues,
         group_ids=changed.group_ids,
+        holds=changed.holds,
         has_more=len(rows) >= batch and changed.edges + closed > 0,
     )
 
@@ -160,6 +162,7 @@ def _settle(gateway: Gateway | CallerGateway, notices: Sequence[_Notice], batch:
         edges=changed.edges,
         woken_queues=changed.woken_queues,
         group_ids=changed.group_ids,
+        holds=changed.holds,
         has_more=has_moved and bool(told_to or len(notices) >= batch or changed.job_ids),
         is_stuck=len(notices) >= batch and not has_moved,
         reached=notices[-1].id,
@@ -279,4 +282,5 @@ def join(settled: Collection[Settled]) -> Settled:
         max((each.reached for each in settled), default=0),
         frozenset().union(*(each.job_ids for each in settled)),
         any(each.is_stuck for each in settled),
+        tuple(change for each in settled for change in each.holds),
     )

@@ -1,0 +1,19 @@
+"""Say in the log that jobs wait for a person from now on. For workers and duties."""
+
+from collections.abc import Sequence
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.workflows.edge_fates import Change
+
+
+def tell_held(holds: Sequence[Change]) -> None:
+    """One line for all jobs that a committed transaction has held, which names the first; none for none."""
+    if not holds:
+        return
+    job_id, reason = holds[0].edge.child_id, holds[0].reason
+    telemetry.warning(
+        "job.held",
+        f"{reason}; what waits for it is held until somebody decides: manage.py pgbroker_jobs show {job_id}",
+        job=job_id,
+        jobs=len({change.edge.child_id for change in holds}),
+    )

@@ -1,0 +1,31 @@
+-- purpose: find the first jobs that a failed dependency holds until somebody decides
+-- params:  batch bigint
+-- returns: job_id, reason, is_live (false: it was held, and has ended since)
+-- moves:
+-- locks:   none
+-- index:   job_blocked, job_dependency_held
+-- Edges outlive their jobs. So it leaps from the next blocked job to the next held edge and back: a run of jobs that only
+-- wait, or of edges whose jobs were cancelled, is one step.
+with recursive step (job_id, reason) as (
+    select 0::bigint, null::text
+    union all
+    select edge.job_id, edge.reason
+    from step
+    cross join lateral (
+        select job_id, reason
+        from pgbroker.job_dependency
+        where on_failure = 2
+          and not satisfied
+          and failed_at is not null
+          and job_id >= (select id from pgbroker.job where state = 3 and job.id > step.job_id order by id limit 1)
+        order by job_id, id
+        limit 1
+    ) as edge
+)
+select job_id, reason, exists (
+    select from pgbroker.job where job.id = step.job_id
+    offset 0
+)
+from step
+where job_id > 0
+limit %(batch)s::bigint

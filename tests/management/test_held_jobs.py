@@ -1,0 +1,122 @@
+"""Jobs that a failed dependency holds wait for a person, who is told: by the log and by the doctor."""
+
+import pytest
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import OnFailure
+from django_pgbroker.maintenance.group_folder import GroupFolder
+from django_pgbroker.maintenance.settler import Settler
+from django_pgbroker.operations.doctor.examination import EXAMINATIONS
+from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.worker.group_endings import GroupEndings
+from tests.management.commands import follow
+from tests.store.workflow_scene import Workflow
+
+
+@pytest.fixture
+def flow(rows):
+    return Workflow(rows)
+
+
+@pytest.fixture
+def look(rows):
+    return lambda **options: EXAMINATIONS["held_jobs"](Subject("default", rows.gateway), **options)
+
+
+@pytest.fixture
+def tick(rows, caplog):
+    """Run a duty once, and answer what it logs, which is nothing before its commit."""
+
+    def run(duty):
+        caplog.clear()
+        with rows.gateway.transaction():
+            swept = duty.tick(rows.gateway, 100)
+        assert not caplog.records
+        for report in swept.reports:
+            report()
+        return caplog.records
+
+    return run
+
+
+def hold(flow, count):
+    """So many jobs, each with two parents that have just died."""
+    parents = flow.job(), flow.job()
+    held = [flow.child(*parents, on_failure=OnFailure.HOLD) for _ in range(count)]
+    for parent in parents:
+        flow.kill(parent)
+    return held
+
+
+def test_jobs_that_are_held_together_are_one_warning_once(flow, tick):
+    held = hold(flow, 20)
+
+    [line] = tick(Settler())
+
+    assert (line.levelname, line.event, line.fields) == ("WARNING", "job.held", {"job": held[0], "jobs": 20})
+    assert "(shop.send_receipt) is dead" in line.getMessage()
+    assert not tick(Settler())
+
+
+def test_what_is_cancelled_or_released_is_not_called_held(flow, tick, look):
+    one, other = flow.job(), flow.job()
+    flow.child(one, on_failure=OnFailure.RELEASE)
+    flow.edge(flow.child(one), job=other, on_failure=OnFailure.HOLD)
+    flow.child(flow.job(), on_failure=OnFailure.HOLD)
+    flow.kill(one)
+    flow.kill(other)
+    assert not tick(Settler())
+    assert look().level is Level.OK
+
+
+def test_a_missed_deadline_that_holds_is_told(flow, tick, look):
+    flow.edge(flow.job(), signal="paid", deadline_in=-1, on_failure=OnFailure.HOLD)
+    [line] = tick(Settler())
+    assert "no signal 'paid' by its deadline" in line.getMessage()
+    assert "no signal 'paid' by its deadline" in look().summary
+
+
+def test_a_failed_group_that_holds_is_told(flow, tick):
+    group, held = flow.group(), flow.job()
+    flow.edge(held, group=group, on_failure=OnFailure.HOLD)
+    flow.kill(flow.member(group))
+    assert [line.fields for line in tick(GroupFolder())] == [{"job": held, "jobs": 1}]
+
+
+def test_a_worker_tells_of_what_it_holds(flow, rows, caplog):
+    parent = flow.job()
+    held = flow.child(parent, on_failure=OnFailure.HOLD)
+    endings = GroupEndings()
+    endings.note([], [flow.kill(parent)])
+    endings.settle(rows.gateway, is_idle=True)
+    assert [line.fields for line in caplog.records] == [{"job": held, "jobs": 1}]
+
+
+def test_the_doctor_warns_until_its_remedy_is_followed(flow, tick, look):
+    [held] = hold(flow, 1)
+    tick(Settler())
+
+    found = look()
+    assert (found.level, found.figures) == (Level.WARNING, {"held": 1, "jobs": [held], "has_more": False})
+
+    follow(found.remedy)
+    assert flow.state(held) is JobState.PENDING
+    assert look().level is Level.OK
+
+
+def test_the_doctor_counts_up_to_a_bound_and_leaps_over_held_jobs_that_have_ended(flow, tick, look):
+    held = hold(flow, 10)
+    tick(Settler())
+    assert "3 or more" in look(most=3).summary
+    for job in held[:-1]:
+        flow.end(job, JobState.CANCELLED)
+    assert look(most=3).figures == {"held": 1, "jobs": held[-1:], "has_more": False}
+
+
+def test_the_doctor_does_not_call_well_what_it_has_not_seen_to_the_end(flow, tick, look):
+    flow.child(flow.job())
+    ended, held = hold(flow, 2)
+    tick(Settler())
+    flow.end(ended, JobState.CANCELLED)
+    assert look(most=1).level is Level.UNSEEN
+    assert look().figures["jobs"] == [held]
