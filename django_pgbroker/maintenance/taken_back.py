@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from django.dispatch import Signal
 
@@ -11,6 +11,7 @@ from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.signal_sender import HookCall, Sending, send_later
+from django_pgbroker.runtime.waiting_log import tell_quarantined
 from django_pgbroker.signals import job_dead, job_failed, job_lost, job_retried
 
 
@@ -29,12 +30,14 @@ class TakenBack(NamedTuple):
 
 
 def report_taken_back(job: TakenBack) -> list[Callable[[], None]]:
-    """What to do once the transaction of the duty is over: log a dead letter, send signals, call hooks."""
+    """What to do once the transaction of the duty is over: log a dead or parked job, send signals, call hooks."""
     reports: list[Callable[[], None]] = [partial(_tell, job)]
+    fields: dict[str, Any] = {"job": job.job_id, "job_type": job.job_type, "queue": job.queue, "attempt": job.attempt}
     if job.next_state is JobState.DEAD:
         message = f"{job.reason}; it is a dead letter"
-        fields = {"job": job.job_id, "job_type": job.job_type, "queue": job.queue, "attempt": job.attempt}
         reports.append(partial(telemetry.error, "job.dead", message, worker=job.worker_id, **fields))
+    elif job.next_state is JobState.PARKED:
+        reports.append(partial(tell_quarantined, job.reason, worker=job.worker_id, **fields))
     return reports
 
 

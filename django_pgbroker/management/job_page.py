@@ -1,12 +1,14 @@
 """Everything about one job, as text or as JSON. Printed by ``pgbroker_jobs show``."""
 
 import json
+from shlex import quote
 from typing import Any
 
 from django.core.management.base import OutputWrapper
 
 from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.states import Outcome
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
 from django_pgbroker.management.audit_rows import AUDIT_HEAD, audit_row, encode_entry
 from django_pgbroker.management.dependency_rows import describe_waiting, encode_dependencies, write_dependencies
 from django_pgbroker.management.job_rows import describe_error, describe_state, encode_job
@@ -33,6 +35,7 @@ def encode_detail(detail: JobDetail) -> dict[str, Any]:
         "deaths": job.deaths,
         "interruptions": job.interruptions,
         "unmet_dependencies": job.unmet if is_live else None,
+        "parked_by": [{"name": name, "next_step": step} for name, step in _list_bars(detail)],
         "run_group_id": job.run_group_id,
         "arguments": getattr(carrier, "arguments", None),
         "version": getattr(carrier, "version", None),
@@ -78,6 +81,7 @@ def _list_facts(detail: JobDetail) -> list[tuple[str, str]]:
     facts = [
         ("job", str(job.pk)),
         ("state", describe_state(job)),
+        *(("parked by", f"{name}; next: {step}") for name, step in _list_bars(detail)),
         ("type", job.job_type.name),
         ("queue", job.queue.name),
         ("tenant", job.tenant.name),
@@ -94,6 +98,19 @@ def _list_facts(detail: JobDetail) -> list[tuple[str, str]]:
         ("progress", _describe_progress(detail.progress) if detail.progress else ""),
     ]
     return [(name, text) for name, text in facts if text]
+
+
+def _list_bars(detail: JobDetail) -> list[tuple[str, str]]:
+    """The breakers and quarantines that keep a parked job, each with the command that helps it on."""
+    if detail.state is not JobState.PARKED:
+        return []
+    job, job_type = detail.job, detail.job.job_type
+    bars = [(f"breaker {name}", f"pgbroker_breakers show {quote(name)}") for name in detail.breakers]
+    if job_type.quarantined_at is not None:
+        bars.append((f"job type {job_type.name}", f"pgbroker_types release {quote(job_type.name)}"))
+    if job.parked_reason == ParkedReason.QUARANTINE and job.parked_on not in (None, -job_type.pk):
+        bars.append((f"error {write_fingerprint(-job.parked_on)}", f"pgbroker_jobs release {job.pk}"))
+    return [(name, f"manage.py {command}") for name, command in bars]
 
 
 def _retry_facts(detail: JobDetail) -> list[tuple[str, str]]:

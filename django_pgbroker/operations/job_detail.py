@@ -7,8 +7,9 @@ from typing import Any
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import JobNotFound
+from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, JobProgress, JobStep
+from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobPayload, JobProgress, JobStep
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.workflows.dependency_overview import JobDependencies, read_dependencies
@@ -30,6 +31,7 @@ class JobDetail:
         steps: of a live job or a dead letter, in the order in which they ended; the one without a name is the cursor.
         acts: entries of the audit log, newest first.
         dependencies: what it waits for and what waits for it.
+        breakers: names of those that hold it back, if it is parked.
     """
 
     job: Any
@@ -40,6 +42,7 @@ class JobDetail:
     steps: tuple[Any, ...]
     acts: tuple[Any, ...]
     dependencies: JobDependencies
+    breakers: tuple[str, ...]
 
     @property
     def state(self) -> JobState:
@@ -68,6 +71,7 @@ def read_job(job_id: int, *, using: str | None = None) -> JobDetail:
         steps=tuple(steps[:SHOWN_ROWS]),
         acts=read_audit(AuditQuery(job_id=job_id), limit=SHOWN_ROWS, using=database).rows,
         dependencies=read_dependencies(job_id, database),
+        breakers=_name_breakers(job, database) if job.state == JobState.PARKED else (),
     )
 
 
@@ -79,6 +83,11 @@ def _find_job(job_id: int, database: str) -> Any:
         if (job := rows.select_related(*names).annotate(read_at=Clock()).first()) is not None:
             return job
     raise JobNotFound(f"there is no job {job_id} in database {database!r}: never committed, or its history is pruned")
+
+
+def _name_breakers(job: Any, database: str) -> tuple[str, ...]:
+    tripped = Breaker.objects.using(database).exclude(state=BreakerState.CLOSED)
+    return tuple(each.name for each in tripped if job.job_type_id in each.job_type_ids or each.queue_id == job.queue_id)
 
 
 def _read_progress(job_id: int, database: str) -> dict[str, Any] | None:

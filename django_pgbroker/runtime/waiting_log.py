@@ -1,6 +1,7 @@
 """Say in the log that jobs wait for a person from now on. For workers and duties."""
 
 from collections.abc import Sequence
+from typing import Any
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.workflows.edge_fates import Change
@@ -17,3 +18,9 @@ def tell_held(holds: Sequence[Change]) -> None:
         job=job_id,
         jobs=len({change.edge.child_id for change in holds}),
     )
+
+
+def tell_quarantined(reason: str, *, job: int, **fields: Any) -> None:
+    """One line for a job that was put in quarantine, with the command that releases it."""
+    message = f"{reason}; it waits until somebody releases it: manage.py pgbroker_jobs release {job}"
+    telemetry.warning("job.quarantined", message, job=job, **fields)

@@ -170,6 +170,11 @@ def find_held_dependants(gateway: Gateway, batch: int) -> tuple[dict[int, str], 
     return {job_id: reason for job_id, reason, is_live in rows if is_live}, len(rows) >= batch
 
 
+def find_quarantined_jobs(gateway: Gateway, batch: int) -> list[int]:
+    """Ids of up to ``batch`` jobs that wait in quarantine by themselves, not for their type."""
+    return [job_id for (job_id,) in gateway.fetch("find_quarantined_jobs", {"batch": batch})]
+
+
 def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNode]:
     """The nodes that read tables in the plan of a claim; nothing is claimed.
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
 from tests.fixtures.database import empty_broker_tables
@@ -41,6 +41,9 @@ def gateway(without_autovacuum, django_db_blocker):
         analyse_broker_tables()
         rows.run(JOBS, shop.queue, shop.job_type, JobState.BLOCKED, 1, None, None, 50_001, 1_050_000)
         rows.run(EDGES)
+        parked = shop.queue, shop.job_type, JobState.PARKED, 0, ParkedReason.QUARANTINE
+        rows.run(JOBS, *parked, -shop.job_type, 2_000_001, 2_050_000)
+        rows.run(JOBS, *parked, -(2**60), 2_050_001, 2_100_000)
         yield rows.gateway
         rows.gateway.connection.close()
         empty_broker_tables()
@@ -53,7 +56,7 @@ def statistics(request, gateway):
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
-@pytest.mark.parametrize("name", ["find_held_dependants"])
+@pytest.mark.parametrize("name", ["find_held_dependants", "find_quarantined_jobs"])
 def test_it_keeps_to_its_index_and_its_batch(gateway, statistics, name, mode):
     gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
 

@@ -36,6 +36,7 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "unknown_types": workers.examine_unknown_types,
     "untaken_types": workers.examine_untaken_types,
     "held_jobs": waiting.examine_held_jobs,
+    "quarantine": waiting.examine_quarantine,
     "schedules": schedules.examine_schedules,
     "failing_schedules": schedules.examine_failing_schedules,
     "silent_schedules": silent_schedules.examine_silent_schedules,

@@ -11,6 +11,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped
 from django_pgbroker.domain.verdicts import is_readable
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.waiting_log import tell_quarantined
 
 
 def tell_verdict(
@@ -62,6 +63,8 @@ def _tell(
         tell = telemetry.info if is_muted else telemetry.error
         is_shown = has_failed and shows_traceback and is_readable(verdict.error)
         tell("job.dead", f"{words}; it is a dead letter", exc_info=error if is_shown else None, **fields)
+    elif verdict.next_state is JobState.PARKED:
+        tell_quarantined(words, **fields)
     elif verdict.outcome is Outcome.TIMED_OUT:
         telemetry.warning("job.timed_out", again, **fields)
     elif is_asked or error is None or verdict.outcome is Outcome.CANCELLED:

@@ -1,0 +1,93 @@
+"""Log, doctor and ``pgbroker_jobs show`` say what keeps a job in quarantine or behind a breaker, and what helps."""
+
+import pytest
+
+from django_pgbroker import Constant, open_breaker, quarantine_job_type
+from django_pgbroker.domain.states import JobState, ParkedReason
+from django_pgbroker.domain.verdicts import judge_child_death
+from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.operations.doctor.examination import EXAMINATIONS
+from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.registry import JobType
+from django_pgbroker.worker.handlers.verdict_log import tell_verdict
+from tests.domain.test_verdicts import claim
+from tests.factories import BreakerFactory, JobTypeFactory
+from tests.management.commands import follow, jobs, make
+
+
+@pytest.fixture
+def look(rows):
+    return lambda: EXAMINATIONS["quarantine"](Subject("default", rows.gateway))
+
+
+@pytest.fixture
+def deadly(rows, settings):
+    """A job that was put in quarantine when its worker died."""
+    settings.PGBROKER = {"QUARANTINE_AFTER_DEATHS": 1}
+    job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
+    for report in Reclaimer().tick(rows.gateway, 10).reports:
+        report()
+    return job
+
+
+def park(reason):
+    job_type = JobTypeFactory(name="shop.charge")
+    return make(JobState.PARKED, job_type=job_type, parked_reason=reason, parked_on=-job_type.pk)
+
+
+def test_the_log_warns_of_a_job_that_killed_its_workers(deadly, rows, caplog):
+    [line] = [each for each in caplog.get_records("setup") if each.event == "job.quarantined"]
+    assert (line.levelname, line.fields["job"]) == ("WARNING", deadly)
+    assert f"manage.py pgbroker_jobs release {deadly}" in line.getMessage()
+
+
+def test_the_log_warns_of_a_job_that_killed_its_child_processes(caplog):
+    verdict = judge_child_death(claim(), "with status 9", 500, Constant(30), quarantine_after=1)
+    tell_verdict(JobType("tests.deadly", lambda: 1), claim(), verdict)
+    [line] = caplog.records
+    assert (line.levelname, line.event) == ("WARNING", "job.quarantined")
+    assert "ended with status 9" in line.getMessage()
+
+
+def test_the_doctor_warns_of_a_job_until_its_remedy_is_followed(deadly, rows, look):
+    found = look()
+    assert (found.level, found.figures["jobs"]) == (Level.WARNING, [deadly])
+    follow(found.remedy)
+    assert (rows.state_of(deadly), look().level) == (JobState.PENDING, Level.OK)
+
+
+def test_the_doctor_warns_of_a_job_type_until_its_remedy_is_followed(rows, look):
+    job = park(ParkedReason.QUARANTINE)
+    quarantine_job_type("shop.charge", actor="ada")
+    found = look()
+    assert (found.level, found.figures["job_types"], found.figures["jobs"]) == (Level.WARNING, ["shop.charge"], [])
+    follow(found.remedy)
+    assert (rows.state_of(job.pk), look().level) == (JobState.PENDING, Level.OK)
+
+
+def test_show_says_how_to_release_a_job(deadly, rows):
+    follow(jobs("show", str(deadly)).out)
+    assert rows.state_of(deadly) is JobState.PENDING
+    assert jobs("show", str(deadly), "--json").json["parked_by"] == []
+
+
+def test_show_says_to_release_the_type_where_the_job_would_be_parked_again(rows):
+    job = park(ParkedReason.QUARANTINE)
+    quarantine_job_type("shop.charge", actor="ada")
+    [bar] = jobs("show", str(job.pk), "--json").json["parked_by"]
+    assert bar["next_step"] == "manage.py pgbroker_types release shop.charge"
+    follow(bar["next_step"])
+    assert rows.state_of(job.pk) is JobState.PENDING
+
+
+def test_show_names_the_breaker_that_holds_the_job_and_no_other(look):
+    job = park(ParkedReason.BREAKER)
+    BreakerFactory(name="resource:calm", job_type_ids=[job.job_type_id])
+    open_breaker(BreakerFactory(name="resource:bank", job_type_ids=[job.job_type_id]).name, actor="ada")
+    open_breaker(BreakerFactory(name="resource:mail", job_type_ids=[]).name, actor="ada")
+
+    out = jobs("show", str(job.pk)).out
+
+    assert [name for name in ("calm", "bank", "mail") if f"breaker resource:{name}" in out] == ["bank"]
+    follow(out)
+    assert look().level is Level.OK
