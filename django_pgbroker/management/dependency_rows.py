@@ -92,7 +92,8 @@ def next_step(edge: Edge, found: JobDependencies) -> str | None:
     if edge.depends_on_job_id is not None:
         label = found.labels.get(edge.depends_on_job_id)
         if label is not None and label.state in _FAILED:
-            return f"manage.py pgbroker_jobs retry {edge.depends_on_job_id}"
+            retried = found.retries.get(label.id)
+            return f"manage.py pgbroker_jobs {f'retry {retried}' if retried else f'show {label.id}'}"
         if label is not None and label.state is JobState.BLOCKED and edge.standing is Standing.WAITING:
             return f"manage.py pgbroker_jobs show {edge.depends_on_job_id}"
     if edge.depends_on_group_id is not None and edge.standing is not Standing.NOT_MET:

@@ -45,7 +45,8 @@ def test_a_chain_is_cancelled_to_its_end_and_each_link_names_the_root(gateway, f
 
     assert set(flow.states(*chain[1:])) == {JobState.CANCELLED}
     assert {flow.archived(each)["culprit_id"] for each in chain[1:]} == {root}
-    assert flow.archived(chain[-1])["reason"] == f"job {chain[-2]} (shop.send_receipt) is cancelled"
+    reason = flow.archived(chain[-1])["reason"]
+    assert reason == f"job {chain[-2]} (shop.send_receipt) is cancelled because of job {root}"
     assert flow.notices() == 0
 
 

@@ -72,7 +72,8 @@ def describe_job(job_id: int, state: int | None, job_type: str | None, culprit_i
     if not known.is_finished:
         return Parent(Ending.OPEN, False, "")
     ending = Ending.COMPLETED if known is JobState.COMPLETED else Ending.FAILED
-    return Parent(ending, True, f"job {job_id} ({job_type}) is {known.label}", culprit_id or job_id)
+    because = f" because of job {culprit_id}" if culprit_id else ""
+    return Parent(ending, True, f"job {job_id} ({job_type}) is {known.label}{because}", culprit_id or job_id)
 
 
 def describe_group(  # noqa: PLR0917

@@ -71,6 +71,28 @@ def _find_obstacle(  # noqa: PLR0917
     return None
 
 
+def find_retries(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, int]:
+    """Which job to retry to have each of these failed ones back: itself, else its culprit. Holds nothing.
+
+    One is missing where both retries would be refused.
+
+    Raises:
+        django.db.DatabaseError: as the server answered.
+    """
+    culprits = _find_failed(gateway, ids)
+    failed = culprits.keys() | _find_failed(gateway, culprits.values()).keys()
+    rows = gateway.fetch("find_open_parents", {"ids": array_of_integers(sorted(failed))})
+    free = failed - {row[0] for row in rows if _find_obstacle(*row)}
+    chosen = {job_id: job_id if job_id in free else culprit_id for job_id, culprit_id in culprits.items()}
+    return {job_id: retried for job_id, retried in chosen.items() if retried in free}
+
+
+def _find_failed(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, int]:
+    """Those that have ended and are not completed, each with the job whose failure began it."""
+    rows = gateway.fetch("find_endings", {"ids": array_of_integers(sorted(set(ids)))})
+    return {job_id: culprit_id or job_id for job_id, state, culprit_id, _ in rows if (state or 0) > JobState.COMPLETED}
+
+
 def find_hopeless(ids: Iterable[int], obstacles: Collection[Obstacle]) -> dict[int, str]:
     """Which of these jobs cannot come back, and why; one whose failed parent comes back with it can.
 
