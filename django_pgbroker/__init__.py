@@ -85,6 +85,7 @@ from django_pgbroker.operations.job_verbs import (
     set_job_priorities,
 )
 from django_pgbroker.operations.queues import QueueChange, pause_queue, resume_queue, set_queue
+from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview, preview_schedule
 from django_pgbroker.operations.schedules.schedule_runs import Backfill, backfill_schedule, run_schedule_now
 from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
 from django_pgbroker.operations.schedules.schedule_verbs import (
@@ -174,6 +175,7 @@ __all__ = [
     "RunGroupHandle",
     "ScheduleExists",
     "ScheduleNotFound",
+    "SchedulePreview",
     "SelfDependency",
     "Signature",
     "Snooze",
@@ -224,6 +226,7 @@ __all__ = [
     "pause_queue_on_worker",
     "postpone_jobs",
     "preview_delays",
+    "preview_schedule",
     "purge_queue",
     "quarantine_error",
     "quarantine_job_type",

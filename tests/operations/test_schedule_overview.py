@@ -4,7 +4,15 @@ from datetime import UTC, date, datetime, timedelta
 
 import pytest
 
-from django_pgbroker import InvalidOption, InvalidSchedule, ScheduleNotFound, create_schedule, disable_schedule
+from django_pgbroker import (
+    InvalidOption,
+    InvalidSchedule,
+    ScheduleNotFound,
+    create_schedule,
+    cron,
+    disable_schedule,
+    preview_schedule,
+)
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleFilter, ScheduleStanding
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Schedule, ScheduleRun
@@ -18,7 +26,6 @@ from django_pgbroker.operations.schedules.schedule_overview import (
     list_upcoming,
     narrow_to_standing,
 )
-from django_pgbroker.operations.schedules.schedule_preview import preview_definition
 from tests import factories
 from tests.fixtures.schedules import JOB, NOON
 
@@ -204,7 +211,7 @@ def test_what_is_due_next_comes_soonest_first_and_without_those_that_rest(schedu
 
 
 def test_a_preview_shows_instants_around_the_clock_of_the_database_and_stores_nothing():
-    preview = preview_definition(HOURLY)
+    preview = preview_schedule(HOURLY)
 
     assert preview.words == "At minute 0 of every hour, in Europe/Berlin"
     assert [each.instant for each in preview.past] == [NOON - number * HOUR for number in range(9, -1, -1)]
@@ -215,7 +222,7 @@ def test_a_preview_shows_instants_around_the_clock_of_the_database_and_stores_no
 def test_a_preview_tells_what_the_clock_does():
     nightly = {"job": JOB, "cron": "30 2 * * *", "tz": "America/New_York"}
 
-    preview = preview_definition(nightly, count=2, now=datetime(2026, 3, 7, 12, tzinfo=UTC))
+    preview = preview_schedule(nightly, count=2, now=datetime(2026, 3, 7, 12, tzinfo=UTC))
 
     jumped, following = preview.to_come
     assert (jumped.instant.hour, jumped.local.hour, jumped.local.minute) == (7, 3, 0)
@@ -225,16 +232,16 @@ def test_a_preview_tells_what_the_clock_does():
 
 
 def test_a_preview_of_what_ends_shows_what_there_is():
-    once = preview_definition({"job": JOB, "at": NOON + HOUR, "tz": "UTC"})
+    once = preview_schedule({"job": JOB, "at": NOON + HOUR, "tz": "UTC"})
     assert (once.past, [each.instant for each in once.to_come]) == ([], [NOON + HOUR])
-    ended = preview_definition({**HOURLY, "start": NOON - 3 * HOUR, "end": NOON})
+    ended = preview_schedule({**HOURLY, "start": NOON - 3 * HOUR, "end": NOON})
     assert ([each.instant for each in ended.past], ended.to_come) == ([NOON - n * HOUR for n in (3, 2, 1)], [])
 
 
 @pytest.mark.parametrize("words", [{"cron": "61 * * * *"}, {"tz": None}, {"colour": "red"}, {"job": None}])
 def test_a_preview_of_what_cannot_be_names_the_word(words):
     with pytest.raises(InvalidSchedule) as raised:
-        preview_definition({**HOURLY, **words})
+        preview_schedule({**HOURLY, **words})
     assert raised.value.field in {"minute", "tz", "colour", "job"}
 
 
@@ -325,3 +332,22 @@ def test_a_strip_costs_three_queries(schedules, django_assert_num_queries):
 
     with django_assert_num_queries(3):
         strip_of(schedule)
+
+
+def test_a_rhythm_and_a_stored_schedule_tell_ten_instants_either_way(schedules):
+    now = datetime(2026, 3, 28, 12, tzinfo=UTC)
+    stored = schedules.add("early", cron="30 2 * * *", tz="Europe/Berlin")
+
+    preview = preview_schedule(cron("30 2 * * *", tz="Europe/Berlin"), now=now)
+
+    assert preview == preview_schedule("early", now=now) == preview_schedule(stored, now=now)
+    assert (len(preview.past), len(preview.to_come)) == (10, 10)
+    first = preview.to_come[0]
+    assert (f"{first.local:%H:%M %Z}", f"{first.instant:%H:%M %Z}") == ("03:00 CEST", "01:00 UTC")
+    assert first.note.startswith("02:30 does not exist")
+
+
+@pytest.mark.parametrize(("word", "value"), [("count", 0), ("count", 1001), ("now", NOON.replace(tzinfo=None))])
+def test_a_preview_refuses_a_count_or_a_time_that_cannot_be(word, value):
+    with pytest.raises(InvalidOption, match=f"{word} must be"):
+        preview_schedule(HOURLY, **{word: value})

@@ -39,7 +39,7 @@ from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.schedules.schedule_history import read_heat_strip
 from django_pgbroker.operations.schedules.schedule_overview import find_schedule, list_schedules, list_upcoming
-from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, preview_definition
+from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, preview_schedule
 from django_pgbroker.operations.schedules.schedule_runs import Backfill, backfill_schedule, run_schedule_now
 from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
 from django_pgbroker.operations.schedules.schedule_verbs import (
@@ -224,9 +224,7 @@ manage.py pgbroker_schedules sync
     def check_definition(self, options: Namespace) -> None:
         """Work out when a definition would be due and print it."""
         words = collect_words(options)
-        if "run_group" not in words:
-            words = {"job": "any.job", **words}
-        preview = preview_definition(words, using=options.database, count=options.count, now=options.as_of)
+        preview = preview_schedule(words, using=options.database, count=options.count, now=options.as_of)
         if options.json:
             write_json(self.stdout, encode_preview(preview))
             return
