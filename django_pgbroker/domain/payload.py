@@ -9,6 +9,7 @@ from collections.abc import Callable, Iterator, Mapping
 from decimal import Decimal
 from enum import Enum
 from json.encoder import encode_basestring
+from types import MappingProxyType
 from typing import Any
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
@@ -154,13 +155,13 @@ def _encode(value: object, path: str, ancestors: tuple[int, ...]) -> Iterator[st
     kind = type(value)
     if encode := _SCALARS.get(kind):
         yield encode(value, path)
-    elif kind is list or kind is dict or isinstance(value, JsonList):
+    elif kind in (list, dict, MappingProxyType) or isinstance(value, JsonList):
         if id(value) in ancestors:
             raise InvalidPayload(path, "the value contains itself; send a tree")
         if len(ancestors) >= DEEPEST_LEVEL:
             raise InvalidPayload(path, f"nested deeper than {DEEPEST_LEVEL} levels; flatten it")
         inside = (*ancestors, id(value))
-        yield from _encode_dict(value, path, inside) if kind is dict else _encode_list(value, path, inside)  # type: ignore[arg-type]
+        yield from _encode_list(value, path, inside) if isinstance(value, list) else _encode_dict(value, path, inside)  # type: ignore[arg-type]
     elif isinstance(value, str) and not isinstance(value, Enum):
         yield _encode_text(str.__str__(value), path)
     else:
@@ -176,7 +177,7 @@ def _encode_list(items: list[object], path: str, ancestors: tuple[int, ...]) -> 
     yield "]" if items else "[]"
 
 
-def _encode_dict(members: dict[object, object], path: str, ancestors: tuple[int, ...]) -> Iterator[str]:
+def _encode_dict(members: Mapping[object, object], path: str, ancestors: tuple[int, ...]) -> Iterator[str]:
     separator = "{"
     for key, member in members.items():
         if not isinstance(key, str) or isinstance(key, Enum):

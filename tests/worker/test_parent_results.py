@@ -156,7 +156,7 @@ def test_an_async_handler_awaits_them(declare, run_until_empty):
 def test_a_handler_reads_the_payloads_of_the_signals_it_waited_for(declare, run_until_empty, is_async):
     @declare("tests.publish")
     def publish(ctx):
-        return dict(ctx.signals)
+        return ctx.signals
 
     @declare("tests.apublish")
     async def apublish(ctx):
@@ -169,6 +169,17 @@ def test_a_handler_reads_the_payloads_of_the_signals_it_waited_for(declare, run_
     run_until_empty()
 
     assert handle.result() == {"approved": {"by": "ada"}, "paid": None}
+
+
+def test_a_handler_may_return_the_results_by_name_as_they_are(declare, run_until_empty):
+    @declare()
+    def report(ctx):
+        return {"parts": ctx.results.by_name}
+
+    handle = report.using(depends_on=report.using(key="first").enqueue()).enqueue()
+    run_until_empty()
+
+    assert handle.result() == {"parts": {"first": {"parts": {}}}}
 
 
 def refuse_queries(*_):
