@@ -18,6 +18,9 @@ ERROR_HEAD = (
     "flags",
 )
 
+#: What gives way to class and message on a narrow terminal, in this order.
+SPARE_COLUMNS = ("tenants", "types", "first seen", "last seen")
+
 
 def error_row(group: Any) -> tuple[str, ...]:
     """One group as a line under ``ERROR_HEAD``."""

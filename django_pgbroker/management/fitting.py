@@ -12,6 +12,9 @@ WIDEST_CELL = 60
 #: Narrower no column becomes for the sake of the line.
 _NARROWEST = 7
 
+#: So much of a text is worth more than a spare column.
+_READABLE = 40
+
 _GAP = 2
 
 _MOMENT = re.compile(r"\d{4}-(\d\d-\d\d)T(\d\d:\d\d):\d\dZ")
@@ -21,7 +24,7 @@ _WHOLE = re.compile(r"[0-9a-f]{16}|\d\d-\d\d \d\d:\d\dZ|")
 
 
 def fit(
-    head: Sequence[str], rows: Sequence[Sequence[str]], width: int
+    head: Sequence[str], rows: Sequence[Sequence[str]], width: int, spare: Sequence[str] = ()
 ) -> tuple[Sequence[str], Sequence[Sequence[str]]]:
     """The table with lines no wider than a terminal, where that can be.
 
@@ -29,20 +32,24 @@ def fit(
         head: the names of the columns, which stay whole.
         rows: of texts.
         width: of the terminal, in characters.
+        spare: columns that go, in this order, before texts are cut beyond reading.
     """
     table = [[make_printable(cell) for cell in row] for row in rows]
     if _measure(head, table) > width:
         head, table = _leave_out_empty(head, table)
     if _measure(head, table) > width:
         table = [[_MOMENT.sub(r"\1 \2Z", cell) for cell in row] for row in table]
+    for name in spare:
+        if _measure(head, table, _READABLE) > width:
+            head, table = _keep(head, table, [number for number, each in enumerate(head) if each != name])
     widths = _choose_widths(head, table, width)
     return head, [[_shorten(cell, length) for cell, length in zip(row, widths, strict=True)] for row in table]
 
 
-def _measure(head: Sequence[str], table: Sequence[Sequence[str]]) -> int:
+def _measure(head: Sequence[str], table: Sequence[Sequence[str]], widest: int = WIDEST_CELL) -> int:
     """How wide the lines would be."""
     longest = [max(len(name), *lengths) for name, lengths in zip(head, _list_lengths(table), strict=True)]
-    return sum(min(length, WIDEST_CELL) for length in longest) + _GAP * (len(head) - 1)
+    return sum(min(length, widest) for length in longest) + _GAP * (len(head) - 1)
 
 
 def _list_lengths(table: Sequence[Sequence[str]]) -> list[list[int]]:
@@ -53,6 +60,10 @@ def _leave_out_empty(head: Sequence[str], table: Sequence[Sequence[str]]) -> tup
     """The tenant goes too, where nobody has given a name to one."""
     says_nothing = {"tenant": {"", DEFAULT_TENANT}}
     kept = [number for number, name in enumerate(head) if {row[number] for row in table} - says_nothing.get(name, {""})]
+    return _keep(head, table, kept)
+
+
+def _keep(head: Sequence[str], table: Sequence[Sequence[str]], kept: list[int]) -> tuple[list[str], list[list[str]]]:
     return [head[number] for number in kept], [[row[number] for number in kept] for row in table]
 
 

@@ -13,7 +13,13 @@ from django_pgbroker.management.fitting import fit
 
 
 def write_rows(
-    out: OutputWrapper, head: Sequence[str], rows: Sequence[Sequence[str]], empty: str = "", *, is_whole: bool = False
+    out: OutputWrapper,
+    head: Sequence[str],
+    rows: Sequence[Sequence[str]],
+    empty: str = "",
+    *,
+    is_whole: bool = False,
+    spare: Sequence[str] = (),
 ) -> None:
     """Print a table: columns on a terminal, else lines with tabs between the cells, and a head line in either.
 
@@ -23,11 +29,12 @@ def write_rows(
         rows: of printable or unprintable text.
         empty: what a terminal shows in place of no rows.
         is_whole: whether a terminal shows long cells whole too.
+        spare: columns that a narrow terminal does without, the least needed first.
     """
     if not out.isatty():
         lines = ["\t".join(map(make_printable, row)) for row in [head, *rows]]
     elif rows:
-        lines = align_columns(*((head, rows) if is_whole else fit(head, rows, get_terminal_size().columns)))
+        lines = align_columns(*((head, rows) if is_whole else fit(head, rows, get_terminal_size().columns, spare)))
     else:
         lines = [empty] if empty else []
     if lines:

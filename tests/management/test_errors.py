@@ -189,3 +189,16 @@ def test_who_has_not_the_permission_is_refused():
     ):
         assert errors(*words, "--as", "ada").status == 4
     assert not AuditEntry.objects.exists()
+
+
+@pytest.mark.parametrize(("width", "times"), [(80, 0), (100, 1), (120, 2)])
+def test_a_narrow_terminal_shows_class_and_message_before_all_else(monkeypatch, width, times):
+    make(muted_at=timezone.now(), message="the bank refused card 4711")
+    monkeypatch.setenv("COLUMNS", str(width))
+
+    head, line = errors("list", terminal=True).out.splitlines()
+
+    assert max(len(head), len(line)) <= width
+    assert line.startswith(f"{HEX}  CardRefused  the bank refused card 4711")
+    assert line.endswith("muted")
+    assert len(re.findall("(?:first|last) seen", head)) == times

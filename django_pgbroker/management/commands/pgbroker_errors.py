@@ -14,7 +14,7 @@ from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.management.bulk_verb_command import BulkVerbCommand
 from django_pgbroker.management.error_page import encode_error_detail, write_error_detail
-from django_pgbroker.management.error_rows import ERROR_HEAD, encode_error, error_row
+from django_pgbroker.management.error_rows import ERROR_HEAD, SPARE_COLUMNS, encode_error, error_row
 from django_pgbroker.management.job_selection import add_foreground_option
 from django_pgbroker.management.listing import write_json, write_rows
 from django_pgbroker.management.moments import MOMENT_HELP, place_in_past, read_moment
@@ -172,7 +172,8 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             groups = [encode_error(group) for group in page.rows]
             write_json(self.stdout, {"errors": groups, "next_after": page.next_before})
         else:
-            write_rows(self.stdout, ERROR_HEAD, [error_row(group) for group in page.rows], empty="No error matches.")
+            rows = [error_row(group) for group in page.rows]
+            write_rows(self.stdout, ERROR_HEAD, rows, empty="No error matches.", spare=SPARE_COLUMNS)
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
