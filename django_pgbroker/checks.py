@@ -1,6 +1,7 @@
 """System checks: what ``manage.py check`` says about the settings of the broker. Registered by the app."""
 
 from collections.abc import Sequence
+from pkgutil import resolve_name
 from typing import Any
 
 from django.apps import AppConfig, apps
@@ -10,6 +11,7 @@ from django.db import connections
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
+from django_pgbroker.domain.failures.retry_by_error import walk_choices
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.schedule_sync import list_declared
 from django_pgbroker.plugins import import_middleware
@@ -37,7 +39,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         messages += _check_vendor("LISTEN_DATABASE", settings.listen_database)
     if settings.transaction_pooler and not messages:
         messages += _check_pooled(settings.database)
-    return messages + _check_middleware(settings.middleware) + _check_schedules()
+    return messages + _check_middleware(settings.middleware) + _check_schedules() + _check_error_names()
 
 
 @register()
@@ -99,6 +101,35 @@ def _check_schedules() -> list[CheckMessage]:
                 )
             )
     return messages
+
+
+def _check_error_names() -> list[CheckMessage]:
+    """A misspelt name fits no error, in silence. Only a warning: the class may exist where workers run."""
+    settings = get_settings()
+    places = {"PGBROKER['RETRY_ON']": settings.retry_on, "PGBROKER['NO_RETRY_ON']": settings.no_retry_on}
+    for each in registry.all():
+        places[f"retry_on of job type {each.name!r}"] = each.error_rules.retry_on
+        places[f"no_retry_on of job type {each.name!r}"] = each.error_rules.no_retry_on
+        places[f"ByError of job type {each.name!r}"] = tuple(name for name, _ in walk_choices(each.retry_policy))
+    return [
+        Concern(
+            f"{place} names {name!r}, which {fault}.",
+            hint="Correct the name, or give the class itself. If the class is made at run time, or installed for "
+            "workers alone, add this id to SILENCED_SYSTEM_CHECKS.",
+            id="django_pgbroker.W005",
+        )
+        for place, names in places.items()
+        for name in names
+        if isinstance(name, str) and (fault := _find_fault(name))
+    ]
+
+
+def _find_fault(error_name: str) -> str | None:
+    try:
+        found = resolve_name(error_name)
+    except Exception as error:  # a module may raise anything while it is imported
+        return f"cannot be imported: {error}"
+    return None if isinstance(found, type) and issubclass(found, BaseException) else "is no class of exceptions"
 
 
 def _check_vendor(key: str, alias: str) -> list[CheckMessage]:

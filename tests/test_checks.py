@@ -8,7 +8,7 @@ from django.core.management import call_command
 from django.core.management.base import SystemCheckError
 from pytest_django.fixtures import Settings
 
-from django_pgbroker import every, job
+from django_pgbroker import ByError, Constant, every, job
 from django_pgbroker.checks import check_admin, check_settings
 from django_pgbroker.registry import registry
 from tests.migrations.conftest import SQLITE, as_alias
@@ -136,3 +136,17 @@ def test_a_schedule_whose_jobs_could_not_be_enqueued_is_a_warning_that_names_it(
     assert concern.id == "django_pgbroker.W004"
     assert "SCHEDULES']['odd']" in concern.msg
     assert told in concern.msg
+
+
+@pytest.mark.parametrize("name", ["smtplib.SMTPExeption", "smtplip.SMTPException", "smtplib.SMTP"])
+def test_a_name_that_is_no_class_of_errors_is_a_warning_wherever_it_stands(name: str, settings: Settings) -> None:
+    settings.PGBROKER = {"NO_RETRY_ON": [name, "smtplib.SMTPException", "django_pgbroker.models.Job.DoesNotExist"]}
+    policy = ByError({OSError: ByError({name: Constant(1)})})
+    job("tests.checks.typo", retry_on=(name, OSError), retry=policy)(lambda: None)
+    try:
+        concerns = check_settings(None)
+    finally:
+        registry.forget("tests.checks.typo")
+
+    assert [each.msg.split()[0] for each in concerns] == ["PGBROKER['NO_RETRY_ON']", "retry_on", "ByError"]
+    assert all(each.id == "django_pgbroker.W005" and repr(name) in each.msg for each in concerns)

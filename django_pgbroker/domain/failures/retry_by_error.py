@@ -1,7 +1,7 @@
 """Policies that look at the error: one for each class of errors, or a function. Used by job types and verdicts."""
 
 import inspect
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any, NamedTuple
@@ -158,6 +158,17 @@ class Substitute:
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
         """As the policy says that is asked instead."""
         return self.policy.delay_seconds(attempt, random)
+
+
+def walk_choices(policy: RetryPolicy) -> Iterator[tuple[ErrorName, RetryPolicy]]:
+    """The classes of errors that a policy names, however deep, each with what it chooses for them."""
+    if isinstance(policy, Substitute):
+        yield from walk_choices(policy.policy)
+    elif isinstance(policy, ByError):
+        for name, chosen in policy.policies.items():
+            yield from walk_choices(chosen)
+            yield name, chosen
+        yield from walk_choices(policy.default)
 
 
 class Wait(NamedTuple):
