@@ -8,7 +8,14 @@ from typing import Any
 from asgiref.sync import iscoroutinefunction
 from django.utils.module_loading import autodiscover_modules
 
-from django_pgbroker.domain.arguments import ANY_ARGUMENTS, HandlerSignature, bind_arguments, read_signature
+from django_pgbroker.domain.arguments import (
+    ANY_ARGUMENTS,
+    CONTEXT_ARGUMENT,
+    HandlerSignature,
+    bind_arguments,
+    inspect_signature,
+    read_signature,
+)
 from django_pgbroker.domain.errors import ConfigurationError, DuplicateJobType, InvalidName, UnknownJobType, show_value
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
@@ -177,6 +184,11 @@ class JobType:
                 raise ConfigurationError(
                     f"job type {self.name!r}: chunk= is for an ordinary function in a thread, which {option} rules out"
                 )
+        if not _takes_one_argument(self.handler, without=CONTEXT_ARGUMENT):
+            raise ConfigurationError(
+                f"job type {self.name!r}: a chunked handler is given the list of jobs and nothing else, so let "
+                f"{self.place} take (jobs); each of them has its own .ctx and .arguments"
+            )
         object.__setattr__(self, "executor", ExecutorKind.THREAD)
 
     @property
@@ -301,12 +313,20 @@ def _check_hook(name: str, option: str, hook: object) -> None:
         return
     if not callable(hook) or _is_async(hook):
         raise ConfigurationError(f"job type {name!r}: {option} must be an ordinary function, not {show_value(hook)}")
+    if not _takes_one_argument(hook):
+        raise ConfigurationError(f"job type {name!r}: {option} must take one argument, a JobFailure")
+
+
+def _takes_one_argument(function: Callable[..., Any], without: str | None = None) -> bool:
+    """Whether it can be called with one argument, and has no parameter that is called as ``without`` says."""
     try:
-        inspect.signature(hook).bind(None)
+        signature = inspect_signature(function)
+        signature.bind(None)
     except TypeError:
-        raise ConfigurationError(f"job type {name!r}: {option} must take one argument, a JobFailure") from None
+        return False
     except ValueError:
-        return  # written in C: it shows no signature
+        return True  # written in C: it shows no signature
+    return without not in signature.parameters
 
 
 def _is_async(handler: Callable[..., Any]) -> bool:

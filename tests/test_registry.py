@@ -119,3 +119,9 @@ async def stream():
 def test_a_generator_function_is_no_handler_for_calling_it_runs_nothing(handler):
     with pytest.raises(ConfigurationError, match="generator function"):
         JobType(name="shop.strange", handler=handler)
+
+
+@pytest.mark.parametrize("handler", [lambda ctx, jobs: 0, lambda jobs, ctx=None: 0, lambda jobs, more: 0, lambda: 0])
+def test_a_chunked_handler_that_takes_anything_but_the_jobs_is_refused(handler):
+    with pytest.raises(ConfigurationError, match=r"take \(jobs\); each of them has its own \.ctx"):
+        JobType("crm.push", handler, chunk=10, arguments=dict)

@@ -61,7 +61,7 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
         ConfigurationError: Python cannot tell the signature, or a parameter cannot be given by name as the worker does.
     """
     try:
-        signature = _inspect(handler)
+        signature = inspect_signature(handler)
     except (TypeError, ValueError) as error:
         raise ConfigurationError(f"{handler!r} has no readable signature ({error}); wrap it in a function") from error
     for parameter in signature.parameters.values():
@@ -163,7 +163,8 @@ def _fits(value: object, annotation: object) -> bool:
     return isinstance(value, kind)
 
 
-def _inspect(handler: Callable[..., Any]) -> inspect.Signature:
+def inspect_signature(handler: Callable[..., Any]) -> inspect.Signature:
+    """As ``inspect.signature``, also where annotations name what is not there at run time."""
     try:
         return inspect.signature(handler, eval_str=True)
     except Exception:
