@@ -122,7 +122,11 @@ def _encode_retry(detail: JobDetail) -> dict[str, Any] | None:
     outlook = foresee_retries(detail.job, detail.carrier)
     if outlook is None:
         return None
-    return {"policy": outlook.policy, "waits": [bounds._asdict() for bounds in outlook.waits]}
+    return {
+        "policy": outlook.policy,
+        "waits": [bounds._asdict() for bounds in outlook.waits],
+        "waits_by_error": {name: [each._asdict() for each in waits] for name, waits in outlook.waits_by_error.items()},
+    }
 
 
 def _live_facts(job: Any, found: JobDependencies) -> list[tuple[str, str]]:

@@ -251,4 +251,20 @@ def test_the_json_of_a_job_has_its_policy_and_its_next_waits(declare, broker_dat
             {"attempt": 1, "least_seconds": 5.0, "most_seconds": 5.0},
             {"attempt": 2, "least_seconds": 30.0, "most_seconds": 30.0},
         ],
+        "waits_by_error": {},
     }
+
+
+def test_the_next_waits_are_told_for_each_class_of_errors(declare, broker_database):
+    choices = {OSError: Constant(30, jitter=0), KeyError: lambda attempt, error: error.args[0]}
+
+    @declare(retry=ByError(choices), max_attempts=2)
+    def noop():
+        """Nothing."""
+
+    out = StringIO()
+    call_command("pgbroker_jobs", "show", str(noop.enqueue().id), stdout=out)
+    assert (
+        "after builtins.OSError, attempt 1: 30 s; after builtins.KeyError, as its function says; "
+        "after any other failure, attempt 1: up to 1.0 s"
+    ) in out.getvalue()

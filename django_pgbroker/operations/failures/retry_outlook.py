@@ -1,10 +1,13 @@
 """What the retry policy of one job will do. For ``pgbroker_jobs show`` and the page of a job."""
 
 import json
+from collections.abc import Mapping
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
 
+from django_pgbroker.domain.failures.error_classes import spell_error_name
+from django_pgbroker.domain.failures.retry_by_error import Computed, walk_choices
 from django_pgbroker.domain.failures.retry_preview import DelayBounds, describe_delays, describe_policy, list_delays
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job
@@ -21,15 +24,23 @@ class RetryOutlook:
     Args:
         policy: in words.
         waits: after the next attempts of a live job, if they fail; the last attempt is followed by none.
+        waits_by_error: what holds instead for the classes that a ``ByError`` names; none where a function reads the
+            error.
     """
 
     policy: str
     waits: tuple[DelayBounds, ...]
+    waits_by_error: Mapping[str, list[DelayBounds]]
 
     @property
     def next_waits(self) -> str:
         """The waits in words."""
-        return describe_delays(self.waits)
+        if not (self.waits and self.waits_by_error):
+            return describe_delays(self.waits)
+        cases = {**self.waits_by_error, "any other failure": list(self.waits)}
+        return "; ".join(
+            f"after {name}, {describe_delays(waits) or 'as its function says'}" for name, waits in cases.items()
+        )
 
 
 def foresee_retries(job: Any, carrier: Any) -> RetryOutlook | None:
@@ -44,7 +55,12 @@ def foresee_retries(job: Any, carrier: Any) -> RetryOutlook | None:
     if job_type is None and not headers:
         return None
     policy = choose_retry_policy(job_type, json.dumps(headers) if headers else None)
-    return RetryOutlook(describe_policy(policy), tuple(list_delays(policy, _next_attempts(job))))
+    attempts = _next_attempts(job)
+    by_error = {
+        spell_error_name(name): [] if isinstance(each, Computed) and each.takes_error else list_delays(each, attempts)
+        for name, each in walk_choices(policy)
+    }
+    return RetryOutlook(describe_policy(policy), tuple(list_delays(policy, attempts)), by_error)
 
 
 def _next_attempts(job: Any) -> list[int]:
