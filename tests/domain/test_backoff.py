@@ -1,5 +1,6 @@
 """Waits between attempts: doubled, capped before they overflow, spread by full jitter."""
 
+from datetime import timedelta
 from random import Random
 from statistics import mean
 
@@ -195,3 +196,13 @@ def test_decorrelated_waits_are_spread_over_their_whole_range():
     assert waits[-1] == 100
     # half of a chain's waits are drawn with a cap above them: no value is where most of them are
     assert waits[2_500] < 20 < waits[5_000] < 80
+
+
+def test_a_jitter_of_zero_switches_it_off_as_in_the_other_policies():
+    assert Exponential(jitter=0).jitter is False
+
+
+@pytest.mark.parametrize("make", [Constant, Decorrelated, Exponential, Linear, lambda span: Delays([span])])
+def test_a_timedelta_is_refused_with_the_number_to_write(make):
+    with pytest.raises(ConfigurationError, match="not a timedelta: write 120,"):
+        make(timedelta(minutes=2))

@@ -3,6 +3,7 @@
 import json
 import string
 from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
 
 import pytest
 from hypothesis import given
@@ -278,3 +279,13 @@ def test_what_cannot_be_shown_is_told_in_a_line_that_can(words):
 
     str(refused.value).encode()
     assert len(str(refused.value)) < 500
+
+
+@pytest.mark.parametrize(("zone", "name"), [(ZoneInfo("Asia/Tokyo"), "Asia/Tokyo"), (UTC, "UTC")])
+def test_a_zone_may_be_given_as_an_object_and_is_kept_by_its_name(zone, name):
+    assert read_schedule({**BASE, "tz": zone}).as_json()["tz"] == name
+
+
+def test_a_time_without_an_offset_is_refused_with_the_one_to_write():
+    with pytest.raises(InvalidSchedule, match=r"in Europe/Berlin, write '2026-07-01T18:00:00\+02:00'"):
+        read_schedule({**BASE, "cron": None, "at": "2026-07-01T18:00"})

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from datetime import timedelta
 from typing import Protocol, runtime_checkable
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
@@ -51,8 +52,9 @@ class Exponential:
         _check_seconds("Exponential.cap_seconds", self.cap_seconds)
         if not _is_number(self.factor) or not 1 <= self.factor <= 1000:
             raise ConfigurationError(f"Exponential.factor must be from 1 to 1000, not {show_value(self.factor)}")
-        if not isinstance(self.jitter, bool):
+        if self.jitter not in (True, False):
             raise ConfigurationError(f"Exponential.jitter must be True or False, not {show_value(self.jitter)}")
+        object.__setattr__(self, "jitter", bool(self.jitter))  # 0 switches it off, as in the other policies
         _check_below_cap("Exponential.base_seconds", self.base_seconds, self.cap_seconds)
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
@@ -200,6 +202,11 @@ def _is_number(value: object) -> bool:
 
 
 def _check_seconds(name: str, value: object) -> None:
+    if isinstance(value, timedelta):
+        raise ConfigurationError(
+            f"{name} must be a number of seconds, not a timedelta: write {value.total_seconds():.15g}, or append "
+            ".total_seconds()"
+        )
     if not _is_number(value) or not 0 <= value <= LONGEST_DELAY_SECONDS:  # type: ignore[operator]
         raise ConfigurationError(
             f"{name} must be a number of seconds from 0 to {LONGEST_DELAY_SECONDS:.0f}, not {show_value(value)}"

@@ -2,7 +2,7 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass
-from datetime import datetime, timedelta
+from datetime import datetime, timedelta, tzinfo
 from typing import Any, Unpack
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, InvalidSchedule, show_value
@@ -65,13 +65,18 @@ class JobSchedule:
 
 
 def cron(
-    expression: str, *, tz: str, name: str | None = None, tenant: str = DEFAULT_TENANT, **words: Unpack[ScheduleWords]
+    expression: str,
+    *,
+    tz: str | tzinfo,
+    name: str | None = None,
+    tenant: str = DEFAULT_TENANT,
+    **words: Unpack[ScheduleWords],
 ) -> JobSchedule:
     """A schedule by a cron expression.
 
     Args:
         expression: five fields; docs/reference/schedules.md has the dialect.
-        tz: IANA name of the place whose clock counts, or ``UTC``.
+        tz: IANA name of the place whose clock counts, or ``UTC``; or its ``ZoneInfo``.
         name: of the schedule; by default the name of the job type.
         tenant: whose it is.
         words: further ones of the definition, as docs/reference/schedules.md has them.
@@ -85,7 +90,7 @@ def cron(
 def every(
     interval: timedelta | int,
     *,
-    tz: str = "UTC",
+    tz: str | tzinfo = "UTC",
     name: str | None = None,
     tenant: str = DEFAULT_TENANT,
     **words: Unpack[ScheduleWords],
@@ -106,7 +111,7 @@ def every(
 def once(
     at: datetime,
     *,
-    tz: str = "UTC",
+    tz: str | tzinfo = "UTC",
     name: str | None = None,
     tenant: str = DEFAULT_TENANT,
     **words: Unpack[ScheduleWords],

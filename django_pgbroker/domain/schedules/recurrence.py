@@ -80,7 +80,7 @@ class Recurrence:
         if not isinstance(self.has_seconds, bool):
             raise InvalidSchedule("has_seconds", f"{show_value(self.has_seconds)} is neither True nor False; write one")
         for name in ("at", "anchor", "start", "end"):
-            object.__setattr__(self, name, _check_instant(name, getattr(self, name)))
+            object.__setattr__(self, name, _check_instant(name, getattr(self, name), self.zone))
         if self.start is not None and self.end is not None and self.end <= self.start:
             raise InvalidSchedule("end", f"{self.end} is not after the start, {self.start}; write a later one, or none")
         _check_span("jitter", self.jitter, timedelta(0), LONGEST_JITTER)
@@ -225,11 +225,15 @@ def _check_choice[Kind: StrEnum](name: str, value: object, kind: type[Kind]) -> 
         raise InvalidSchedule(name, f"{show_value(value)} is unknown; write one of {known}") from None
 
 
-def _check_instant(name: str, value: object) -> datetime | None:
+def _check_instant(name: str, value: object, zone: str) -> datetime | None:
     if value is None:
         return None
-    if not isinstance(value, datetime) or value.utcoffset() is None:
+    if not isinstance(value, datetime):
         raise InvalidSchedule(name, f"{show_value(value)} is no aware datetime; give one with its zone")
+    if value.utcoffset() is None:
+        # not taken in silence: a wall time may be missing, or come twice
+        meant = value.replace(tzinfo=find_zone(zone)).isoformat()
+        raise InvalidSchedule(name, f"{value.isoformat()} has no zone; for that time in {zone}, write '{meant}'")
     if not FIRST_YEAR <= value.year < LAST_YEAR:
         raise InvalidSchedule(name, f"{value} is not in the years {FIRST_YEAR} to {LAST_YEAR - 1}; write one that is")
     return value.astimezone(UTC)

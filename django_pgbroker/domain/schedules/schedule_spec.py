@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any
+from zoneinfo import ZoneInfo
 
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import suggest
@@ -94,6 +95,8 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
             values[word] = _read_span(word, values[word])
     if "tz" not in values:
         raise InvalidSchedule("tz", "is missing; write the place whose clock counts, as in 'Europe/Berlin', or 'UTC'")
+    if isinstance(values["tz"], ZoneInfo) or values["tz"] is UTC:
+        values["tz"] = str(values["tz"])
     try:
         recurrence = Recurrence(**_pick(values, _WHEN))
         misfire = MisfireRule(**_pick(values, _MISFIRE))
