@@ -210,8 +210,8 @@ def test_with_the_rule_both_a_day_must_fit_both_fields(expression, days):
         ("7", False),
     ],
 )
-def test_an_hour_of_a_star_or_its_step_runs_on_elapsed_time_and_no_other(hour, is_elapsed):
-    assert parse_cron(f"0 {hour} * * *").runs_on_elapsed_time is is_elapsed
+def test_an_hour_of_a_star_or_its_step_follows_the_clock_and_no_other(hour, is_elapsed):
+    assert parse_cron(f"0 {hour} * * *").follows_the_clock is is_elapsed
 
 
 def test_the_rarest_dates_are_found_in_both_directions():

@@ -301,3 +301,20 @@ def test_an_occurrence_that_is_now_is_of_the_past():
     assert len(past) == len(to_come) == 10
     assert past[-1].instant == at("2026-01-05T07:00Z")
     assert to_come[0].instant == at("2026-01-06T07:00Z")
+
+
+@pytest.mark.parametrize(
+    ("hour", "zone", "day", "gaps"),
+    [
+        ("*/2", "Europe/Berlin", "2026-03-29", ["3 h"]),
+        ("*/2", "Europe/Berlin", "2026-10-25", ["1 h"]),
+        ("*/2", "Europe/London", "2026-03-29", ["1 h"]),
+        ("*/2", "America/New_York", "2026-11-01", ["3 h"]),
+        ("*/2", "Europe/Berlin", "2026-01-01", []),
+        ("*", "Europe/Berlin", "2026-03-29", []),
+    ],
+)
+def test_a_step_of_hours_that_the_clock_makes_uneven_has_a_note(hour, zone, day, gaps):
+    _, to_come = Recurrence(cron=f"0 {hour} * * *", zone=zone).preview(at(f"{day}T00:00Z"))
+
+    assert [each.note[:3] for each in to_come if "after the one before" in each.note] == gaps

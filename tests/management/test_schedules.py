@@ -342,3 +342,9 @@ def test_permissions_of_the_user_count():
     assert command("disable", "nightly", "--as", "operator").status == 0
     assert command("edit", "nightly", "--cron", "0 1 * * *", "--as", "operator").status == 4
     assert AuditEntry.objects.filter(actor="operator").count() == 1
+
+
+def test_a_step_of_hours_is_not_said_to_run_in_elapsed_time():
+    policies = command("check", "--cron", "0 */2 * * *", "--tz", "Europe/Berlin", "--json").json["policies"]
+
+    assert "one gap is shorter or longer" in policies["when the clock changes"]

@@ -52,7 +52,7 @@ GROUPS: tuple[tuple[str, tuple[str, ...], str, bool, bool], ...] = (
     ("A run group instead of a job", ("run_group",), "", True, False),
     ("When", ("cron", "tz", "every", "at"), "Give one of expression, interval and time, and the zone.", False, True),
     ("When the clock changes", ("missing", "repeated"),
-     "For expressions whose hour is not * or */n: those run on elapsed time.", False, True),
+     "For expressions whose hour is not * or */n: those follow the clock.", False, True),
     ("Finer points of when", ("start", "end", "anchor", "jitter", "day_rule", "has_seconds"), "", True, True),
     ("When it was missed", ("misfire", "grace", "catch_up_count", "catch_up_window"),
      "An occurrence is missed when nobody made it within the grace.", False, True),

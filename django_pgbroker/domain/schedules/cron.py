@@ -68,9 +68,14 @@ class CronExpression:
     arms: tuple[croniter, ...] = field(compare=False, repr=False)
 
     @property
-    def runs_on_elapsed_time(self) -> bool:
-        """Whether the hour is ``*`` or ``*/n``: then clock changes neither add nor drop an hour of real time."""
+    def follows_the_clock(self) -> bool:
+        """Whether the hour is ``*`` or ``*/n``: then it is due whenever the clock shows one of its times."""
         return _EVERY_SO_MANY_HOURS.fullmatch(self.fields[2].text) is not None
+
+    @property
+    def steps_over_hours(self) -> bool:
+        """Whether the hour is ``*/2`` or a wider step, which a change of the clock makes shorter or longer."""
+        return self.follows_the_clock and not self.fields[2].covers_all
 
     def next_after(self, wall: datetime) -> datetime | None:
         """The first matching wall time after ``wall``, both naive; None where the calendar ends before it."""

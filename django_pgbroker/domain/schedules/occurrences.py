@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta
 from typing import Protocol
 
+from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.schedules.cron import CronExpression
 from django_pgbroker.domain.schedules.wall_time import (
     MissingTime,
@@ -91,8 +92,8 @@ class CronPattern:
     Args:
         cron: the expression.
         zone: IANA name.
-        missing: policy; one that runs on elapsed time skips whatever is said here.
-        repeated: policy; one that runs on elapsed time runs both times.
+        missing: policy; one that follows the clock skips whatever is said here.
+        repeated: policy; one that follows the clock runs both times.
     """
 
     cron: CronExpression
@@ -152,9 +153,11 @@ class CronPattern:
             return f"the first {wall:%H:%M} of this day: the clock will go back"
         return ""
 
-    def describe_skipped(self, first: datetime, last: datetime) -> str:
-        """The missing time that is skipped between two occurrences, in words; empty where none is."""
-        if self._missing is not MissingTime.SKIP or self.cron.runs_on_elapsed_time:
+    def describe_gap(self, first: datetime, last: datetime) -> str:
+        """What a change of the clock does between two occurrences, in words: an uneven step, or a skipped time."""
+        if self.cron.steps_over_hours and find_stretch(self.zone, first).offset != find_stretch(self.zone, last).offset:
+            return f"{describe_seconds((last - first).total_seconds())} after the one before: the clock has changed"
+        if self._missing is not MissingTime.SKIP or self.cron.follows_the_clock:
             return ""
         for stretch in stretches_from(self.zone, first):
             if stretch.start >= last:
@@ -166,11 +169,11 @@ class CronPattern:
 
     @property
     def _missing(self) -> MissingTime:
-        return MissingTime.SKIP if self.cron.runs_on_elapsed_time else self.missing
+        return MissingTime.SKIP if self.cron.follows_the_clock else self.missing
 
     @property
     def _repeated(self) -> RepeatedTime:
-        return RepeatedTime.BOTH if self.cron.runs_on_elapsed_time else self.repeated
+        return RepeatedTime.BOTH if self.cron.follows_the_clock else self.repeated
 
     def _moves_to_start_of(self, stretch: Stretch, ahead: "_Remembered") -> bool:
         """Whether a time was jumped over when the stretch began, and runs at its start instead."""

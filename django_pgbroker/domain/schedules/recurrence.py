@@ -166,7 +166,7 @@ class Recurrence:
         for each in instants:
             notes: list[str] = []
             if isinstance(pattern, CronPattern):
-                notes = [pattern.describe_skipped(before, each) if before else "", pattern.describe(each)]
+                notes = [pattern.describe_gap(before, each) if before else "", pattern.describe(each)]
             described.append(Occurrence(each, each.astimezone(zone), "; ".join(note for note in notes if note)))
             before = each
         return described

@@ -97,7 +97,9 @@ def _describe_clock(recurrence: Recurrence) -> list[tuple[str, str]]:
     assert isinstance(pattern, CronPattern)
     if recurrence.zone == "UTC":
         return []
-    if pattern.cron.runs_on_elapsed_time:
+    if pattern.cron.steps_over_hours:
+        return [("when the clock changes", "keeps to the hours of the clock, so one gap is shorter or longer")]
+    if pattern.cron.follows_the_clock:
         return [("when the clock changes", "goes on in elapsed time: every hour is an hour")]
     return [
         ("a time that the clock jumps over", _MISSING[recurrence.missing]),
