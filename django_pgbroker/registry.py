@@ -97,9 +97,9 @@ class JobType:
     quarantine_after: int | None = None
     schedules: tuple[DeclaredSchedule, ...] = ()
     is_async: bool = field(init=False)
-    signature: HandlerSignature = field(init=False, repr=False)
-    session_limits: Mapping[str, float] = field(init=False, repr=False)
-    error_rules: ErrorRules = field(init=False, repr=False)
+    signature: HandlerSignature = field(init=False)
+    session_limits: Mapping[str, float] = field(init=False)
+    error_rules: ErrorRules = field(init=False)
 
     def __post_init__(self) -> None:
         for name in (self.name, *self.aliases):
@@ -124,6 +124,9 @@ class JobType:
         object.__setattr__(self, "session_limits", self._read_session_limits())
         self._check_executor()
         self._read_failure_options()
+
+    def __repr__(self) -> str:
+        return f"<job type {self.name!r}>"
 
     def _read_failure_options(self) -> None:
         try:

@@ -16,6 +16,9 @@ if sys.version_info >= (3, 14):
 
 CONTEXT_ARGUMENT = "ctx"
 
+#: The reason where a required argument was not given.
+MISSING = "is missing and has no default"
+
 _JSON_KINDS = (str, int, float, bool, list, dict, type(None))
 
 
@@ -118,7 +121,7 @@ def bind_arguments(
             _check_argument(job_type, parameter, value)
         elif parameter.is_required:
             _check_strangers(job_type, signature, bound)
-            raise InvalidArguments(job_type, parameter.name, "is missing and has no default")
+            raise InvalidArguments(job_type, parameter.name, MISSING)
     if known < len(bound):
         _check_strangers(job_type, signature, bound)
     return bound

@@ -55,6 +55,8 @@ class Snooze(Directive):
         self, seconds: float | timedelta | None = None, reason: object = "", *, until: datetime | None = None
     ) -> None:
         super().__init__(reason)
+        if isinstance(seconds, datetime):
+            raise ValueError("Snooze: a datetime is a moment, not a wait; write Snooze(until=...)")
         if until is not None:
             if seconds is not None:
                 raise ValueError("Snooze: give a number of seconds or until, not both")

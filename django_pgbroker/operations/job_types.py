@@ -15,6 +15,7 @@ from django_pgbroker.conf import (
     MOST_INTERRUPTIONS,
     MOST_SNOOZES,
 )
+from django_pgbroker.domain.arguments import MISSING
 from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, InvalidName, InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
@@ -64,9 +65,7 @@ class Producer:
     def using(self, *, using: str | None = None, **options: Any) -> "Producer":
         """With further options, as in ``DeclaredJob.using``; what was given before holds unless it is given again."""
         for word in options.keys() - {*OPTION_NAMES}:
-            raise InvalidOption(
-                f"{describe_unknown(word, OPTION_NAMES)} The handler's arguments go to the enqueue(...) behind it"
-            )
+            raise InvalidOption(_describe_misplaced(word))
         merged = replace(self.options, **options)
         read_links(merged)
         return Producer(self.job_type, merged, using or self.alias)
@@ -85,7 +84,13 @@ class Producer:
         Raises:
             InvalidArguments: they do not fit the handler.
         """
-        return Signature(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
+        try:
+            return Signature(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
+        except InvalidArguments as error:
+            if error.reason != MISSING:
+                raise
+            hint = "Give it to .s(...): no result is passed on as an argument, a handler reads them from ctx.results"
+            raise InvalidArguments(error.job_type, error.argument, f"{MISSING}. {hint}") from None
 
 
 class DeclaredJob[**P, R](JobType):
@@ -141,9 +146,7 @@ class DeclaredJob[**P, R](JobType):
             InvalidOption: an option that does not exist, or options that contradict each other.
         """
         for word in unknown:
-            raise InvalidOption(
-                f"{describe_unknown(word, OPTION_NAMES)} The handler's arguments go to the enqueue(...) behind it"
-            )
+            raise InvalidOption(_describe_misplaced(word))
         options = JobOptions(
             queue=queue, priority=priority, delay=delay, run_at=run_at, expires=expires, timeout=timeout,
             deadline=deadline, max_attempts=max_attempts, retry=retry, tenant=tenant, correlation_id=correlation_id,
@@ -281,6 +284,18 @@ def job[**P, R](
         return registry.register(declared)
 
     return declare
+
+
+def _describe_misplaced(word: str) -> str:
+    """What to say of a keyword that ``using()`` does not take."""
+    if word == "on_failure":
+        return (
+            "'on_failure' is no option of one job. For what becomes of it when a job that it waits for fails, write "
+            "depends_on=Dependency(other, on_failure=...); to have a function told of failures, @job(on_failure=...)"
+        )
+    if word in _DECLARED_OPTIONS:
+        return f"{word!r} is no option of one job, but of its job type: write @job({word}=...)"
+    return f"{describe_unknown(word, OPTION_NAMES)} The handler's arguments go to the enqueue(...) behind it"
 
 
 def _check_scheduled_arguments(declared: JobType) -> None:

@@ -8,7 +8,7 @@ from django.db import connection
 from django_pgbroker.domain.errors import ResultNotStored, TooManyResults
 from django_pgbroker.domain.workflows.dependencies import Dependency
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.models import JobDependency, JobName, RunGroup, Tenant
+from django_pgbroker.models import ArchivedJob, JobDependency, JobName, RunGroup, Tenant
 from django_pgbroker.operations.workflows.send_signal import send_signal
 from django_pgbroker.worker.handlers import parent_results
 from django_pgbroker.worker.handlers.parent_results import read_parent_results
@@ -180,6 +180,18 @@ def test_a_handler_may_return_the_results_by_name_as_they_are(declare, run_until
     run_until_empty()
 
     assert handle.result() == {"parts": {"first": {"parts": {}}}}
+
+
+@pytest.mark.parametrize("name", ["results", "signals"])
+def test_an_async_handler_that_does_not_await_them_is_told_how_to(declare, run_until_empty, name):
+    @declare(max_attempts=1)
+    async def report(ctx):
+        return getattr(ctx, name)
+
+    handle = report.enqueue()
+    run_until_empty()
+
+    assert f"await ctx.a{name}()" in ArchivedJob.objects.get(pk=handle.id).error_message
 
 
 def refuse_queries(*_):

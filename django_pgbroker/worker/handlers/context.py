@@ -10,6 +10,7 @@ from functools import cached_property
 from typing import Any, cast
 
 from asgiref.sync import sync_to_async
+from django.core.exceptions import SynchronousOnlyOperation
 
 from django_pgbroker.domain.own_headers import hide_own
 from django_pgbroker.domain.progress import make_progress
@@ -98,7 +99,7 @@ class JobContext:
             ResultNotStored: one completed, but its result could not be stored.
             django.db.DatabaseError: they cannot be read.
         """
-        return read_parent_results(self._database, self.id)
+        return self._read(read_parent_results, "aresults")
 
     async def aresults(self) -> ParentResults:
         """The same in async handlers."""
@@ -113,13 +114,19 @@ class JobContext:
         Raises:
             django.db.DatabaseError: they cannot be read.
         """
-        return read_signals(self._database, self.id)
+        return self._read(read_signals, "asignals")
 
     async def asignals(self) -> Mapping[str, Any]:
         """The same in async handlers."""
         if "signals" not in self.__dict__:
             self.__dict__["signals"] = await sync_to_async(read_signals)(self._database, self.id)
         return self.signals
+
+    def _read[T](self, read: Callable[[str, int], T], twin: str) -> T:
+        try:
+            return read(self._database, self.id)
+        except SynchronousOnlyOperation as error:
+            raise SynchronousOnlyOperation(f"{error} In an async handler write: await ctx.{twin}()") from error
 
     @property
     def idempotency_key(self) -> str:

@@ -1,0 +1,29 @@
+"""What people write by habit from elsewhere is refused with what to write here."""
+
+from datetime import UTC, datetime
+
+import pytest
+
+from django_pgbroker import InvalidArguments, InvalidOption, Snooze, chain
+from django_pgbroker.operations.job_types import DeclaredJob
+
+add = DeclaredJob("tests.add", lambda first, second: first + second)
+
+
+@pytest.mark.parametrize(
+    ("write", "kind", "told"),
+    [
+        (lambda: chain(add.s(1, 2), add.s(3)), InvalidArguments, "reads them from ctx.results"),
+        (lambda: chain(add.s(1, 2)).apply_async(), AttributeError, "write .enqueue()"),
+        (lambda: add.s(1, 2).delay(), AttributeError, "write .enqueue()"),
+        (lambda: Snooze(datetime(2026, 1, 1, tzinfo=UTC)), ValueError, "Snooze(until=...)"),
+        (lambda: add.using(on_failure="hold"), InvalidOption, "Dependency(other, on_failure=...)"),
+        (lambda: add.using().using(atomic=True), InvalidOption, "@job(atomic=...)"),
+        (lambda: add.using(depends_on=add), InvalidOption, "<job type 'tests.add'>"),
+    ],
+)
+def test_an_error_tells_what_to_write(write, kind, told):
+    with pytest.raises(kind) as raised:
+        write()
+
+    assert told in str(raised.value)
