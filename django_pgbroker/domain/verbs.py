@@ -125,7 +125,7 @@ QUARANTINE_TYPE = Verb(
 )
 RELEASE_TYPE = Verb("job_type.release", "Release", "released", "quarantine_job_type", Role.OPERATOR)
 
-OPEN_BREAKER = Verb("breaker.open", "Open", "opened", "trip_breaker", Role.OPERATOR, needs_reason=True)
+OPEN_BREAKER = Verb("breaker.open", "Hold open", "opened", "trip_breaker", Role.OPERATOR, needs_reason=True)
 CLOSE_BREAKER = Verb("breaker.close", "Close", "closed", "trip_breaker", Role.OPERATOR)
 
 MUTE_ERROR = Verb("error.mute", "Mute", "muted", "mute_error", Role.OPERATOR, needs_reason=True)

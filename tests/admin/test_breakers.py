@@ -5,6 +5,7 @@ from django.test import Client
 from django.utils import timezone
 
 from django_pgbroker import open_breaker, quarantine_job_type
+from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import AuditEntry, Breaker
 from tests import factories
@@ -107,3 +108,11 @@ def test_a_queue_that_its_breaker_holds_back_does_not_look_active(operator: Clie
     page = read(operator, detail_url("queue", held.pk))
     assert detail_url("breaker", breaker.pk) in page
     assert "queue:held: open" in page
+
+
+def test_one_that_opened_by_itself_can_be_held_open_and_one_that_is_held_cannot(operator: Client, breaker):
+    Breaker.objects.update(state=BreakerState.OPEN, probes_at=timezone.now())
+    assert "Hold open</button>" in read(operator, detail_url("breaker", breaker.pk))
+
+    open_breaker(breaker.name, actor="ada", reason="maintenance")
+    assert "Hold open</button>" not in read(operator, detail_url("breaker", breaker.pk))

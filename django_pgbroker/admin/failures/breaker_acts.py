@@ -8,7 +8,7 @@ from django_pgbroker.operations.failures import breakers
 OPEN = Act(
     verbs.OPEN_BREAKER,
     breakers.open_breaker,
-    "Open {}",
+    "Hold {} open",
     condition=lambda breaker: breaker.state != BreakerState.OPEN or breaker.probes_at is not None,
     consequence="Nothing that it guards begins until somebody closes it; those that run go on.",
     is_destructive=True,
