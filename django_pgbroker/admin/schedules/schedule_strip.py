@@ -11,13 +11,19 @@ _SIGNS = {"made": "", "failed": "!", "missed": "?", "skipped": "\N{EN DASH}"}
 #: Shades of a day by how much of the busiest day it had.
 _SHADES = 3
 
+#: A date is as wide as two columns, so one stands above every third.
+_WEEKS_A_DATE = 3
+
 
 def draw_strip(strip: HeatStrip) -> SafeString:
     """A column is a week, Monday on top; every cell says in words what its colour says."""
     most = max((_count(day) for day in strip.days), default=0)
     # the first cell says in which row it stands, and the others follow
     first = f" pgb-from-{strip.days[0].day.isoweekday()}"
-    cells = [(_draw_day(day, most, "" if number else first),) for number, day in enumerate(strip.days)]
+    dated = [day for day in strip.days if day.day.weekday() == 0][::_WEEKS_A_DATE]
+    cells = [
+        (_draw_day(day, most, "" if number else first, is_dated=day in dated),) for number, day in enumerate(strip.days)
+    ]
     used = {day.worst for day in strip.days}
     legend = format_html_join(
         "",
@@ -30,17 +36,19 @@ def draw_strip(strip: HeatStrip) -> SafeString:
     )  # fmt: skip
 
 
-def _draw_day(day: StripDay, most: int, where: str) -> SafeString:
+def _draw_day(day: StripDay, most: int, where: str, *, is_dated: bool) -> SafeString:
     words = f"{day.day:%a} {day.sentence}"
+    date = f"{day.day.day} {day.day:%b}"
+    label = format_html('<span class="pgb-date" aria-hidden="true">{}</span>', date) if is_dated else ""
     if day.worst == "none":
         return format_html(
-            '<li class="pgb-day{}" title="{}"><span class="pgb-unseen">{}</span></li>', where, words, words
+            '<li class="pgb-day{}" title="{}"><span class="pgb-unseen">{}</span>{}</li>', where, words, words, label
         )
     shade = min(1 + _SHADES * _count(day) // (most + 1), _SHADES)
     return format_html(
         '<li class="pgb-day pgb-day-{} pgb-shade-{}{}" title="{}"><span aria-hidden="true">{}</span>'
-        '<span class="pgb-unseen">{}</span></li>',
-        day.worst, shade, where, words, _SIGNS[day.worst], words,
+        '<span class="pgb-unseen">{}</span>{}</li>',
+        day.worst, shade, where, words, _SIGNS[day.worst], words, label,
     )  # fmt: skip
 
 
