@@ -137,3 +137,12 @@ def test_no_name_is_obeyed_by_the_terminal(name, tenant):
         for ran in (signals("list", terminal=terminal), jobs("show", str(job.pk), terminal=terminal)):
             assert ran.status == 0
             assert not has_control_characters(ran.out)
+
+
+def test_a_signal_that_no_job_waits_for_is_sent_with_a_remark(tenant):
+    wait_for("paid", tenant)
+
+    misspelt, right = signals("send", "payd"), signals("send", "paid")
+
+    assert (misspelt.status, "No job waits for it" in misspelt.error) == (0, True)
+    assert (right.status, right.error) == (0, "")

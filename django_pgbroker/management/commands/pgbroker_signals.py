@@ -24,6 +24,7 @@ from django_pgbroker.operations.workflows.signal_overview import (
     AwaitedSignals,
     check_tenant,
     describe_sent,
+    is_awaited,
     list_awaited_signals,
     list_sent_signals,
 )
@@ -113,7 +114,14 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
                 raise VerbRefused(describe_sent(options.name, tenant=tenant, using=options.database))
             return VerbReport(verbs.SEND_SIGNAL.name, changed=1)
 
+        was_awaited = is_awaited(options.name, tenant, options.database)
         self.carry_out(options, send, is_many=False, target=options.name)
+        if not was_awaited:
+            self.stderr.write(
+                "No job waits for it; a sent signal is kept for jobs to come. If the name may be wrong: "
+                "manage.py pgbroker_signals list --state awaited",
+                str,
+            )
 
 
 def _read_payload(text: str) -> Any:

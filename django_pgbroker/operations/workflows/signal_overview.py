@@ -6,7 +6,8 @@ from datetime import UTC, datetime
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.names import DEFAULT_TENANT, suggest
-from django_pgbroker.models import Signal, Tenant
+from django_pgbroker.domain.options import read_required_text
+from django_pgbroker.models import JobDependency, Signal, Tenant
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
 from django_pgbroker.store.workflows.signals import find_awaited_signals
@@ -58,6 +59,17 @@ def list_awaited_signals(using: str | None = None) -> AwaitedSignals:
     found = find_awaited_signals(gateway, MOST_AWAITED + 1, MOST_COUNTED)
     shown = tuple(Awaited(each.name, each.tenant, each.jobs, each.deadline_at) for each in found[:MOST_AWAITED])
     return AwaitedSignals(shown, has_more=len(found) > MOST_AWAITED)
+
+
+def is_awaited(name: str, tenant: str, using: str) -> bool:
+    """Whether a job of this tenant waits for the signal.
+
+    Raises:
+        InvalidOption: no signal can be called so.
+        django.db.DatabaseError: as the server answered.
+    """
+    waiting = JobDependency.objects.using(using).filter(satisfied=False, failed_at__isnull=True)
+    return waiting.filter(tenant__name=tenant, signal=read_required_text("the name of a signal", name)).exists()
 
 
 def list_sent_signals(*, before: int | None = None, limit: int = 100, using: str | None = None) -> Page:
