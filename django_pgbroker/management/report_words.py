@@ -24,6 +24,7 @@ class Telling:
         noun: what is counted, where it is not the verb's subject.
         is_trial: whether it was undone: new ids mean nothing then.
         matches: how many a job of the broker would take.
+        new_noun: what the new ids are of, where it is not what is counted.
     """
 
     report: VerbReport
@@ -31,6 +32,7 @@ class Telling:
     noun: str | None = None
     is_trial: bool = False
     matches: Matches | None = None
+    new_noun: str | None = None
 
     @property
     def is_something(self) -> bool:
@@ -121,6 +123,8 @@ class Telling:
     def _name_some(self) -> str:
         old = _name_ids(self.report.ids) or make_printable(self.target or "")
         new = _name_ids(self._created)
+        if new and self.new_noun:
+            new = f"{self.new_noun} {new}"
         some = f"{old}, as {new}" if old and new else old or new
         return f": {some}" if some else ""
 

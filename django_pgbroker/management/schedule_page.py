@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Sequence
+from dataclasses import replace
 from typing import Any
 
 from django.core.management.base import OutputWrapper
@@ -48,7 +49,7 @@ def write_schedule_detail(
     """Print the schedule: facts, policies, instants, occurrences, days, what was done, what to do next."""
     write_facts(out, _list_facts(detail))
     if detail.preview is not None:
-        write_preview(out, detail.preview)
+        write_preview(out, replace(detail.preview, to_come=[]) if detail.overview.is_resting else detail.preview)
     if detail.runs:
         out.write("\noccurrences, the latest first")
         write_rows(out, RUN_HEAD, [run_row(each) for each in detail.runs])
@@ -86,7 +87,10 @@ def _list_facts(detail: ScheduleDetail) -> list[tuple[str, str]]:
         ("runs", overview.target),
         ("when", overview.words),
         *((detail.preview.policies) if detail.preview else []),
-        ("next", _tell_next(row.next_run_at, now)),
+        (
+            "next",
+            f"none while it is {overview.standing.value}" if overview.is_resting else _tell_next(row.next_run_at, now),
+        ),
         ("last made", f"{write_moment(row.last_run_at)}, {lateness} late" if row.last_run_at else ""),
         ("occurrences", ", ".join(f"{count:,} {word}" for count, word in counts if count)),
         ("failing", f"{row.failures} times in a row: {row.failure}" if row.failures else ""),

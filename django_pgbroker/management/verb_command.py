@@ -57,6 +57,7 @@ class VerbCommand(BrokerCommand):
         is_many: bool,
         target: str | None = None,
         noun: str | None = None,
+        new_noun: str | None = None,
         trial: Callable[[], VerbReport] | None = None,
         matches: Callable[[], Matches] | None = None,
     ) -> None:
@@ -68,6 +69,7 @@ class VerbCommand(BrokerCommand):
             is_many: whether more than one object may be meant, so that a person confirms the number.
             target: name of the object, where the report has no ids.
             noun: what is counted, where it is not the verb's subject.
+            new_noun: what it creates, where that is something else.
             trial: does it within a transaction that is rolled back; by default ``act``.
             matches: counts, where the trial says that a job of the broker would do it.
 
@@ -93,7 +95,7 @@ class VerbCommand(BrokerCommand):
                 return
             if telling.is_something:
                 self._confirm(telling)
-        self._print(Telling(act(), target, noun), as_json=options.json)
+        self._print(Telling(act(), target, noun, new_noun=new_noun), as_json=options.json)
 
     def _confirm(self, telling: Telling) -> None:
         """Ask a person on the terminal; the question goes past ``stdout``, which may be a file."""

@@ -258,7 +258,7 @@ def test_a_run_by_hand_tells_its_job_or_run_group():
     assert command("run-now", "nightly", "--dry-run", "--json").json["created"] == []
     assert not Job.objects.exists()
     ran = command("run-now", "nightly", terminal=True)
-    assert ran.out == f"1 schedule run: nightly, as {Job.objects.get().pk}.\n"
+    assert ran.out == f"1 schedule run: nightly, as job {Job.objects.get().pk}.\n"
     group = command("run-now", "group", "--json").json
     assert group["created"] == [RunGroup.objects.get().pk]
     assert command("run-now", "weekly").status == 5
@@ -305,7 +305,7 @@ def test_one_is_deleted_and_one_of_the_code_is_not():
     assert command("delete", "nightly", "--reason", "not needed").status == 0
     ran = command("delete", "declared")
 
-    assert (ran.status, "declared in code (code)" in ran.error) == (5, True)
+    assert (ran.status, "declared in code: take" in ran.error) == (5, True)
     assert not Schedule.objects.filter(pk=schedule).exists()
     edit = command("edit", "declared", "--cron", "0 9 * * *")
     assert (edit.status, "edit it there" in edit.error) == (5, True)
@@ -348,3 +348,22 @@ def test_a_step_of_hours_is_not_said_to_run_in_elapsed_time():
     policies = command("check", "--cron", "0 */2 * * *", "--tz", "Europe/Berlin", "--json").json["policies"]
 
     assert "one gap is shorter or longer" in policies["when the clock changes"]
+
+
+def test_a_run_group_that_is_made_by_hand_is_called_one():
+    create(**GROUP)
+
+    assert command("run-now", "nightly", terminal=True).out.endswith(f"as run group {RunGroup.objects.get().pk}.\n")
+
+
+def test_one_that_is_gone_from_the_code_has_no_next_instant():
+    create()
+    Schedule.objects.update(owner="code")
+    command("sync")
+
+    shown = command("show", "nightly").out
+
+    assert command("list").rows[0][5:7] == ["", "removed"]
+    assert command("show", "nightly", "--json").json["next_run_at"] is None
+    assert "none while it is removed" in shown
+    assert "next instants" not in shown

@@ -26,7 +26,6 @@ from django_pgbroker.admin.schedules.schedule_pages import with_schedule_pages
 from django_pgbroker.admin.schedules.schedule_sections import (
     is_active,
     outcome_badge,
-    owner_words,
     schedule_sections,
     standing_badge,
     wall_time,
@@ -35,6 +34,7 @@ from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.schedules.occurrence_states import Cause
+from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.models import Schedule
 from django_pgbroker.operations.schedules.schedule_overview import ScheduleOverview, overview_schedules
@@ -114,7 +114,7 @@ class ScheduleScreen(ActingScreen):
         """What it is called, what runs, and whose it is where that is code."""
         target = schedule.overview.target
         under = [breakable(target) if schedule.job_type else target] if target != schedule.name else []
-        under += [owner_words(schedule.owner)] if schedule.owner else []
+        under += [describe_owner(schedule.owner)] if schedule.owner else []
         return format_html(
             "{}{}",
             link(self.admin_site, Schedule, schedule.pk, breakable(schedule.name)),

@@ -20,10 +20,11 @@ from django_pgbroker.admin.outcome import tell_outcome
 from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.schedules.schedule_form import ScheduleForm
 from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_time
-from django_pgbroker.admin.schedules.schedule_sections import owner_words, preview_sections
+from django_pgbroker.admin.schedules.schedule_sections import preview_sections
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
+from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.domain.verbs import BACKFILL_SCHEDULE, CREATE_SCHEDULE, EDIT_SCHEDULE
 from django_pgbroker.models import Schedule
 from django_pgbroker.operations.clock import read_clock
@@ -128,7 +129,7 @@ def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
         return HttpResponseRedirect(screen.page_url(pk))
     screen.require(request, EDIT_SCHEDULE, row)
     if row.owner is not None:
-        words = f"{row.name} is declared in {owner_words(row.owner)}: change it there. It may be disabled here."
+        words = f"{row.name} is declared in {describe_owner(row.owner)}: change it there. It may be disabled here."
         screen.message_user(request, words, messages.ERROR)
         return HttpResponseRedirect(screen.page_url(pk))
     seen = mark_of(row.definition)

@@ -21,7 +21,7 @@ from django_pgbroker.domain.schedules.group_template import GroupTemplate
 from django_pgbroker.domain.schedules.recurrence import Occurrence
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule
-from django_pgbroker.domain.schedules.schedule_words import describe_target
+from django_pgbroker.domain.schedules.schedule_words import describe_owner, describe_target
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.models import Job, RunGroup, ScheduleRun
 from django_pgbroker.operations.audit_log import AuditQuery
@@ -37,9 +37,6 @@ from django_pgbroker.operations.schedules.schedule_overview import (
     read_schedule_detail,
 )
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
-
-#: The owner where the settings name none.
-_ONLY_CODE = "code"
 
 #: Occurrences on the page; the list of occurrences has all.
 SHOWN_RUNS = 10
@@ -90,11 +87,6 @@ def wall_time(instant: datetime, zone: tzinfo = UTC) -> str:
     return _write_wall(instant.astimezone(zone))
 
 
-def owner_words(owner: str) -> str:
-    """The code that declares a schedule, by its name where it has one of its own."""
-    return "code" if owner == _ONLY_CODE else f"code ({owner})"
-
-
 def is_active(schedule: Any) -> bool:
     """Whether its occurrences are made."""
     return bool(schedule.is_enabled and schedule.removed_at is None)
@@ -133,7 +125,9 @@ def _notices(overview: ScheduleOverview) -> list[Section]:
     notices = []
     if schedule.removed_at is not None:
         facts = [("Since", exact_moment(schedule.removed_at, schedule.read_at))]
-        words = f"The code of {schedule.owner} does not declare it any more: it makes nothing. It may be deleted."
+        words = (
+            f"The {describe_owner(schedule.owner)} does not declare it any more: it makes nothing. It may be deleted."
+        )
         notices.append(Section("Removed from the code", facts, remark=words, tone="amber"))
     if not schedule.is_enabled:
         facts = [
@@ -167,7 +161,7 @@ def _standing(overview: ScheduleOverview) -> Section:
         ("Next", exact_moment(schedule.next_run_at, schedule.read_at) if is_active(schedule) else NOTHING),
         ("Last made", exact_moment(schedule.last_run_at, schedule.read_at)),
         ("Made so late", NOTHING if late is None else describe_seconds(late.total_seconds())),
-        ("Owner", f"{owner_words(schedule.owner)}: edit it there" if schedule.owner else "people"),
+        ("Owner", f"{describe_owner(schedule.owner)}: edit it there" if schedule.owner else "people"),
         ("Tenant", schedule.tenant.name),
         ("Created by", schedule.created_by or NOTHING),
         ("Created", exact_moment(schedule.created_at, schedule.read_at)),

@@ -13,6 +13,9 @@ from django_pgbroker.domain.schedules.recurrence import Recurrence
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
 from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
 
+#: The owner where the settings name none.
+_ONLY_CODE = "code"
+
 _MISSING = {
     MissingTime.NEXT_VALID: "runs at the first instant after the jump",
     MissingTime.SKIP: "does not run",
@@ -49,6 +52,11 @@ def describe_target(spec: ScheduleSpec) -> str:
         count = len(spec.target.jobs)
         return f"a run group of {count} job{'' if count == 1 else 's'}"
     return spec.target.job
+
+
+def describe_owner(owner: str) -> str:
+    """The code that declares a schedule, by its name where it has one of its own."""
+    return "code" if owner == _ONLY_CODE else f"code ({owner})"
 
 
 def describe_policies(spec: ScheduleSpec) -> list[tuple[str, str]]:

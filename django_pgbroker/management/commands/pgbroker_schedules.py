@@ -263,7 +263,9 @@ manage.py pgbroker_schedules sync
 
     def run_now(self, options: Namespace) -> None:
         """Run one by hand."""
-        self._change(options, verbs.RUN_SCHEDULE, partial(run_schedule_now, options.schedule, tenant=options.tenant))
+        found = find_schedule(options.schedule, tenant=options.tenant, using=options.database).overview.schedule
+        act = partial(run_schedule_now, f"#{found.pk}", tenant=options.tenant)
+        self._change(options, verbs.RUN_SCHEDULE, act, new_noun="job" if found.job_type else "run group")
 
     def delete(self, options: Namespace) -> None:
         """Delete one."""
@@ -323,7 +325,9 @@ manage.py pgbroker_schedules sync
                 returncode=ExitCode.IN_PART,
             )
 
-    def _change(self, options: Namespace, verb: Verb, act: Callable[..., object], nothing: str = "") -> None:
+    def _change(
+        self, options: Namespace, verb: Verb, act: Callable[..., object], nothing: str = "", new_noun: str | None = None
+    ) -> None:
         asking = self.read_asking(options)
 
         def change() -> VerbReport:
@@ -332,7 +336,7 @@ manage.py pgbroker_schedules sync
                 raise VerbRefused(f"the schedule {options.schedule!r} {nothing}: nothing was changed")
             return VerbReport(verb.name, changed=1, created=_find_new(made))
 
-        self.carry_out(options, change, is_many=False, target=options.schedule, noun="schedule")
+        self.carry_out(options, change, is_many=False, target=options.schedule, noun="schedule", new_noun=new_noun)
 
 
 def _find_new(made: object) -> tuple[int, ...]:

@@ -78,10 +78,20 @@ class ScheduleOverview:
         return ScheduleStanding.LATE if self.lateness > LATE_AFTER else ScheduleStanding.ENABLED
 
     @property
+    def is_resting(self) -> bool:
+        """Whether it makes nothing, whatever its timetable says."""
+        return not self.schedule.is_enabled or self.schedule.removed_at is not None
+
+    @property
+    def next_run_at(self) -> datetime | None:
+        """When it is due next; None while it rests, and when it has ended."""
+        return None if self.is_resting else self.schedule.next_run_at
+
+    @property
     def lateness(self) -> timedelta:
         """For how long its next occurrence has been due by now; none where it is to come."""
         row = self.schedule
-        if row.next_run_at is None or not row.is_enabled or row.removed_at is not None:
+        if self.next_run_at is None:
             return timedelta(0)
         late: timedelta = row.read_at - row.next_run_at
         return max(late, timedelta(0))

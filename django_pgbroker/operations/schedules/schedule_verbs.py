@@ -11,6 +11,7 @@ from django_pgbroker.domain import verbs
 from django_pgbroker.domain.errors import InvalidOption, ScheduleExists, VerbRefused, show_value
 from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule, read_schedule_name, read_stored
+from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.occurrences import check_target
@@ -120,7 +121,8 @@ def edit_schedule(
     with changing(verb, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if held.owner is not None:
             raise VerbRefused(
-                f"schedule {held.name!r} is declared in code ({held.owner}): edit it there; it may be disabled here"
+                f"schedule {held.name!r} is declared in {describe_owner(held.owner)}: "
+                "edit it there; it may be disabled here"
             )
         require_for(acting, verb, held.tenant, check_target(spec, held.tenant, held.name))
         return replace_definition(gateway, held, spec, acting, verb)
@@ -209,7 +211,8 @@ def delete_schedule(
     with changing(verbs.DELETE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if held.owner is not None and held.removed_at is None:
             raise VerbRefused(
-                f"schedule {held.name!r} is declared in code ({held.owner}): take it out there first, or disable it"
+                f"schedule {held.name!r} is declared in {describe_owner(held.owner)}: "
+                "take it out there first, or disable it"
             )
         store.delete_schedule(gateway, held.id)
         note_change(gateway, verbs.DELETE_SCHEDULE, held, acting, {"definition": json.loads(held.definition)}, {})
