@@ -1,6 +1,7 @@
 """What happens around ``migrate``: a schema where migrations are switched off, then partitions and declared names."""
 
-from typing import Any
+import sys
+from typing import Any, TextIO
 
 from django.apps import AppConfig
 from django.db import connections, router
@@ -23,10 +24,16 @@ def build_unmigrated_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
                 run_ddl(schema_editor, script)
 
 
-def prepare_migrated_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
+def prepare_migrated_schema(
+    *, sender: AppConfig, using: str, verbosity: int = 1, stdout: TextIO | None = None, **_: Any
+) -> None:
     """Make the database ready for work, unless it has no tables of ours, as after a migration backwards."""
-    if _is_ours(sender, using) and is_installed(using):
-        prepare_database(using)
+    if not (_is_ours(sender, using) and is_installed(using)):
+        return
+    report = prepare_database(using)
+    for outcome, names in vars(report).items():
+        if verbosity and names and outcome != "unchanged":
+            (stdout or sys.stdout).write(f"  Schedules {outcome}: {', '.join(names)}\n")
 
 
 def _is_ours(sender: AppConfig, using: str) -> bool:

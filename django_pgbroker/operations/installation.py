@@ -7,7 +7,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.schedules.schedule_sync import sync_schedules
+from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
 from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.partitions import ensure_partitions
@@ -33,8 +33,11 @@ def require_installed(alias: str) -> None:
         )
 
 
-def prepare_database(alias: str) -> None:
+def prepare_database(alias: str) -> SyncReport:
     """Create what the tables need before the first job, as far as it is missing. Called after every migrate.
+
+    Returns:
+        What became of the schedules of the code.
 
     Raises:
         ConfigurationError: ``settings.PGBROKER`` is wrong.
@@ -42,16 +45,16 @@ def prepare_database(alias: str) -> None:
     """
     declare_names(alias)
     _prepare_partitions(alias)
-    if alias == get_settings().database:
-        _sync_schedules(alias)
+    return _sync_schedules(alias) if alias == get_settings().database else SyncReport()
 
 
-def _sync_schedules(alias: str) -> None:
+def _sync_schedules(alias: str) -> SyncReport:
     """A schedule that cannot be is no reason to stop a release; who waits for its jobs reads of it in the log."""
     try:
-        sync_schedules(using=alias)
+        return sync_schedules(using=alias)
     except (PgbrokerError, DatabaseError) as error:
         telemetry.warning("schedule.not_synced", f"the schedules of the code were not synced: {error}", database=alias)
+        return SyncReport()
 
 
 def _prepare_partitions(alias: str) -> None:

@@ -367,3 +367,12 @@ def test_one_that_is_gone_from_the_code_has_no_next_instant():
     assert command("show", "nightly", "--json").json["next_run_at"] is None
     assert "none while it is removed" in shown
     assert "next instants" not in shown
+
+
+def test_migrate_names_the_schedules_that_it_changes_unless_it_is_to_be_quiet(settings):
+    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"hourly": {"job": JOB, "every": 3600, "tz": "UTC"}}}
+
+    assert "  Schedules created: hourly\n" in run("migrate").out
+    assert "Schedules" not in run("migrate").out
+    settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {}}
+    assert run("migrate", "--verbosity=0").out == ""
