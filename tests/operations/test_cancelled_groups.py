@@ -1,21 +1,27 @@
 """A cancel never makes a run group pass for completed, whatever its policy and however far it had come."""
 
+from contextlib import nullcontext
+
 import pytest
+from django.db import transaction
 
 from django_pgbroker import (
     BrokerDatabaseError,
+    GroupSealed,
     at_least,
     cancel_group,
     enqueue,
     open_group,
     redrive_group,
     run_group,
+    seal_group,
     share,
 )
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import ArchivedJob, AuditEntry, RunGroup
 from django_pgbroker.operations.workflows import group_verbs
+from django_pgbroker.store.workflows.run_groups import announce_seal
 from tests.fixtures.schedules import JOB
 from tests.maintenance.test_group_sealer import make_overdue, tick
 from tests.operations.test_nested_redrive import come_to_rest
@@ -119,3 +125,46 @@ def test_a_group_that_its_deadline_has_sealed_still_says_so_when_it_is_completed
 
     assert group.status() is GroupState.COMPLETED
     assert RunGroup.objects.get().reason.startswith("sealed by pgbroker")
+
+
+@pytest.mark.parametrize("sealer", ["producer", "producer in a transaction", "operator", "producer who dies"])
+def test_a_seal_that_overtakes_a_cancel_does_not_complete_the_group(gateway, rival, monkeypatch, sealer):
+    monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    group = open_group("payouts")
+    finish(group.enqueue(JOB, {}))
+    receipt = enqueue(JOB, {}, depends_on=group)
+    with rival.transaction():
+        rival.connection.execute("select from pgbroker.run_group for key share")
+        with pytest.raises(BrokerDatabaseError):
+            cancel_group("payouts", actor="ada", reason="wrong data")
+    with pytest.raises(GroupSealed):
+        group.enqueue(JOB, {})
+
+    if sealer == "operator":
+        seal_group("payouts", actor="bob")
+    elif sealer == "producer who dies":
+        announce_seal(rival, [group.id])
+    else:
+        with nullcontext() if sealer == "producer" else transaction.atomic():
+            group.seal()
+    tick(gateway)
+    come_to_rest(gateway)
+
+    assert (group.status(), receipt.status()) == (GroupState.FAILED, JobState.CANCELLED)
+    assert RunGroup.objects.get().reason == "cancelled by ada: wrong data"
+
+
+def test_a_cancel_that_is_left_to_the_duty_completes_no_sealed_group_and_is_audited(gateway, rival, monkeypatch):
+    monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
+    with run_group("payouts", completion="all_finished") as outer:
+        inner = open_group("stream", parent=outer)
+    with rival.transaction():
+        rival.connection.execute("select from pgbroker.run_group where id = %s for key share", [inner.id])
+        with pytest.raises(BrokerDatabaseError):
+            cancel_group("payouts", actor="ada")
+
+    tick(gateway)
+    come_to_rest(gateway)
+
+    assert (outer.status(), inner.status()) == (GroupState.FAILED, GroupState.FAILED)
+    assert AuditEntry.objects.get(action="run_group.cancel").after == {"sealed": [inner.id], "need_all": [outer.id]}

@@ -189,7 +189,7 @@ def test_a_group_that_somebody_holds_for_long_is_left_to_them(broker_database, m
         cancelling.join()
 
     assert "run_group.cancel" in refusals[0]
-    assert not AuditEntry.objects.exists()
+    assert AuditEntry.objects.get().after == {"sealed": [group.pk]}  # the duty carries it out
 
 
 @pytest.mark.django_db(transaction=True)

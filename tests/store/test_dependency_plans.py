@@ -54,7 +54,7 @@ STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
     ),
     ("find_run_group", {"id": 7, "tenant": None, "name": None}, 2),
     ("find_run_group", {"id": None, "tenant": "default", "name": "g7"}, 2),
-    ("announce_seal", {"ids": "{7}", "at_deadline": 1}, 4),
+    ("announce_seal", {"ids": "{7}", "reason": None, "is_cancel": False}, 4),
     ("require_all_members", {"ids": "{7}"}, 4),
     ("seal_run_groups", {"ids": "{7}", "reason": None, "is_cancel": False}, 4),
     ("find_cycle",

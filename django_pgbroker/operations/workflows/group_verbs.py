@@ -8,7 +8,7 @@ from django_pgbroker.domain import verbs
 from django_pgbroker.domain.errors import VerbRefused
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb
-from django_pgbroker.domain.workflows.dependency_states import AtDeadline, GroupState
+from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.bulk_job import describe_obstacle
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -136,7 +136,8 @@ def seal_group(
     verb = verbs.SEAL_GROUP
     acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
     with wrapping_errors(verb):
-        _announce(gateway, [group.id], AtDeadline.SEAL)
+        if not gateway.is_in_transaction:
+            announce_seal(gateway, [group.id])
         with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
             if not seal_run_groups(gateway, [group.id]):
                 return False
@@ -156,22 +157,30 @@ def _begin(  # noqa: PLR0917
     return acting, gateway, group
 
 
-def _announce(gateway: CallerGateway, ids: list[int], at_deadline: AtDeadline) -> list[int]:
-    """Let nobody add members any more, so that the seal waits only for those who are about to."""
-    return [] if gateway.is_in_transaction else announce_seal(gateway, ids, at_deadline)
-
-
 def _cancel_groups(gateway: CallerGateway, group: FoundGroup, acting: Actor) -> tuple[list[int], bool]:
-    """What a cancel does to the groups themselves; answers all of them, and whether any was changed."""
-    announced = _announce(gateway, _find_within(gateway, group.id), AtDeadline.CANCEL)
+    """What a cancel does to the groups themselves; answers all of them, and whether any was changed.
+
+    The announcement is committed first, so that the seal waits only for those who are about to add members. It is the
+    whole decision: a producer or the duty may be quicker to seal.
+    """
     reason = ": ".join(filter(None, (f"cancelled by {acting.name}", acting.reason)))
-    with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
-        within, sealed = _seal_all(gateway, group.id, reason)
-        # the duty may have been quicker to seal those that were announced
-        changes = {"sealed": sorted({*announced, *sealed}), "need_all": require_all_members(gateway, within)}
+
+    def decide(within: list[int], closed: set[int]) -> bool:
+        changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, within)}
         if after := {change: ids for change, ids in changes.items() if ids}:
             _write_audit(gateway, verbs.CANCEL_GROUP, group, acting, after)
-    return within, bool(after)
+        return bool(after)
+
+    announced, is_changed = set[int](), False
+    if not gateway.is_in_transaction:
+        with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+            within = _find_within(gateway, group.id)
+            announced = set(announce_seal(gateway, within, reason=reason, is_cancel=True))
+            is_changed = decide(within, announced)
+    with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+        within, sealed = _seal_all(gateway, group.id, reason)
+        is_changed |= decide(within, set(sealed) - announced)
+    return within, is_changed
 
 
 def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[int], list[int]]:

@@ -81,15 +81,17 @@ def create_run_group(gateway: CallerGateway, spec: GroupSpec) -> int | None:
     return int(rows[0][0]) if rows else None
 
 
-def announce_seal(gateway: CallerGateway, ids: Iterable[int], at_deadline: AtDeadline = AtDeadline.SEAL) -> list[int]:
+def announce_seal(
+    gateway: CallerGateway, ids: Iterable[int], *, reason: str | None = None, is_cancel: bool = False
+) -> list[int]:
     """Have some groups take no more members from the commit of this on; answers those that are to be sealed next.
 
-    A duty does ``at_deadline`` to them where the caller does not get that far.
+    A duty seals or cancels them where the caller does not get that far. Arguments as for ``seal_run_groups``.
 
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    params: Params = {"ids": array_of_integers(ids), "at_deadline": int(at_deadline)}
+    params: Params = {"ids": array_of_integers(ids), "reason": reason, "is_cancel": is_cancel}
     return [int(each) for (each,) in gateway.fetch("announce_seal", params)]
 
 

@@ -1,5 +1,5 @@
 -- purpose: close run groups for new members, and have them judged by what they hold
--- params:  ids bigint[]; reason text (null: as it is); is_cancel boolean
+-- params:  ids bigint[]; reason text (for those that have none); is_cancel boolean
 -- returns: id; no row for one that is sealed already
 -- moves:
 -- locks:   the groups' rows by id, waiting for transactions that add members
@@ -16,7 +16,7 @@ with target as materialized (
 sealed as (
     update pgbroker.run_group
     set sealed_at = pgbroker.clock(),
-        reason = coalesce(%(reason)s::text, reason),
+        reason = coalesce(reason, %(reason)s::text),
         completion_policy = case when %(is_cancel)s::boolean then 5 else completion_policy end
     where id = any (array(select id from target))
     returning id
