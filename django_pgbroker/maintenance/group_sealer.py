@@ -52,11 +52,12 @@ class GroupSealer(Duty):
 
 def _cancel_within(gateway: Gateway, group: OverdueGroup, reason: str, batch: int) -> tuple[int, bool]:
     """Cancel up to ``batch`` waiting members of a group and of the groups within it, which are sealed too."""
+    within = find_nested_groups(gateway, group.id, _MOST_NESTED)
+    # all groups before any member: what waits for that member ends with it, in whichever of them
+    seal_run_groups(gateway, set(within) - {group.id}, reason=f"cancelled by pgbroker: {reason}", is_cancel=True)
+    require_all_members(gateway, within)
     cancelled = 0
-    for each in find_nested_groups(gateway, group.id, _MOST_NESTED):
-        if each != group.id:
-            seal_run_groups(gateway, [each], reason=f"cancelled by pgbroker: {reason}", is_cancel=True)
-        require_all_members(gateway, [each])
+    for each in within:
         count, has_more = cancel_waiting_members(gateway, each, reason, batch - cancelled)
         cancelled += count
         if has_more or cancelled >= batch:

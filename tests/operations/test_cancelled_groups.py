@@ -168,3 +168,17 @@ def test_a_cancel_that_is_left_to_the_duty_completes_no_sealed_group_and_is_audi
 
     assert (outer.status(), inner.status()) == (GroupState.FAILED, GroupState.FAILED)
     assert AuditEntry.objects.get(action="run_group.cancel").after == {"sealed": [inner.id], "need_all": [outer.id]}
+
+
+def test_a_deadline_that_cancels_in_batches_completes_no_group_that_it_has_not_reached(gateway):
+    outer = open_group("payouts")
+    first = outer.enqueue(JOB, {})
+    with run_group("lenient", parent=outer, completion="all_finished") as lenient:
+        lenient.enqueue(JOB, {}, depends_on=first)
+    make_overdue(outer)
+
+    for _ in range(2):
+        tick(gateway, batch=1)
+        come_to_rest(gateway)
+
+    assert (outer.status(), lenient.status()) == (GroupState.FAILED, GroupState.FAILED)
