@@ -347,7 +347,16 @@ def test_a_rhythm_and_a_stored_schedule_tell_ten_instants_either_way(schedules):
     assert first.note.startswith("02:30 does not exist")
 
 
-@pytest.mark.parametrize(("word", "value"), [("count", 0), ("count", 1001), ("now", NOON.replace(tzinfo=None))])
+@pytest.mark.parametrize(
+    ("word", "value"),
+    [
+        ("count", 0),
+        ("count", 1001),
+        ("now", NOON.replace(tzinfo=None)),
+        ("now", NOON.replace(year=2899)),
+        ("now", NOON.replace(year=1)),
+    ],
+)
 def test_a_preview_refuses_a_count_or_a_time_that_cannot_be(word, value):
     with pytest.raises(InvalidOption, match=f"{word} must be"):
         preview_schedule(HOURLY, **{word: value})

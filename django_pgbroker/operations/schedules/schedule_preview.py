@@ -11,6 +11,7 @@ from django_pgbroker.domain.schedules.declared_schedules import JobSchedule
 from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Occurrence
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule, read_stored
 from django_pgbroker.domain.schedules.schedule_words import describe_policies, describe_when
+from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR, LAST_YEAR
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.schedule_changes import read_clock
 from django_pgbroker.operations.schedules.schedule_lookup import resolve_schedule
@@ -64,6 +65,8 @@ def preview_schedule(
         raise InvalidOption(f"count must be a whole number from 1 to {MOST_LISTED:,}, not {show_value(count)}")
     if now is not None and (not isinstance(now, datetime) or now.utcoffset() is None):
         raise InvalidOption(f"now must be an aware datetime, such as timezone.now(), not {show_value(now)}")
+    if now is not None and not FIRST_YEAR <= now.year < LAST_YEAR - 1:  # timetables stop within their last year
+        raise InvalidOption(f"now must be in the years {FIRST_YEAR} to {LAST_YEAR - 2}, not {now.isoformat()}")
     database = using or get_settings().database
     given = schedule.words if isinstance(schedule, JobSchedule) else schedule
     if isinstance(given, Mapping):
