@@ -64,7 +64,7 @@ def tick_in_time(schedules, **more):
     limits, waits = [], []
 
     def note(execute, sql, params, many, context):
-        if "lock_timeout" in sql:
+        if "lock_timeout = " in sql:
             limits.append(int(sql.rpartition("= ")[2]))
         try:
             return execute(sql, params, many, context)
@@ -167,7 +167,7 @@ def test_a_tick_waits_long_for_one_lock_alone(schedules, rival):
     limits = []
 
     def note(execute, sql, params, many, context):
-        if "lock_timeout" in sql:
+        if "lock_timeout = " in sql:
             limits.append(int(sql.rpartition("= ")[2]))
         return execute(sql, params, many, context)
 
