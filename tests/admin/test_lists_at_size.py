@@ -12,7 +12,6 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP
 from tests.admin.recurring import BUSY, STATISTICS, recurring_work
 from tests.admin.screens import detail_url, list_url
 
@@ -127,8 +126,11 @@ def test_a_page_touches_what_it_shows(work, operator, model, key):
     look(operator, detail_url(model, key), A_PAGE)
 
 
-def test_the_page_of_a_busy_schedule_touches_what_its_strip_of_days_may(work, operator):
+def test_the_page_of_a_busy_schedule_touches_what_its_strip_of_days_may(work, operator, monkeypatch):
+    # far fewer than it has: up to a small multiple, the planner may as well read them all and sort
+    for module in ("operations.schedules.schedule_history", "admin.schedules.schedule_sections"):
+        monkeypatch.setattr(f"django_pgbroker.{module}.MOST_IN_STRIP", PAGE)
     # each occurrence, and its job live and archived
-    page = look(operator, detail_url("schedule", BUSY), 2 * MOST_IN_STRIP + A_PAGE)
+    page = look(operator, detail_url("schedule", BUSY), 2 * PAGE + A_PAGE)
 
-    assert f"The latest {MOST_IN_STRIP:,} occurrences alone are counted." in page.content.decode()
+    assert f"The latest {PAGE} occurrences alone are counted." in page.content.decode()

@@ -116,7 +116,7 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
     names = ("tenant", "queue", "job_type")
     return ErrorDetail(
         group,
-        tuple(members.select_related(*names).order_by("-seen_count", "pk")[:SHOWN_MEMBERS]),
+        tuple(members.prefetch_related(*names).order_by("-seen_count", "pk")[:SHOWN_MEMBERS]),
         tuple(dead.select_related(*names).annotate(read_at=_clock())[:SHOWN_DEAD_LETTERS]),
     )
 
