@@ -124,6 +124,7 @@ def test_entries_of_a_job_are_found_by_the_index_of_targets():
             "insert into pgbroker.audit_entry (actor, source, action, target)"
             " select 'ada', 'code', 'job.cancel', jsonb_build_object('jobs', array[n]) from generate_series(1, 40000) n"
         )
+        cursor.execute("select gin_clean_pending_list('pgbroker.audit_entry_target')")
         cursor.execute("analyze pgbroker.audit_entry")
     with CaptureQueriesContext(connection) as seen:
         assert len(read_audit(AuditQuery(job_id=17), limit=1).rows) == 1

@@ -101,6 +101,8 @@ def filled(request, rows):
         " select 'ada', 'code', 'job.cancel', jsonb_build_object('bulk', n / 10), '{\"reached\": 5}', 10"
         " from generate_series(1, 20000) as n"
     )
+    # as vacuum does: the list of new entries costs nearly as much to read as a table of this size
+    rows.run("select gin_clean_pending_list('pgbroker.audit_entry_target')")
     rows.run(
         "insert into pgbroker.worker (name, hostname, process_id, version, queues, job_type_ids, concurrency,"
         " heartbeat_seconds, heartbeat_at) select 'w', 'h', 1, '1', '{}', array_agg(id), 1, 12, now()"
