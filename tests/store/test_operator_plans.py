@@ -24,7 +24,8 @@ def array(*numbers):
 
 PENDING_IDS = array(*range(1, BATCH + 1))
 MIXED_IDS = array(*range(1, BATCH // 2 + 1), *range(ARCHIVED + 1, ARCHIVED + BATCH // 2 + 1))
-DEAD_IDS = array(*range(ARCHIVED + 3, ARCHIVED + 4 * BATCH, 4))
+#: Few, for the dead are few: twenty look-ups cost about as much as reading them all.
+DEAD_IDS = array(*range(ARCHIVED + 3, ARCHIVED + BATCH, 4))
 ANY = dict.fromkeys(
     (
         "tried", "queue", "job_type", "tenant", "error_class", "error", "created_after", "created_before",
