@@ -27,13 +27,13 @@ STOP_SECONDS = 20
 AFRESH = "Next: `make clean` starts afresh."
 
 
-def start(place: Place) -> None:
+def start(place: Place, binaries: Path | None = None) -> None:
     """Start the server, making its data first when there are none.
 
     Raises:
         EmbeddedServerError: it does not start; the message holds the end of its log.
     """
-    binaries = programs(place)
+    binaries = binaries or programs(place)
     for folder in {place.run, place.sockets}:
         make_private_folder(folder)
     if not place.data.exists():
@@ -68,6 +68,8 @@ def create_data(place: Place, binaries: Path) -> None:
     make_private_folder(fresh)
     # This locale is part of PostgreSQL: none of the system's is needed, and every machine sorts alike.
     locale = ["--locale=C", "--locale-provider=builtin", "--builtin-locale=C.UTF-8"]
+    if int(installed_version(binaries).split(".")[0]) < 17:  # No built-in locale provider yet.
+        locale = ["--locale=C.UTF-8"]
     run([binaries / "initdb", "-D", fresh, "-U", SUPERUSER, "-A", "trust", "-E", "UTF8", "--no-sync", *locale])
     run([binaries / "postgres", "--single", "-D", fresh, "postgres"], f"create database {DATABASE}\n")
     with (fresh / "postgresql.conf").open("a") as configuration:
@@ -89,9 +91,13 @@ def write_configuration(place: Place) -> None:
     path.chmod(0o644)
 
 
+def installed_version(binaries: Path) -> str:
+    return run([binaries / "postgres", "--version"]).split()[2]
+
+
 def check_version(place: Place, binaries: Path) -> None:
     made_by = (place.data / "PG_VERSION").read_text().strip()
-    installed = run([binaries / "postgres", "--version"]).split()[2]
+    installed = installed_version(binaries)
     if installed.split(".")[0] != made_by:
         raise EmbeddedServerError(f"the data are of PostgreSQL {made_by}, and {installed} is installed.\n{AFRESH}")
 
