@@ -10,7 +10,7 @@ from tests.admin.test_lists_at_size import A_PAGE, PAGE, WINDOW, look
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import STATISTICS
 
-pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
+pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 #: The older half of the jobs is of one group and died of one error: by the key alone a page goes through the newer.
 FILL = """

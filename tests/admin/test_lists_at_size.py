@@ -14,8 +14,9 @@ from django.test.utils import CaptureQueriesContext
 from django_pgbroker.admin.keyset import KeysetChangeList
 from tests.admin.recurring import BUSY, STATISTICS, recurring_work
 from tests.admin.screens import detail_url, list_url
+from tests.messages import Mentions
 
-pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
+pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 PAGE = 100
 #: As small a part of the tables as the real one is of large ones.
@@ -133,4 +134,4 @@ def test_the_page_of_a_busy_schedule_touches_what_its_strip_of_days_may(work, op
     # each occurrence, and its job live and archived
     page = look(operator, detail_url("schedule", BUSY), 2 * PAGE + A_PAGE)
 
-    assert f"The latest {PAGE} occurrences alone are counted." in page.content.decode()
+    assert page.content.decode() == Mentions(f"{PAGE} occurrences")

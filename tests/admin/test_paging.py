@@ -8,6 +8,7 @@ import pytest
 from django.db import connection
 from django.test import Client
 from django.test.utils import CaptureQueriesContext
+from django.utils.html import escape
 
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.domain.states import JobState
@@ -170,7 +171,8 @@ def test_a_rare_value_is_found_behind_the_window_of_rows_looked_at(operator: Cli
 
     assert ids_on(first) == rare[:2]
     assert ids_on(second) == []
-    assert "older ones may match" in second.content.decode()
+    assert second.context["cl"].is_windowed
+    assert "pgb-empty" in second.content.decode()
     assert walk(operator, "archivedjob", f"?queue={mail.pk}") == rare
     last = follow(operator, "archivedjob", second, "older")
     assert ids_on(last) == rare[2:]
@@ -201,6 +203,7 @@ def test_search_finds_one_job_by_its_number(operator: Client):
     assert operator.get(list_url("archivedjob"), {"q": "x\x00"}).status_code == 200
 
 
+@pytest.mark.drill
 def test_search_uses_the_key_of_the_table(operator: Client):
     forget_statistics()
     archive(5)
@@ -292,8 +295,11 @@ def test_lists_do_not_read_what_they_do_not_show(operator: Client):
 
 
 def test_empty_screens_say_what_emptiness_means(operator: Client):
-    for model, words in {"deadletter": "No dead letters", "queue": "No queue yet", "worker": "pgbroker_worker"}.items():
-        assert words in operator.get(list_url(model)).content.decode()
+    for model in ("deadletter", "queue", "worker"):
+        response = operator.get(list_url(model))
+        note = response.context["cl"].model_admin.empty_note
+        assert note
+        assert escape(note) in response.content.decode()
 
 
 def test_live_rows_are_listed_by_their_own_key(operator: Client):

@@ -42,7 +42,7 @@ def check_nothing_is_left(process_id: int) -> None:
         cursor.execute("select datname from pg_database where datname = %s", [scratch_name(process_id)])
         assert cursor.fetchall() == []
     # the resource tracker of multiprocessing ends a moment after the process that it served
-    wait_until(lambda: not processes_of_session(process_id), "its processes have ended", seconds=5)
+    wait_until(lambda: not processes_of_session(process_id), "its processes have ended")
 
 
 def scratch_name(process_id: int) -> str:

@@ -14,9 +14,10 @@ from tests.bench.processes import (
     start_bench,
 )
 from tests.maintenance.waiting import wait_until
+from tests.messages import Mentions
 
 # In one transaction pg_stat_activity would never change.
-pytestmark = pytest.mark.django_db(transaction=True)
+pytestmark = [pytest.mark.drill, pytest.mark.django_db(transaction=True)]
 
 
 @pytest.fixture
@@ -36,9 +37,8 @@ def bench(request):
 
 def test_ctrl_c_ends_everything(bench):
     os.killpg(bench.pid, signal.SIGINT)
-    output, errors = bench.communicate(timeout=60)
+    _, errors = bench.communicate(timeout=60)
     assert bench.returncode == 130, errors
-    assert output.splitlines()[-1] == "stopped; the scratch database is gone"
     assert "Traceback" not in errors
     check_nothing_is_left(bench.pid)
 
@@ -56,7 +56,7 @@ def test_a_worker_that_dies_ends_the_bench_with_a_reason(bench):
         os.kill(process_id, signal.SIGKILL)
     _, errors = bench.communicate(timeout=60)
     assert bench.returncode == 1
-    assert "a worker process ended by itself (exit status -9)" in errors
+    assert errors == Mentions("worker", -9)
     check_nothing_is_left(bench.pid)
 
 

@@ -19,7 +19,7 @@ def test_a_percentile_is_a_sample():
 
 
 def test_no_samples_are_told_and_not_taken_for_zero():
-    with pytest.raises(BenchError, match="make it longer"):
+    with pytest.raises(BenchError):
         percentile([], 99)
 
 

@@ -32,6 +32,7 @@ def test_drain_of_nothing_beside_the_bare_statements():
     assert 20 < report["rss_mb"] < 1_000
 
 
+@pytest.mark.drill
 def test_drain_of_orm_jobs_beside_plain_threads():
     report = run_bench("drain", "--jobs", "150", "--runs", "1", "--handler", "orm")
     check_conditions(report, "drain")
@@ -39,6 +40,7 @@ def test_drain_of_orm_jobs_beside_plain_threads():
     assert is_quotient(report, "jobs_per_second", "floor_jobs_per_second")
 
 
+@pytest.mark.drill
 def test_drain_by_several_processes_beside_one():
     report = run_bench("drain", "--jobs", "500", "--runs", "1", "--processes", "2", "--concurrency", "1")
     check_conditions(report, "drain")
@@ -47,6 +49,7 @@ def test_drain_by_several_processes_beside_one():
     assert "floor_jobs_per_second" not in report
 
 
+@pytest.mark.drill
 def test_enqueue_one_by_one_with_a_rest_of_a_transaction():
     report = run_bench("enqueue", "--jobs", "150", "--runs", "3")
     check_conditions(report, "enqueue")
@@ -56,6 +59,7 @@ def test_enqueue_one_by_one_with_a_rest_of_a_transaction():
 
 
 @pytest.mark.parametrize("arguments", [(), ("--no-listen",)])
+@pytest.mark.drill
 def test_latency_of_an_idle_worker(arguments):
     report = run_bench("latency", "--jobs", "8", "--gap-seconds", "0.02", *arguments)
     check_conditions(report, "latency")
@@ -64,6 +68,7 @@ def test_latency_of_an_idle_worker(arguments):
     assert 0 < report["claim_p50_ms"] <= report["claim_p99_ms"]
 
 
+@pytest.mark.drill
 def test_backlog_large_beside_small():
     report = run_bench("backlog", "--pending", "2000", "--small-pending", "200", "--claims", "5")
     check_conditions(report, "backlog")
@@ -73,6 +78,7 @@ def test_backlog_large_beside_small():
     assert is_quotient(report, "p99_ms", "small_p99_ms")
 
 
+@pytest.mark.drill
 def test_churn_with_an_old_snapshot_in_the_middle():
     report = run_bench("churn", "--seconds", "16", "--old-snapshot-seconds", "3")
     check_conditions(report, "churn")
@@ -90,11 +96,13 @@ def test_churn_with_an_old_snapshot_in_the_middle():
     assert {"seconds", "jobs", "jobs_per_second", "p50_ms", "p99_ms", "dead_rows", "job_claim_bytes"} <= set(sample)
 
 
+@pytest.mark.drill
 def test_churn_without_a_snapshot_has_no_figures_of_one():
     report = run_bench("churn", "--seconds", "4")
     assert [report[key] for key in report if key.startswith("snapshot_")] == [None] * 4
 
 
+@pytest.mark.drill
 def test_an_idle_worker():
     report = run_bench("idle", "--seconds", "5")
     check_conditions(report, "idle")
@@ -104,6 +112,7 @@ def test_an_idle_worker():
 
 
 @pytest.mark.parametrize("shape", ["chains", "group", "fan-in", "blocked"])
+@pytest.mark.drill
 def test_workflows_beside_the_same_jobs_without(shape):
     report = run_bench("workflow", "--shape", shape, "--jobs", "300", "--runs", "1", "--processes", "2")
     check_conditions(report, "workflow")
@@ -115,6 +124,7 @@ def test_workflows_beside_the_same_jobs_without(shape):
         assert report["fire_ms"] is None
 
 
+@pytest.mark.drill
 def test_a_tick_of_the_scheduler_beside_its_statements():
     report = run_bench("schedules", "--schedules", "20", "--planned", "50", "--runs", "1")
     check_conditions(report, "schedules")

@@ -105,7 +105,7 @@ CASES: dict[str, Case] = {
         "the listener is cut for good",
         (
             "cases/test_b046_listener.py::"
-            "test_b046_jobs_start_at_once_after_the_listener_was_cut_although_polls_are_half_a_minute_apart",
+            "test_b046_jobs_start_at_once_after_the_listener_was_cut_although_polls_are_a_minute_apart",
             "runtime/test_listener.py::"
             "test_a_connection_that_was_cut_comes_back_by_itself_with_a_look_at_what_was_missed",
         ),

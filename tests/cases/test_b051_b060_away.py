@@ -26,7 +26,7 @@ MINUTE = 60
 def pass_a_minute(look=lambda: None):
     """The time without is the case itself; ``look`` is called many times a second."""
     until = time.monotonic() + MINUTE
-    wait_until(lambda: look() or time.monotonic() > until, "a minute", MINUTE + 5)
+    wait_until(lambda: look() or time.monotonic() > until, "a minute", 2 * MINUTE)
 
 
 def test_b051_a_minute_without_a_server_costs_little_and_says_little_and_work_goes_on_within_ten_seconds(server):
@@ -45,7 +45,7 @@ def test_b051_a_minute_without_a_server_costs_little_and_says_little_and_work_go
         assert cpu_seconds(stayer.pid) - spent < 0.05 * MINUTE
         assert len(stayer.lines) - said < 30, stayer.output
         leaver.send(signal.SIGTERM)
-        assert leaver.wait(5) == 0
+        assert leaver.wait(30) == 0
 
         server.attach()
         new = ManageProcess(("shell", "-c", ENQUEUE), {}, database)

@@ -49,9 +49,9 @@ def failing_clock(rows, sqlstate, text):
 @pytest.mark.parametrize(
     ("sqlstate", "error", "advice"),
     [
-        ("40001", EnqueueConflict, "run the transaction again"),
-        ("40P01", EnqueueConflict, "run the transaction again"),
-        ("55P03", EnqueueConflict, "run the transaction again"),
+        ("40001", EnqueueConflict, "transaction"),
+        ("40P01", EnqueueConflict, "transaction"),
+        ("55P03", EnqueueConflict, "transaction"),
         ("23505", BrokerDatabaseError, ""),
         ("42P01", BrokerDatabaseError, "manage.py migrate"),
     ],

@@ -15,7 +15,7 @@ from tests.maintenance.rows import Rows
 from tests.plans.years import Years
 from tests.store.scene import PATIENT
 
-pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
+pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 PAGE = 100
 FULL_SIZE = 2_000_000
@@ -33,7 +33,7 @@ class Numbered(Years):
     oldest_id = 1_000
 
 
-@pytest.fixture(scope="module", params=[30_000, pytest.param(FULL_SIZE, marks=pytest.mark.drill)])
+@pytest.fixture(scope="module", params=[FULL_SIZE])
 def years(request, django_db_setup, django_db_blocker):
     """So many jobs in thirteen weekly partitions."""
     with django_db_blocker.unblock():

@@ -14,6 +14,7 @@ from django_pgbroker.maintenance.group_folder import GroupFolder
 from django_pgbroker.models import ArchivedJob
 from django_pgbroker.operations.job_verbs import redrive_jobs
 from django_pgbroker.operations.workflows.canvas import chain, group
+from tests.messages import Mentions
 
 pytestmark = pytest.mark.django_db
 
@@ -42,7 +43,8 @@ def forget(rows, *job_ids):
 
 
 def error_of(job):
-    return ArchivedJob.objects.get(pk=job.id).error_message
+    archived = ArchivedJob.objects.get(pk=job.id)
+    return f"{archived.error_class}: {archived.error_message}"
 
 
 def test_a_parent_that_left_the_history_is_named_instead_of_left_out(answer, collect, rows, run_until_empty):
@@ -55,7 +57,7 @@ def test_a_parent_that_left_the_history_is_named_instead_of_left_out(answer, col
     run_until_empty("later")
 
     assert waiting.status() is JobState.DEAD
-    assert f"job {first.id} completed, and what it answered is no longer in the history" in error_of(waiting)
+    assert error_of(waiting) == Mentions("ResultNotStored", first.id)
     assert unread.result() == 3
 
 
@@ -79,8 +81,8 @@ def test_so_is_a_group_of_which_members_did(answer, collect, rows, run_until_emp
     run_until_empty("later")
 
     assert waiting.status() is JobState.DEAD
-    assert "completed, and what it answered is no longer in the history" in error_of(waiting)
-    with pytest.raises(ResultNotStored, match="RETENTION_DAYS must be longer"):
+    assert error_of(waiting) == Mentions("ResultNotStored")
+    with pytest.raises(ResultNotStored, match="RETENTION_DAYS"):
         handle.results()
 
 

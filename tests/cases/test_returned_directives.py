@@ -73,12 +73,15 @@ def test_a_returned_snooze_or_retry_puts_the_job_off(returning, start, directive
 
 @pytest.mark.parametrize("make", [Later, lambda: map(print, [1]), lambda: filter(print, [1]), asyncio.Future])
 def test_what_has_not_run_is_no_success(declare, run_until_empty, make):
+    returned = []
+
     @declare(max_attempts=1)
     def forget_to_run():
         loop = asyncio.new_event_loop()
         asyncio.set_event_loop(loop)
         try:
-            return make()
+            returned.append(make())
+            return returned[0]
         finally:
             loop.close()
 
@@ -86,4 +89,4 @@ def test_what_has_not_run_is_no_success(declare, run_until_empty, make):
     run_until_empty()
 
     assert handle.status() is JobState.DEAD
-    assert "whose body has not run" in ArchivedJob.objects.get(pk=handle.id).error_message
+    assert type(returned[0]).__name__ in ArchivedJob.objects.get(pk=handle.id).error_message

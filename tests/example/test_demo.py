@@ -15,10 +15,11 @@ from django_pgbroker.models import ArchivedJob, Execution, Job, Schedule
 from example_project.documents.comparison import compare
 from example_project.documents.ingest import broken_sources, find_sources
 from example_project.documents.models import Batch, CatalogueEntry, Document
+from tests.messages import Mentions
 
 from .demo_process import MANAGE, Demo, all_gone, eventually
 
-RUNS_ON = "Ctrl-C stops everything"
+RUNS_ON = "Ctrl-C"
 
 READERS = ("documents.analyse_document", "documents.list_in_catalogue")
 BY_SCHEDULE = ("documents.compare_with_files", "documents.forget_old_batches")
@@ -35,7 +36,7 @@ def test_once_ends_well_and_says_so_in_its_last_line_and_so_does_a_second_run(de
     done = demo("--once", str(folder))
     assert done.process.wait(120) == 0, done.lines()
     # nine files and five shipped broken ones, two catalogue entries; six of the files are broken, two by their encoding
-    assert "2 of them redriven by group after a fix: 2 completed" in done.lines()
+    assert Mentions("redriven", "2 completed") in done.lines()
     assert re.fullmatch(r"demo: 12 completed, 4 dead, 0 lost in \d+\.\d s", done.lines()[-1])
     assert any(re.search(r"all folders: 8 files, .*, 3 folders", line) for line in done.lines())
     assert not live_jobs_of_the_batch()
@@ -132,7 +133,7 @@ def test_the_demo_ends_when_its_worker_does_and_shows_why(demo: StartDemo, folde
     worker.kill()
 
     assert running.process.wait(30) == 1
-    assert "The worker ended by itself with status -9" in running.output.read_text()
+    assert running.output.read_text() == Mentions("worker", -9)
 
 
 def test_a_killed_make_takes_the_demo_with_it(demo: StartDemo, folder: Path, tmp_path: Path) -> None:

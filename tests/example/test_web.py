@@ -35,7 +35,7 @@ def test_any_other_port_will_do_when_one_is_in_use(taken: int, monkeypatch: pyte
 def test_a_port_named_by_the_environment_is_never_replaced(taken: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("PORT", str(taken))
 
-    with pytest.raises(PortTaken, match=rf"port {taken} is in use. Next: set PORT"):
+    with pytest.raises(PortTaken, match=rf"{taken}.*PORT"):
         choose_port(taken)
 
 

@@ -70,7 +70,7 @@ def test_a_role_with_the_grants_of_the_page_enqueues_and_works_without_the_dutie
 def test_an_idle_worker_holds_as_many_connections_as_the_page_says_and_ends_at_sigterm_with_status_zero(
     shop: Project, options: tuple[str, ...], count: int
 ) -> None:
-    assert "four connections of its own" in PAGE
+    assert "four connections" in PAGE
     assert "three with `--no-maintenance`" in PAGE
     worker = shop.start("-m", "django", "pgbroker_worker", "--concurrency", "2", *options)
     deadline = time.monotonic() + 30

@@ -1,7 +1,4 @@
-"""The plans of the hot path hold at the size of years: a million live jobs, and ten million archived ones beside them.
-
-The suite runs a tenth and a hundredth of that; ``make drill`` runs it all, by the same code.
-"""
+"""The plans of the hot path hold with a million live jobs and ten million archived jobs."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -17,7 +14,7 @@ from tests.store.scene import PATIENT, Scene
 from tests.store.statistics import BATCH, HONEST, NAMES, STATES, Size, most_rows
 
 # The mark has the test database made, which no fixture of one module alone does.
-pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
+pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 #: What starts empty in every state; the history stays.
 LIVE = ("job", "job_payload", "job_dependency", "stat_minute")
@@ -32,10 +29,7 @@ class Scale(NamedTuple):
     archived: int
 
 
-SCALES = [
-    pytest.param(Scale(100_000, 100_000), id="100k"),
-    pytest.param(Scale(1_000_000, 10_000_000), id="1M", marks=pytest.mark.drill),
-]
+SCALES = [pytest.param(Scale(1_000_000, 10_000_000), id="1M")]
 
 
 @pytest.fixture(scope="module", params=SCALES)

@@ -119,7 +119,7 @@ def test_a_named_interpreter_that_does_not_run_is_reported_in_its_own_words(
     answer = call(clone, uv, PYTHON=str(broken))
 
     assert answer.returncode == 1
-    assert f"PYTHON={broken} does not run" in answer.stderr
+    assert f"PYTHON={broken}" in answer.stderr
     assert "libpython3.13.so.1.0: cannot open" in answer.stderr
     assert "3.11" not in answer.stderr
 
@@ -144,7 +144,7 @@ def test_make_hands_the_named_interpreter_on_and_fails_with_the_bootstrap(clone:
     )
 
     assert answer.returncode == 2
-    assert "PYTHON=/no/python does not run" in answer.stderr
+    assert "PYTHON=/no/python" in answer.stderr
 
 
 def test_another_named_interpreter_means_another_environment(clone: Path, uv: str) -> None:

@@ -12,7 +12,7 @@ from tests.store.plans import explain
 from tests.store.statistics import ENQUEUED
 from tests.store.test_group_plans import set_session
 
-pytestmark = pytest.mark.usefixtures("without_autovacuum")
+pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 COUNT = 30_000
 

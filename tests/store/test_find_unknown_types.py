@@ -25,6 +25,7 @@ def fill(job_type_id: int) -> None:
         cursor.execute(MANY, names)
 
 
+@pytest.mark.drill
 @pytest.mark.parametrize("statistics", STATISTICS)
 def test_the_search_reads_the_live_table_by_its_indexes(statistics: str):
     forget_statistics()

@@ -6,6 +6,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.workflows.group_fold import find_uncounted_groups, fold_groups
+from tests.messages import Mentions
 from tests.store.jobs import completed, verdict
 from tests.store.workflow_scene import Workflow
 
@@ -44,7 +45,7 @@ def test_what_a_worker_acknowledges_is_counted(gateway, flow):
     assert counts(flow, group) == (3, 2, 1, 0, 0)
     row = flow.group_row(group)
     assert (row["state"], row["culprit_id"]) == (GroupState.FAILED, third.id)
-    assert row["reason"] == f"job {third.id} (shop.send_receipt) is dead"
+    assert row["reason"] == Mentions(third.id, "shop.send_receipt", "dead")
     assert row["finished_at"] is not None
     assert row["ended_at"] is not None
 
@@ -166,7 +167,7 @@ def test_a_nested_group_that_fails_fails_its_parent_and_the_culprit_is_the_job(g
     flow.fold(gateway, inner)
     assert [flow.group_state(each) for each in (inner, middle, outer)] == [GroupState.FAILED] * 3
     assert {flow.group_row(each)["culprit_id"] for each in (inner, middle, outer)} == {dead}
-    assert flow.group_row(outer)["reason"] == f"job {dead} (shop.send_receipt) is dead"
+    assert flow.group_row(outer)["reason"] == Mentions(dead, "shop.send_receipt", "dead")
 
     flow.delta(inner, failed=-1)
     flow.fold(gateway, inner)

@@ -15,7 +15,7 @@ from tests.fixtures.statistics import STATISTICS, analyse_broker_tables
 from tests.store.jobs import Shop
 from tests.store.plans import explain
 
-pytestmark = pytest.mark.usefixtures("without_autovacuum")
+pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 GROUPS = 50
 BATCH = 100
@@ -64,7 +64,7 @@ def add_dead_letters(rows, count):
     )  # fmt: skip
 
 
-SIZES = [pytest.param(40_000, id="few"), pytest.param(1_000_000, id="a million", marks=pytest.mark.drill)]
+SIZES = [pytest.param(40_000, id="few"), pytest.param(1_000_000, id="a million")]
 
 each_size = pytest.mark.parametrize("count", SIZES)
 each_statistics = pytest.mark.parametrize("statistics", STATISTICS)

@@ -7,7 +7,7 @@ from tests.store.plans import explain
 from tests.store.test_dependency_plans import fill
 from tests.store.test_group_plans import set_session
 
-pytestmark = pytest.mark.usefixtures("without_autovacuum")
+pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 BATCH = 20
 

@@ -14,7 +14,7 @@ from tests.store.scene import Scene
 from tests.store.statistics import BATCH, HONEST, NAMES, STATES, STEPS, make_params, most_rows
 
 # The mark has the test database made, which no fixture of one module alone does.
-pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
+pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 NOBODY = ClaimedJob(1, 1, 1, 1, 1, 1, 3, 0, 60, 0, 0, 0, None, 0.0, None, True, 1, "{}", None, None, 0.0, 0)
 

@@ -5,7 +5,7 @@ import pytest
 from tests.fixtures.statistics import forget_statistics
 from tests.maintenance import plans
 
-pytestmark = pytest.mark.usefixtures("without_autovacuum")
+pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 JOBS_A_STATE = 10_000
 BATCH = 500

@@ -7,6 +7,7 @@ from django_pgbroker.domain.workflows.dependency_states import Callback, GroupSt
 from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs, release_jobs, retry_jobs
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
+from tests.messages import Mentions
 from tests.store.jobs import completed
 from tests.store.workflow_scene import Workflow
 
@@ -238,9 +239,7 @@ def test_a_job_whose_parent_has_failed_is_refused_and_says_which(gateway, flow):
 
     report = redrive(child)
 
-    assert (report.changed, report.refusals[0].why) == (
-        0, f"it waits for job {parent} (shop.send_receipt), which is dead",
-    )  # fmt: skip
+    assert (report.changed, report.refusals[0].why) == (0, Mentions(parent, "dead"))
     assert flow.state(child) is JobState.CANCELLED
 
 
@@ -305,7 +304,7 @@ def test_a_blocked_job_that_is_released_waits_for_nothing_any_more(gateway, flow
     assert release_jobs([child], actor="ada", reason="by hand").ids == (child,)
 
     assert (flow.state(child), flow.unmet(child)) == (state, 0)
-    assert flow.edges(child) == [(True, False, "released by ada: by hand")] * 2
+    assert flow.edges(child) == [(True, False, Mentions("ada", "by hand"))] * 2
     flow.kill(parent)
     flow.settle(gateway)
     assert flow.state(child) is state

@@ -13,7 +13,7 @@ from tests.maintenance.rows import Rows
 from tests.store.plans import explain
 from tests.store.scene import PATIENT, PLAIN
 
-pytestmark = pytest.mark.usefixtures("without_autovacuum")
+pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 SCHEDULES = 10_000
 RUNS_EACH = 20

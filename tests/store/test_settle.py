@@ -6,6 +6,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, CompletionPolicy, GroupState, OnFailure
 from django_pgbroker.store.workflows import dependants
 from django_pgbroker.store.workflows.settle import settle_endings
+from tests.messages import Mentions
 from tests.store.workflow_scene import Workflow
 
 ENDINGS = [JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED]
@@ -25,7 +26,7 @@ def test_what_waits_for_a_job_that_did_not_complete_is_cancelled_with_its_payloa
     assert flow.settle(gateway).edges == 1
 
     archived = flow.archived(child)
-    reason = f"job {parent} (shop.send_receipt) is {ending.label}"
+    reason = Mentions(parent, "shop.send_receipt", ending.label)
     assert (archived["state"], archived["reason"], archived["culprit_id"]) == (JobState.CANCELLED, reason, parent)
     assert (archived["arguments"], archived["headers"]) == ({"order_id": 7}, {"trace": "abc"})
     assert (archived["correlation_id"], archived["created_by"], archived["version"]) == ("c-1", "alice", 2)
@@ -46,7 +47,7 @@ def test_a_chain_is_cancelled_to_its_end_and_each_link_names_the_root(gateway, f
     assert set(flow.states(*chain[1:])) == {JobState.CANCELLED}
     assert {flow.archived(each)["culprit_id"] for each in chain[1:]} == {root}
     reason = flow.archived(chain[-1])["reason"]
-    assert reason == f"job {chain[-2]} (shop.send_receipt) is cancelled because of job {root}"
+    assert reason == Mentions(chain[-2], "cancelled", root)
     assert flow.notices() == 0
 
 
@@ -75,7 +76,7 @@ def test_an_edge_that_releases_lets_its_job_run_and_says_why(gateway, flow):
 
     assert flow.states(child, later) == [JobState.PENDING, JobState.SCHEDULED]
     assert flow.unmet(child) == 0
-    assert flow.edges(child) == [(True, True, f"job {parent} (shop.send_receipt) is dead")]
+    assert flow.edges(child) == [(True, True, Mentions(parent, "shop.send_receipt", "dead"))]
 
 
 def test_an_edge_that_holds_keeps_its_job_blocked_and_shows_the_reason(gateway, flow):
@@ -86,7 +87,7 @@ def test_an_edge_that_holds_keeps_its_job_blocked_and_shows_the_reason(gateway, 
     assert flow.settle(gateway).woken_queues == frozenset()
 
     assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 1)
-    assert flow.edges(child) == [(False, True, f"job {parent} (shop.send_receipt) is dead")]
+    assert flow.edges(child) == [(False, True, Mentions(parent, "shop.send_receipt", "dead"))]
     assert flow.notices() == 0
 
 
@@ -125,7 +126,7 @@ def test_a_parent_that_exists_nowhere_has_failed(gateway, flow):
     flow.settle(gateway)
 
     assert flow.state(child) is JobState.CANCELLED
-    assert flow.archived(child)["reason"] == f"job {gone} does not exist: never committed, or its history is pruned"
+    assert flow.archived(child)["reason"] == Mentions(gone)
 
 
 def test_the_notice_of_a_parent_that_is_live_again_is_dropped_and_nothing_happens(gateway, flow):
@@ -207,7 +208,7 @@ def test_a_signal_that_does_not_come_in_time_fails_its_edge(gateway, flow, polic
         OnFailure.CANCEL: JobState.CANCELLED, OnFailure.RELEASE: JobState.PENDING, OnFailure.HOLD: JobState.BLOCKED,
     }  # fmt: skip
     assert flow.state(child) is expected[policy]
-    assert flow.edges(child) == [(policy is OnFailure.RELEASE, True, "no signal 'stock counted' by its deadline")]
+    assert flow.edges(child) == [(policy is OnFailure.RELEASE, True, Mentions("stock counted", "deadline"))]
 
 
 def test_a_deadline_that_has_not_come_changes_nothing_and_a_reason_that_is_there_is_kept(gateway, flow):
@@ -238,7 +239,7 @@ def test_what_waits_for_a_group_runs_when_it_is_completed_and_is_cancelled_when_
 
     assert flow.states(first, second) == [JobState.PENDING, JobState.CANCELLED]
     archived = flow.archived(second)
-    assert archived["reason"] == f"run group {bad} (bad) has failed: job {poor} (shop.send_receipt) is dead"
+    assert archived["reason"] == Mentions(bad, "bad", poor, "dead")
     assert archived["culprit_id"] == poor
 
 

@@ -11,7 +11,7 @@ from tests.maintenance.rows import Rows
 from tests.store.jobs import Shop
 from tests.store.plans import explain
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.drill, pytest.mark.django_db]
 
 BATCH = 100
 

@@ -13,7 +13,7 @@ from tests.store.jobs import Shop
 from tests.store.plans import explain
 
 # The mark has the test database made, which no fixture of one module alone does.
-pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
+pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 BATCH = 100
 JOBS = 100_000

@@ -1,0 +1,53 @@
+"""The statements that run for every job read an amount proportional to their batch, not to the size of the tables.
+
+This is the only plan test in CI. Stale statistics, index choice and all other statements are covered by `make drill`.
+"""
+
+import pytest
+from django.db import connection
+
+from tests.plans.years import Years
+from tests.store.scene import Scene
+from tests.store.statistics import BATCH, Size
+
+pytestmark = pytest.mark.slow
+
+HOT_PATH = [
+    "enqueue_job", "enqueue_timed_job", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependants",
+    "promote_jobs", "expire_jobs", "find_lapsed_jobs", "find_overdue_jobs", "find_recorded_claims", "find_job",
+    "record_progress", "record_step", "find_steps",
+]  # fmt: skip
+
+JOBS = 50_000
+
+# A good plan reads each row of its batch a few times, and a bad plan reads all JOBS. The limit is far from both.
+MAX_ROWS = 30 * BATCH
+
+
+@pytest.fixture(scope="module")
+def scene(django_db_setup, django_db_blocker):
+    with django_db_blocker.unblock():
+        with connection.cursor() as cursor:
+            # ANALYZE samples 300 rows per unit. With every row in the sample, the statistics are not random.
+            cursor.execute(f"set default_statistics_target = {2 * JOBS // 300}")
+        scene = Scene("many rows", size=Size(JOBS, JOBS), before=lambda scene: Years(scene.rows, JOBS))
+        yield scene
+        scene.close()
+
+
+@pytest.mark.parametrize("mode", ["custom", "generic"])
+@pytest.mark.parametrize("name", HOT_PATH)
+def test_rows_read_are_bounded_by_the_batch(scene, name, mode):
+    # Enqueue runs on the application's connection, without the worker's planner settings.
+    plan = scene.explain(scene.plain if name.startswith("enqueue") else scene.insured, name, mode)
+
+    assert sum(plan.rows.values()) <= MAX_ROWS, plan.text
+
+
+@pytest.mark.parametrize(("name", "index"), [("claim_jobs", "job_claim"), ("expire_jobs", "job_expiring")])
+def test_a_missing_index_exceeds_the_limit(scene, name, index):
+    with scene.insured.connection.transaction(force_rollback=True):
+        scene.insured.connection.execute(f"drop index pgbroker.{index}")
+        plan = scene.explain(scene.insured, name, "generic")
+
+    assert sum(plan.rows.values()) > 10 * MAX_ROWS, plan.text
