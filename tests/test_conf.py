@@ -1,6 +1,5 @@
 """The settings: every key bounded, unknown and contradictory ones refused, the reference page true."""
 
-import re
 from dataclasses import FrozenInstanceError
 from pathlib import Path
 
@@ -9,6 +8,7 @@ from django.test import override_settings
 
 from django_pgbroker.conf import Settings, describe_settings, get_settings, read_settings
 from django_pgbroker.domain.errors import ConfigurationError
+from tests.domain.messages import mentioning
 
 PAGE = Path(__file__).parents[1] / "docs/reference/settings.md"
 DATABASES = ("default", "jobs")
@@ -52,50 +52,47 @@ def test_a_number_beyond_its_documented_bounds_is_refused(key, bounds):
 @pytest.mark.parametrize(
     ("given", "message"),
     [
-        ({"DEFAULT_QEUE": "a"}, "no key 'DEFAULT_QEUE'. Did you mean 'DEFAULT_QUEUE'"),
-        ({"lease_seconds": 60}, "no key 'lease_seconds'. Did you mean 'LEASE_SECONDS'"),
-        ({"DATABASE": "job"}, "no alias in DATABASES. Did you mean 'jobs'"),
-        ({"DATABASE": ""}, "DATABASE"),
-        ({"LISTEN": 1}, "must be True or False"),
-        ({"TRANSACTION_POOLER": "yes"}, "must be True or False"),
-        (
-            {"LISTEN_DATABASE": "job"},
-            "'LISTEN_DATABASE'] is 'job', which is no alias in DATABASES. Did you",
-        ),
-        ({"LISTEN_DATABASE": ["jobs"]}, "'LISTEN_DATABASE'] must be a text"),
-        ({"LISTEN_DATABASE": "default", "TRANSACTION_POOLER": True}, "where nobody can LISTEN"),
-        ({"DEFAULT_MAX_ATTEMPTS": 2.5}, "whole number"),
-        ({"DEFAULT_QUEUE": "two words"}, "DEFAULT_QUEUE"),
-        ({"PARTITION_PERIOD": "year"}, "day, week, month"),
-        ({"PARTITION_PERIOD": "day", "RETENTION_DAYS": 365}, "365 partitions of a day, more than 200"),
-        ({"RETENTION_DAYS": 3650}, "521 partitions of a week"),
-        ({"LEASE_SECONDS": 20, "HEARTBEAT_SECONDS": 11}, "more than half of 'LEASE_SECONDS'"),
-        ({"POLL_MIN_SECONDS": 2, "POLL_MAX_SECONDS": 1}, "more than 'POLL_MAX_SECONDS'"),
-        ({"QUEUES": ["critical"]}, "'DEFAULT_QUEUE'] names the queue 'default'"),
-        ({"QUEUES": ["default"], "ROUTES": {"shop.*": "shop"}}, "'ROUTES'] names the queue 'shop'"),
-        ({"QUEUES": []}, "QUEUES"),
-        ({"QUEUES": "default"}, "QUEUES"),
-        ({"QUEUES": ["a b"]}, "cannot be the name of a queue"),
-        ({"QUEUES": {"default": {"aging": 1}}}, "no option 'aging'"),
-        ({"QUEUES": {"default": {"ageing_seconds": -1}}}, "ageing_seconds"),
-        ({"QUEUES": {"default": {"ageing_seconds": 10**7}}}, "ageing_seconds"),
-        ({"QUEUES": {"default": 5}}, "dict of options"),
-        ({"ROUTES": ["a"]}, "ROUTES"),
-        ({"ROUTES": {"a": "b c"}}, "cannot be the name of a queue"),
-        ({"PRIORITY_LEVELS": {"user": 101}}, "PRIORITY_LEVELS"),
-        ({"PRIORITY_LEVELS": {"user": "high"}}, "PRIORITY_LEVELS"),
-        ({"PRIORITY_LEVELS": {1: 1}}, "PRIORITY_LEVELS"),
+        ({"DEFAULT_QEUE": "a"}, ["DEFAULT_QEUE", "DEFAULT_QUEUE"]),
+        ({"lease_seconds": 60}, ["lease_seconds", "LEASE_SECONDS"]),
+        ({"DATABASE": "job"}, ["DATABASE", "DATABASES", "'jobs'"]),
+        ({"DATABASE": ""}, ["DATABASE"]),
+        ({"LISTEN": 1}, ["LISTEN", True, False]),
+        ({"TRANSACTION_POOLER": "yes"}, ["TRANSACTION_POOLER", True, False]),
+        ({"LISTEN_DATABASE": "job"}, ["LISTEN_DATABASE", "DATABASES", "'jobs'"]),
+        ({"LISTEN_DATABASE": ["jobs"]}, ["LISTEN_DATABASE", "['jobs']"]),
+        ({"LISTEN_DATABASE": "default", "TRANSACTION_POOLER": True}, ["LISTEN_DATABASE", "TRANSACTION_POOLER"]),
+        ({"DEFAULT_MAX_ATTEMPTS": 2.5}, ["DEFAULT_MAX_ATTEMPTS", 2.5]),
+        ({"DEFAULT_QUEUE": "two words"}, ["DEFAULT_QUEUE"]),
+        ({"PARTITION_PERIOD": "year"}, ["day", "week", "month"]),
+        ({"PARTITION_PERIOD": "day", "RETENTION_DAYS": 365}, ["RETENTION_DAYS", 365, 200]),
+        ({"RETENTION_DAYS": 3650}, ["RETENTION_DAYS", 521, "week"]),
+        ({"LEASE_SECONDS": 20, "HEARTBEAT_SECONDS": 11}, ["HEARTBEAT_SECONDS", "LEASE_SECONDS"]),
+        ({"POLL_MIN_SECONDS": 2, "POLL_MAX_SECONDS": 1}, ["POLL_MIN_SECONDS", "POLL_MAX_SECONDS"]),
+        ({"QUEUES": ["critical"]}, ["DEFAULT_QUEUE", "QUEUES", "default"]),
+        ({"QUEUES": ["default"], "ROUTES": {"shop.*": "shop"}}, ["ROUTES", "QUEUES", "shop"]),
+        ({"QUEUES": []}, ["QUEUES"]),
+        ({"QUEUES": "default"}, ["QUEUES"]),
+        ({"QUEUES": ["a b"]}, ["QUEUES", "a b"]),
+        ({"QUEUES": {"default": {"aging": 1}}}, ["QUEUES", "aging"]),
+        ({"QUEUES": {"default": {"ageing_seconds": -1}}}, ["ageing_seconds"]),
+        ({"QUEUES": {"default": {"ageing_seconds": 10**7}}}, ["ageing_seconds"]),
+        ({"QUEUES": {"default": 5}}, ["QUEUES", "dict"]),
+        ({"ROUTES": ["a"]}, ["ROUTES"]),
+        ({"ROUTES": {"a": "b c"}}, ["ROUTES", "b c"]),
+        ({"PRIORITY_LEVELS": {"user": 101}}, ["PRIORITY_LEVELS"]),
+        ({"PRIORITY_LEVELS": {"user": "high"}}, ["PRIORITY_LEVELS"]),
+        ({"PRIORITY_LEVELS": {1: 1}}, ["PRIORITY_LEVELS"]),
     ],
 )
 def test_a_wrong_setting_is_refused_with_the_way_out(given, message):
-    with pytest.raises(ConfigurationError, match=re.escape(message)):
+    with pytest.raises(ConfigurationError, match=mentioning(*message)):
         read(**given)
 
 
 def test_none_keeps_the_history_for_ever_and_a_fraction_of_a_day_is_refused():
     assert read().retention_days == 90
     assert read(RETENTION_DAYS=None).retention_days is None
-    with pytest.raises(ConfigurationError, match="whole number from 1 to 3,650, or None"):
+    with pytest.raises(ConfigurationError, match=mentioning("RETENTION_DAYS", "3,650", None)):
         read(RETENTION_DAYS=1.5)
 
 
@@ -115,7 +112,7 @@ def test_workers_listen_where_a_connection_is_direct(given, expected):
 
 
 def test_settings_that_are_no_dict_are_refused():
-    with pytest.raises(ConfigurationError, match="PGBROKER must be a dict"):
+    with pytest.raises(ConfigurationError, match=mentioning("PGBROKER", "dict", "list")):
         read_settings([], DATABASES)
 
 

@@ -13,9 +13,9 @@ add = DeclaredJob("tests.add", lambda first, second: first + second)
 @pytest.mark.parametrize(
     ("write", "kind", "told"),
     [
-        (lambda: chain(add.s(1, 2), add.s(3)), InvalidArguments, "reads them from ctx.results"),
-        (lambda: chain(add.s(1, 2)).apply_async(), AttributeError, "write .enqueue()"),
-        (lambda: add.s(1, 2).delay(), AttributeError, "write .enqueue()"),
+        (lambda: chain(add.s(1, 2), add.s(3)), InvalidArguments, "ctx.results"),
+        (lambda: chain(add.s(1, 2)).apply_async(), AttributeError, ".enqueue()"),
+        (lambda: add.s(1, 2).delay(), AttributeError, ".enqueue()"),
         (lambda: Snooze(datetime(2026, 1, 1, tzinfo=UTC)), ValueError, "Snooze(until=...)"),
         (lambda: add.using(on_failure="hold"), InvalidOption, "Dependency(other, on_failure=...)"),
         (lambda: add.using().using(atomic=True), InvalidOption, "@job(atomic=...)"),

@@ -5,6 +5,7 @@ import pytest
 from django_pgbroker.domain.errors import ConfigurationError, DuplicateJobType, InvalidArguments, UnknownJobType
 from django_pgbroker.domain.failures.backoff import Constant, Exponential
 from django_pgbroker.registry import JobType, Registry
+from tests.domain.messages import mentioning
 
 
 def send(order_id: int) -> None: ...
@@ -52,14 +53,14 @@ def test_a_second_handler_under_a_taken_name_is_an_error_that_names_both_places(
 
 
 def test_a_name_repeated_in_its_own_aliases_is_an_error(registry):
-    with pytest.raises(DuplicateJobType, match="repeats a name"):
+    with pytest.raises(DuplicateJobType, match=mentioning("'a'", "aliases")):
         registry.register(JobType("a", send, aliases=("a",)))
 
 
 def test_an_unknown_name_is_an_error_with_the_closest_known_one(registry):
     registry.register(JobType("shop.send_receipt", send))
 
-    with pytest.raises(UnknownJobType, match=r"Did you mean 'shop\.send_receipt'"):
+    with pytest.raises(UnknownJobType, match=mentioning("shop.send_reciept", "shop.send_receipt")):
         registry.get("shop.send_reciept")
 
 
@@ -97,13 +98,13 @@ def test_the_default_is_exponential_back_off():
 
 
 def test_binding_names_the_job_type():
-    with pytest.raises(InvalidArguments, match=r"'shop\.send', argument 'order_id'"):
+    with pytest.raises(InvalidArguments, match=mentioning("shop.send", "order_id")):
         JobType("shop.send", send).bind((), {})
 
 
 @pytest.mark.parametrize("handler", [dict, 5], ids=str)
 def test_a_handler_without_a_readable_signature_is_refused_where_it_is_declared(handler):
-    with pytest.raises(ConfigurationError, match="has no readable signature"):
+    with pytest.raises(ConfigurationError, match=mentioning(repr(handler), "signature")):
         JobType(name="shop.strange", handler=handler)
 
 
@@ -117,11 +118,11 @@ async def stream():
 
 @pytest.mark.parametrize("handler", [produce, stream])
 def test_a_generator_function_is_no_handler_for_calling_it_runs_nothing(handler):
-    with pytest.raises(ConfigurationError, match="generator function"):
+    with pytest.raises(ConfigurationError, match=mentioning(handler.__name__, "yield")):
         JobType(name="shop.strange", handler=handler)
 
 
 @pytest.mark.parametrize("handler", [lambda ctx, jobs: 0, lambda jobs, ctx=None: 0, lambda jobs, more: 0, lambda: 0])
 def test_a_chunked_handler_that_takes_anything_but_the_jobs_is_refused(handler):
-    with pytest.raises(ConfigurationError, match=r"take \(jobs\); each of them has its own \.ctx"):
+    with pytest.raises(ConfigurationError, match=mentioning("crm.push", "(jobs)", ".ctx")):
         JobType("crm.push", handler, chunk=10, arguments=dict)

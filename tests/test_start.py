@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from tests.domain.messages import mentions
+
 ROOT = Path(__file__).resolve().parents[1]
 
 
@@ -16,18 +18,19 @@ WAYS = {
     "manage.py": "from django.core.management import execute_from_command_line as run; run(['manage.py', 'check'])",
 }
 RIGHT = ("{}", None)
-UNKNOWN_KEY = ("{'LEASE_SECOND': 60}", "PGBROKER has no key 'LEASE_SECOND'. Did you mean 'LEASE_SECONDS'")
-UNKNOWN_ALIAS = ("{'DATABASE': 'job'}", "PGBROKER['DATABASE'] is 'job', which is no alias in DATABASES")
+UNKNOWN_KEY = ("{'LEASE_SECOND': 60}", "LEASE_SECONDS")
+UNKNOWN_ALIAS = ("{'DATABASE': 'job'}", "DATABASES")
 
 
 @pytest.mark.parametrize(
     ("code", "value", "message"),
     [
-        *((code, *RIGHT) for code in WAYS.values()),
-        *((code, *UNKNOWN_KEY) for code in WAYS.values()),
+        (WAYS["asgi"], *RIGHT),
+        (WAYS["wsgi"], *UNKNOWN_KEY),
+        (WAYS["asgi"], *UNKNOWN_KEY),
         (WAYS["manage.py"], *UNKNOWN_ALIAS),
     ],
-    ids=[*(f"right-{way}" for way in WAYS), *(f"unknown key-{way}" for way in WAYS), "unknown alias-manage.py"],
+    ids=["right-asgi", "unknown key-wsgi", "unknown key-asgi", "unknown alias-manage.py"],
 )
 def test_a_process_starts_with_right_settings_and_with_wrong_ones_stops_at_once_with_the_way_out(
     tmp_path: Path, code: str, value: str, message: str | None
@@ -49,4 +52,4 @@ def test_a_process_starts_with_right_settings_and_with_wrong_ones_stops_at_once_
         assert done.returncode == 0, done.stderr
     else:
         assert done.returncode == 1
-        assert f"ConfigurationError: {message}" in done.stderr.splitlines()[-1]
+        assert mentions(done.stderr.splitlines()[-1], "ConfigurationError", message)

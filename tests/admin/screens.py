@@ -1,8 +1,10 @@
 """The screens' addresses, and a row for each."""
 
+import re
 from typing import Any
 
 from django.urls import reverse
+from django.utils.html import strip_tags
 
 from tests import factories
 
@@ -55,3 +57,22 @@ def make_row(model: str) -> Any:
 def address_of(model: str, row: Any) -> str:
     """The address of the detail page of ``row``."""
     return detail_url(model, f"{row.job_id}-{row.lease_token}" if model == "execution" else row.pk)
+
+
+def levels_of(response: Any) -> list[str]:
+    """The level of each message on the page: ``success``, ``warning`` or ``error``."""
+    return [message.level_tag for message in response.context["messages"]]
+
+
+def sections_of(browser: Any, url: str) -> list[Any]:
+    """The sections of a detail page."""
+    return list(browser.get(url).context["sections"])
+
+
+def notices_in(page: str, level: str) -> list[str]:
+    """The text of the messages with this level."""
+    return [strip_tags(text) for text in re.findall(rf'<li class="{level}">(.*?)</li>', page, re.S)]
+
+
+def heading_of(page: str) -> str:
+    return strip_tags(re.findall(r"<h1.*?</h1>", page, re.S)[-1])

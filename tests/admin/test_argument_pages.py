@@ -1,6 +1,5 @@
 """Enqueue, clone and edit: a form made of the handler's signature, with its errors at the fields."""
 
-import re
 from collections.abc import Callable
 from typing import Any, Literal
 
@@ -12,7 +11,8 @@ from django_pgbroker import job
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
 from django_pgbroker.registry import registry
 from tests import factories
-from tests.admin.screens import detail_url, list_url
+from tests.admin.screens import detail_url, levels_of, list_url, notices_in
+from tests.domain.messages import mentions
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
 
@@ -54,29 +54,33 @@ def test_a_job_by_hand_is_stored_in_the_name_of_the_user(operator: Client):
 
 
 @pytest.mark.parametrize(
-    ("field", "value", "words"),
+    ("field", "value", "values"),
     [
-        ("argument.order_id", "seven", "Is no whole number"),
-        ("argument.order_id", "", "required"),
-        ("argument.order_id", "9" * 5000, "whole number"),
-        ("queue", "nowhere", "is not one of the available choices"),
-        ("priority", "101", "from -100 to 100"),
-        ("priority", "urgently", "from -100 to 100"),
-        ("priority", "9" * 4_400, "from -100 to 100"),
-        ("delay", "1e12", "100 years"),
-        ("tenant", "nobody", "is not one of the available choices"),
+        ("argument.order_id", "seven", []),
+        ("argument.order_id", "", []),
+        ("argument.order_id", "9" * 5000, []),
+        ("queue", "nowhere", ["nowhere"]),
+        ("priority", "101", [-100, 100]),
+        ("priority", "urgently", [-100, 100]),
+        ("priority", "9" * 4_400, [-100, 100]),
+        ("delay", "1e12", [100]),
+        ("tenant", "nobody", ["nobody"]),
     ],
 )
-def test_an_error_stands_at_its_field_and_keeps_what_was_given(operator: Client, field: str, value: str, words: str):
+def test_an_error_stands_at_its_field_and_keeps_what_was_given(
+    operator: Client, field: str, value: str, values: list[object]
+):
     form = enqueue(operator, **{"argument.note": "keep me", field: value}).context["form"]
-    assert words in " ".join(form.errors[field])
+    assert list(form.errors) == [field]
+    assert form.has_error(field, "required") is (value == "")
+    assert mentions(form.errors[field][0], *values)
     assert form["argument.note"].value() == "keep me"
     assert not Job.objects.exists()
 
 
 def test_an_error_of_no_field_stands_above_them(operator: Client):
     form = enqueue(operator, delay="5", run_at="2030-01-01T00:00").context["form"]
-    assert "not both" in form.non_field_errors()[0]
+    assert mentions(form.non_field_errors()[0], "delay", "run_at")
 
 
 def make_dead(**arguments: Any) -> Any:
@@ -122,7 +126,7 @@ def test_a_clone_is_a_new_job_with_changed_arguments(operator: Client):
 def test_a_job_whose_type_is_unknown_here_is_left_as_it_is(operator: Client):
     dead = factories.ArchivedJobFactory(dead=True, job_type=factories.JobTypeFactory(name="shop.removed"))
     page = operator.post(f"{list_url('deadletter')}{dead.pk}/edit/", follow=True)
-    assert "no job type is registered as" in str([str(message) for message in page.context["messages"]])
+    assert mentions(notices_in(page.content.decode(), "error"), "shop.removed")
 
 
 def test_the_arguments_of_the_brokers_own_jobs_are_nobodys_to_write(operator: Client):
@@ -130,7 +134,7 @@ def test_the_arguments_of_the_brokers_own_jobs_are_nobodys_to_write(operator: Cl
     before = JobPayload.objects.values().get()
     for verb in ("edit", "clone"):
         page = operator.post(f"{list_url('job')}{own.pk}/{verb}/", {"confirmed": "1"}, follow=True)
-        assert "job type of the broker itself" in page.content.decode()
+        assert mentions(notices_in(page.content.decode(), "error"), "pgbroker.change_jobs")
     assert JobPayload.objects.values().get() == before
     assert Job.objects.count() == 1
 
@@ -166,12 +170,14 @@ def test_queue_and_tenant_are_offered_from_what_exists_and_what_is_declared(oper
     factories.QueueFactory(name="mail")
     fields = operator.post(ENQUEUE, {"job_type": "shop.send_receipt"}).context["form"].fields
     assert [value for value, _ in fields["queue"].choices] == ["", "declared", "default", "mail"]
-    assert ("", "the default one") in fields["tenant"].choices
+    assert fields["tenant"].choices[0][0] == ""
 
 
 def test_arguments_and_options_stand_under_two_headings(operator: Client):
     page = operator.post(ENQUEUE, {"job_type": "shop.send_receipt"}).content.decode()
-    assert re.findall("<legend>(.*)</legend>", page) == ["Arguments", "Options"]
+    arguments, options = page.split("<legend>")[1:]
+    assert 'name="argument.order_id"' in arguments
+    assert 'name="queue"' in options
 
 
 def test_an_edit_of_arguments_that_somebody_changed_meanwhile_is_refused(operator: Client):
@@ -183,7 +189,7 @@ def test_an_edit_of_arguments_that_somebody_changed_meanwhile_is_refused(operato
 
     refused = operator.post(address, sent)
 
-    assert "Somebody changed the arguments meanwhile" in refused.content.decode()
+    assert levels_of(refused) == ["error"]
     assert refused.context["form"]["argument.order_id"].value() == "9"
     assert ArchivedJob.objects.get().arguments == {"order_id": 9}
     operator.post(address, sent | dict(refused.context["hidden"]))

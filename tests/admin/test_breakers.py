@@ -1,5 +1,7 @@
 """The screens of breakers and job types: what is held back, why, and the way there from a job that waits for it."""
 
+import re
+
 import pytest
 from django.test import Client
 from django.utils import timezone
@@ -9,7 +11,8 @@ from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import AuditEntry, Breaker
 from tests import factories
-from tests.admin.screens import detail_url, list_url
+from tests.admin.screens import detail_url, list_url, sections_of
+from tests.domain.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -37,7 +40,7 @@ def test_tripped_breakers_come_first_with_who_and_why(operator: Client, breaker)
     assert page.index("type:shop.") < page.index("resource:bank")
     assert 'pgb-open">open</span>' in page
     assert "ada: &lt;b&gt;maintenance&lt;/b&gt;" in page
-    assert "never: opened by hand" in page
+    assert re.search(r'field-trial">[A-Za-z]', page), "text instead of the time of the next probe"
 
 
 def test_the_page_of_a_breaker_tells_rules_probes_and_history(operator: Client, breaker, job_type):
@@ -47,8 +50,11 @@ def test_the_page_of_a_breaker_tells_rules_probes_and_history(operator: Client, 
     page = read(operator, detail_url("breaker", breaker.pk))
     assert detail_url("job", job.pk) in page
     assert detail_url("jobtype", job_type.pk) in page
-    assert "3 of 4" in page
-    assert "5 failures that are 50% of the calls or more" in page
+    facts = [
+        value for section in sections_of(operator, detail_url("breaker", breaker.pk)) for _, value in section.facts
+    ]
+    assert [3, 4] in [numbers_in(value)[:2] for value in facts]
+    assert any(mentions(value, 5, "50%") for value in facts)
     assert "closed</span> → <span" in page
     assert "breaker.open" in page
 
@@ -56,11 +62,12 @@ def test_the_page_of_a_breaker_tells_rules_probes_and_history(operator: Client, 
 def test_a_breaker_is_opened_and_closed_by_a_button_with_a_reason(client: Client, admin_user, breaker):
     client.force_login(admin_user)
     page = detail_url("breaker", breaker.pk)
-    assert "Close" not in read(client, page).split("What was done")[0].split('class="object-tools"')[-1][:600]
+    assert page.replace("change/", "close/") not in read(client, page)
     sent = {"confirmed": "1", "reason": "maintenance"}
     client.post(page.replace("change/", "open/"), sent)
     breaker.refresh_from_db()
     assert (breaker.state, breaker.changed_by) == (1, admin_user.get_username())
+    assert page.replace("change/", "close/") in read(client, page)
     client.post(page.replace("change/", "close/"), {"confirmed": "1", "reason": ""})
     breaker.refresh_from_db()
     assert breaker.state == 0
@@ -104,7 +111,7 @@ def test_a_queue_that_its_breaker_holds_back_does_not_look_active(operator: Clie
     Breaker.objects.all().delete()
     breaker = factories.BreakerFactory(name="queue:held", queue=held, job_type_ids=[], state=1)
     page = read(operator, list_url("queue"))
-    assert "held by breaker" in page
+    assert "pgb-held-by-breaker" in page
     page = read(operator, detail_url("queue", held.pk))
     assert detail_url("breaker", breaker.pk) in page
     assert "queue:held: open" in page
@@ -112,7 +119,7 @@ def test_a_queue_that_its_breaker_holds_back_does_not_look_active(operator: Clie
 
 def test_one_that_opened_by_itself_can_be_held_open_and_one_that_is_held_cannot(operator: Client, breaker):
     Breaker.objects.update(state=BreakerState.OPEN, probes_at=timezone.now())
-    assert "Hold open</button>" in read(operator, detail_url("breaker", breaker.pk))
+    assert f"/{breaker.pk}/open/" in read(operator, detail_url("breaker", breaker.pk))
 
     open_breaker(breaker.name, actor="ada", reason="maintenance")
-    assert "Hold open</button>" not in read(operator, detail_url("breaker", breaker.pk))
+    assert f"/{breaker.pk}/open/" not in read(operator, detail_url("breaker", breaker.pk))

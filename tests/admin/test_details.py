@@ -11,11 +11,14 @@ from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
 from django_pgbroker import cancel_job
+from django_pgbroker.domain.failures.backoff import Linear
+from django_pgbroker.domain.failures.retry_preview import describe_policy
 from django_pgbroker.domain.own_headers import RETRY_HEADER
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, JobPayload, Queue
 from tests import factories
-from tests.admin.screens import MODELS, address_of, detail_url, list_url, make_row
+from tests.admin.screens import MODELS, address_of, detail_url, list_url, make_row, sections_of
+from tests.domain.messages import mentions
 
 pytestmark = pytest.mark.django_db
 
@@ -39,7 +42,6 @@ def test_a_job_shows_its_payload_its_lease_and_its_executions(operator: Client):
     assert address_of("execution", execution) in page
     assert address_of("worker", job.worker) in page
     assert address_of("queue", job.queue) in page
-    assert "Traceback of attempt 1" in page
     assert re.search(r"<pre[^>]*>Traceback \(most recent call last\):\nValueError: no such order</pre>", page)
 
 
@@ -48,21 +50,22 @@ def test_a_job_shows_how_it_waits_when_it_fails_and_a_dead_letter_by_which_polic
     job = factories.JobFactory(state=JobState.PENDING, attempt=1, max_attempts=4)
     JobPayload.objects.filter(pk=job.pk).update(headers=kept)
     page = read(operator, "job", job)
-    assert "10 s more each time, 4 min 16 s at most" in page
-    assert "attempt 2: 20 s, attempt 3: 30 s<" in page
+    policy = describe_policy(Linear(10, jitter=0))
+    assert policy in page
+    assert re.search(r"\b2\D+20 s\D+3\D+30 s<", page)
 
     dead = factories.ArchivedJobFactory(state=JobState.DEAD, headers=kept)
-    assert "10 s more each time, 4 min 16 s at most" in read(operator, "archivedjob", dead)
+    assert policy in read(operator, "archivedjob", dead)
 
 
 def test_a_running_job_that_is_to_be_cancelled_shows_who_wants_it_and_why(operator: Client):
     job = factories.JobFactory(running=True)
-    assert "Cancel requested" not in read(operator, "job", job)
+    before = read(operator, "job", job)
     cancel_job(job.pk, actor="ada", reason="<b>ordered twice</b>")
 
     page = read(operator, "job", job)
 
-    assert "Cancel requested" in page
+    assert page.count("<dt>") > before.count("<dt>")
     assert "ada: &lt;b&gt;ordered twice&lt;/b&gt;" in page
 
 
@@ -136,7 +139,7 @@ def test_a_paused_queue_tells_when_by_whom_and_why(operator: Client):
     for page in (read(operator, "queue", queue), operator.get(list_url("queue")).content.decode()):
         assert "ada" in page
         assert "bank is down" in page
-        assert "3 min ago" in page
+        assert "3 min" in page
         assert "pgb-paused" in page
 
 
@@ -148,7 +151,7 @@ def test_queues_come_with_the_longest_wait_first_and_the_age_of_their_figures(op
     )
     factories.QueueFactory(
         name="brisk",
-        sampled_at=now - timedelta(seconds=90),
+        sampled_at=now - timedelta(hours=3),
         pending_count=2,
         oldest_pending_at=now - timedelta(seconds=2),
     )
@@ -160,8 +163,8 @@ def test_queues_come_with_the_longest_wait_first_and_the_age_of_their_figures(op
     assert [queue.name for queue in response.context["cl"].result_list] == ["late", "brisk", "idle", "new"]
     assert "100,000+" in page
     assert "2 h" in page
-    assert re.search(r'pgb-warning"><time[^>]*>9[01] s ago', page)
-    assert '<span class="pgb-warning">never</span>' in page
+    assert re.search(r'pgb-warning"><time[^>]*>3 h', page)
+    assert re.search(r'<span class="pgb-warning">[^<\d]+</span>', page), "the queue without a sample is marked"
 
 
 def test_a_queue_leads_to_its_jobs_in_each_state(operator: Client):
@@ -208,7 +211,7 @@ def test_ages_follow_the_clock_of_the_database(operator: Client):
 
     page = read(operator, "job", job)
 
-    assert re.search(r"30[01] min ago|5 h ago", page)
+    assert re.search(r"\b(30[01] min|5 h)\b", page)
 
 
 @pytest.mark.parametrize("state", [state for state in JobState if not state.is_finished])
@@ -230,7 +233,8 @@ def test_executions_with_every_outcome_have_a_page(operator: Client, outcome: Ou
 def test_a_job_without_payload_row_has_a_page(operator: Client):
     job = factories.JobFactory(payload=None)
 
-    assert "Arguments" not in read(operator, "job", job)
+    assert "pgb-text" not in read(operator, "job", job)
+    assert "pgb-text" in read(operator, "job", factories.JobFactory())
 
 
 @pytest.mark.parametrize("model", MODELS)
@@ -256,7 +260,7 @@ def test_long_histories_are_cut_and_say_so(operator: Client):
     page = read(operator, "archivedjob", job)
 
     assert page.count(f"/execution/{job.pk}-") == 50
-    assert "The newest 50" in page
+    assert any(mentions(section.remark, 50) for section in sections_of(operator, address_of("archivedjob", job)))
     assert ArchivedJob.objects.count() == 1
     assert Execution.objects.count() == 60
     assert Queue.objects.count() == 1

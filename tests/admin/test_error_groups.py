@@ -13,7 +13,8 @@ from django.utils import timezone
 from django_pgbroker.admin.failures.error_group import ErrorGroupChangeList
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
 from tests import factories
-from tests.admin.screens import address_of, detail_url, list_url
+from tests.admin.screens import address_of, detail_url, list_url, notices_in
+from tests.domain.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -126,15 +127,14 @@ def press(browser: Client, verb: str, **sent: str) -> Any:
 def test_the_buttons_redrive_and_discard_the_dead_letters_of_this_error_alone(operator: Client):
     make(dead_count=2)
     mine, other = make_dead(), make_dead(42)
-    asked = operator.post(f"{list_url('errorgroup')}{LARGEST}/redrive/").content.decode()
-    assert "Redrive all dead letters of error" in asked
-    assert "last counted, a few seconds ago: 2" in asked
+    asked = operator.post(f"{list_url('errorgroup')}{LARGEST}/redrive/")
+    assert numbers_in(asked.context["choice"].remark)[0] == 2
 
-    assert f"Job {mine.pk}</a> redriven" in press(operator, "redrive", reason="fixed").content.decode()
+    assert numbers_in(notices_in(press(operator, "redrive", reason="fixed").content.decode(), "success")) == [mine.pk]
     assert Job.objects.get().pk == mine.pk
     second = make_dead()
     press(operator, "discard", reason="too old")
-    assert ArchivedJob.objects.get(pk=second.pk).reason == "discarded by root: too old"
+    assert mentions(ArchivedJob.objects.get(pk=second.pk).reason, "root", "too old")
     assert ArchivedJob.objects.filter(state=13).get().pk == other.pk
     entries = AuditEntry.objects.order_by("pk")
     assert [entry.target["filter"]["fingerprint"] for entry in entries] == [HEX, HEX]
@@ -145,7 +145,7 @@ def test_a_paced_redrive_is_left_to_a_job_of_the_broker(operator: Client):
     make(dead_count=1)
     make_dead()
     page = press(operator, "redrive", per_second="5").content.decode()
-    assert "of the broker does this in the background" in page
+    assert numbers_in(notices_in(page, "success")) == [Job.objects.get().pk]
     assert Job.objects.get().job_type.name == "pgbroker.change_jobs"
 
 
@@ -173,7 +173,7 @@ def test_all_dead_letters_of_an_error_are_chosen_by_the_filter_of_their_list(ope
     make(dead_count=1)
     mine, _ = make_dead(), make_dead(42)
     url = f"{list_url('deadletter')}redrive/?fingerprint={HEX}"
-    assert f"1 dead letter of error {HEX}" in operator.post(url).content.decode()
+    assert mentions(operator.post(url).context["title"], 1, HEX)
     operator.post(url, {"confirmed": "1"})
     assert Job.objects.get().pk == mine.pk
 

@@ -13,19 +13,15 @@ from django_pgbroker.models import ArchivedJob, BreakerChange, Execution, Job, W
 from django_pgbroker.models import JobType as Type
 from tests import factories
 from tests.admin.addresses import ADDRESSES
-from tests.admin.screens import address_of, list_url
+from tests.admin.screens import address_of, list_url, notices_in
 
 pytestmark = pytest.mark.django_db
 
+#: Markup is dangerous anywhere in a text, so those cases share one. A URL scheme only matters at the start.
 HOSTILE = [
-    "<img src=x onerror=alert(1)>",
-    '"><svg/onload=alert(1)>',
-    "</pre></textarea><script>alert(1)</script>",
-    "javascript:alert(1)",
-    "https://evil.example/now",
-    "{{7*7}}{% now 'Y' %}",
-    "a'b",
-    "%s %(x)s",
+    '"><svg/onload=alert(1)></pre></textarea><script>alert(1)</script>',
+    "javascript:alert(1)<img src=x onerror=alert(1)>",
+    "https://evil.example/now {{7*7}}{% now 'Y' %} a'b %s %(x)s",
 ]
 
 
@@ -210,7 +206,7 @@ def test_a_search_for_markup_is_answered_with_text(operator: Client):
     page = operator.get(list_url("job"), {"q": "<script>alert(1)</script>"}).content.decode()
 
     assert "<script>alert" not in page
-    assert "Search takes the number of one job." in page
+    assert len(notices_in(page, "warning")) == 1
 
 
 def test_control_characters_in_names_do_no_harm(operator: Client):

@@ -13,8 +13,9 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
 from django_pgbroker.registry import registry
 from tests import factories
-from tests.admin.screens import list_url
+from tests.admin.screens import levels_of, list_url
 from tests.admin.test_verb_pages import act_on, messages_of, verb_url
+from tests.domain.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -36,7 +37,7 @@ def sweeps() -> Iterator[None]:
 def test_to_choose_a_job_type_enqueues_nothing_and_opens_a_clean_form(operator: Client):
     factories.QueueFactory(name="default")
     first = operator.post(ENQUEUE).content.decode()
-    assert ">Go on</button>" in first
+    assert 'name="job_type"' in first
     assert 'name="confirmed"' not in first
 
     page = operator.post(ENQUEUE, {"job_type": "shop.sweep"})
@@ -61,8 +62,8 @@ def test_an_action_reaches_no_row_of_another_list(staff_with: Callable[..., Clie
     alone = act_on(browser, "deadletter", [live], "retry", confirmed="1")
     both = act_on(browser, "deadletter", [live, dead], "retry", confirmed="1")
 
-    gone = "1 dead letter is not on this list any more, and left alone."
-    assert messages_of(alone) == [gone]
+    [gone] = messages_of(alone)
+    assert (levels_of(alone), numbers_in(gone)) == (["warning"], [1])
     assert gone in messages_of(both)
     assert Job.objects.get(pk=live.pk).state == JobState.SCHEDULED
     assert [entry.target["jobs"] for entry in AuditEntry.objects.all()] == [[dead.pk]]
@@ -78,12 +79,12 @@ def test_a_number_beyond_all_rows_is_an_answer_in_words(operator: Client):
 @pytest.mark.parametrize(
     ("query", "words"),
     [
-        ("", "choose a filter first"),
-        ("?queue=", "choose a filter first"),
-        ("?q=27", "not of a search"),
-        ("?state=2&foo=1", "no filter 'foo'"),
-        ("?queue=x", "The filter by queue is no number"),
-        ("?queue=999", "There is no queue with the number 999"),
+        ("", "filter"),
+        ("?queue=", "filter"),
+        ("?q=27", "search"),
+        ("?state=2&foo=1", "foo"),
+        ("?queue=x", "queue"),
+        ("?queue=999", "999"),
     ],
 )
 def test_all_that_match_is_refused_where_no_filter_says_what_matches(operator: Client, query: str, words: str):
@@ -92,6 +93,7 @@ def test_all_that_match_is_refused_where_no_filter_says_what_matches(operator: C
         page = operator.post(f"{list_url('job')}cancel/{query}", sent, follow=True)
         assert page.redirect_chain
         assert words in messages_of(page)[0]
+        assert levels_of(page) in (["error"], ["warning"])
     assert Job.objects.exists()
     assert not ArchivedJob.objects.exists()
 
@@ -99,7 +101,7 @@ def test_all_that_match_is_refused_where_no_filter_says_what_matches(operator: C
 def test_nothing_is_asked_where_nothing_matches(operator: Client):
     queue = factories.QueueFactory(name="mail")
     page = operator.post(f"{list_url('job')}cancel/?queue={queue.pk}", follow=True)
-    assert messages_of(page) == ["No job matches. Nothing was done."]
+    assert levels_of(page) == ["warning"]
     assert page.redirect_chain == [(f"{list_url('job')}?queue={queue.pk}", 302)]
 
 
@@ -109,26 +111,28 @@ def test_the_button_that_confirms_says_what_it_does(operator: Client):
     def answer(page: Any) -> str:
         return str(page.context["answer"])
 
-    assert answer(act_on(operator, "job", jobs, "cancel")) == "Cancel 2 jobs"
-    assert answer(operator.post(verb_url("job", jobs[0], "cancel"))) == f"Cancel job {jobs[0].pk}"
-    assert answer(operator.post(verb_url("queue", jobs[0].queue, "purge"))) == "Purge mail"
+    assert mentions(answer(act_on(operator, "job", jobs, "cancel")).lower(), "cancel", 2)
+    assert mentions(answer(operator.post(verb_url("job", jobs[0], "cancel"))).lower(), "cancel", jobs[0].pk)
+    assert mentions(answer(operator.post(verb_url("queue", jobs[0].queue, "purge"))).lower(), "purge", "mail")
     long = factories.QueueFactory(name="q" * 100)
-    assert answer(operator.post(verb_url("queue", long, "purge"))) == "Purge"
+    assert long.name not in answer(operator.post(verb_url("queue", long, "purge")))
 
 
 def test_a_purge_says_how_many_were_pending_and_when(operator: Client):
     queue = factories.QueueFactory(name="mail")
-    unknown = operator.post(verb_url("queue", queue, "purge")).content.decode()
-    assert "How many are pending is not known" in unknown
+    unknown = operator.post(verb_url("queue", queue, "purge")).context["choice"].remark
+    assert unknown
+    assert not numbers_in(unknown)
     queue.pending_count, queue.sampled_at = 1_234, timezone.now()
     queue.save()
-    assert ": 1,234." in operator.post(verb_url("queue", queue, "purge")).content.decode()
+    assert 1_234 in numbers_in(operator.post(verb_url("queue", queue, "purge")).context["choice"].remark)
 
 
 def test_a_time_that_has_passed_is_refused_at_its_field(operator: Client):
     waiting = factories.JobFactory()
     page = operator.post(verb_url("job", waiting, "postpone"), {"confirmed": "1", "run_at": "2020-01-01T00:00"})
-    assert page.context["form"].errors == {"run_at": ["This time has passed."]}
+    assert list(page.context["form"].errors) == ["run_at"]
+    assert not page.context["form"].has_error("run_at", "invalid")
 
 
 def test_a_retry_of_all_that_match_counts_only_what_was_tried(operator: Client):
@@ -136,12 +140,12 @@ def test_a_retry_of_all_that_match_counts_only_what_was_tried(operator: Client):
     factories.JobFactory(queue=mail, scheduled=True)
     factories.JobFactory(queue=mail, scheduled=True, attempt=1)
     asked = operator.post(f"{list_url('job')}retry/?queue={mail.pk}")
-    assert asked.context["title"] == "Retry 1 job in queue mail now"
+    assert numbers_in(asked.context["title"]) == [1]
 
 
 def test_a_drain_warns_where_a_stop_alarms_and_both_stand_apart(operator: Client):
     worker = factories.WorkerFactory()
     page = operator.get(f"{list_url('worker')}{worker.pk}/change/").content.decode()
-    tones = dict(re.findall(r'class="pgb-button pgb-(\w+)"[^>]*>(\w+)<', page))
-    assert tones == {"caution": "Drain", "danger": "Stop"}
+    tones = dict(re.findall(r'action="[^"]*/(drain|stop)/.*?class="pgb-button pgb-(\w+)"', page, re.S))
+    assert tones == {"drain": "caution", "stop": "danger"}
     assert page.count('<li class="pgb-apart">') == 2

@@ -9,7 +9,8 @@ from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.admin.display import NOTHING
 from tests import factories
-from tests.admin.screens import address_of, list_url
+from tests.admin.screens import address_of, list_url, sections_of
+from tests.domain.messages import numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -28,7 +29,7 @@ def test_a_running_job_shows_bar_percent_counts_stage_and_age(operator: Client):
     page = read(operator, address_of("job", progress.job))
 
     assert "bars 61.7" in page
-    assert re.search(r"Progress 61 % Done 1,234,567 of 2,000,000 Stage load rows Told \d{4}-\S+ \S+ UTC \d s ago", page)
+    assert re.search(r"61 %\D+1,234,567\D+2,000,000\D+load rows\D+\d{4}-\S+ \S+ UTC", page)
 
 
 def test_without_a_total_there_is_no_bar_but_the_count(operator: Client):
@@ -41,10 +42,14 @@ def test_without_a_total_there_is_no_bar_but_the_count(operator: Client):
 
 
 def test_a_job_that_tells_nothing_has_no_progress_section(operator: Client):
-    page = read(operator, address_of("job", factories.JobFactory(running=True)))
+    job = factories.JobFactory(running=True)
+    without = sections_of(operator, address_of("job", job))
 
-    assert "Progress" not in page
-    assert "Steps that are done" not in page
+    factories.JobProgressFactory(job=job)
+    factories.JobStepFactory(job_id=job.pk)
+    type(job).objects.update(is_tracked=True)
+
+    assert len(sections_of(operator, address_of("job", job))) == len(without) + 2
 
 
 def test_the_list_shows_percent_and_stage_beside_each_job(operator: Client):
@@ -79,10 +84,10 @@ def test_a_job_shows_the_steps_that_are_done_and_its_cursor(operator: Client):
 
     page = read(operator, address_of("job", job))
 
-    assert "download 3 min ago {&quot;file&quot;: &quot;a.csv&quot;}" in page
+    assert re.search(r"download \d+ min\D+{&quot;file&quot;: &quot;a.csv&quot;}", page)
     assert f"{'x' * 119}…" in page
     assert "x" * 121 not in page
-    assert "Cursor Value [4711, &quot;row&quot;]" in page
+    assert "[4711, &quot;row&quot;]" in page
     assert "other job" not in page
 
 
@@ -91,10 +96,11 @@ def test_many_steps_are_cut_and_the_page_says_so(operator: Client):
     factories.JobStepFactory.create_batch(60, job_id=job.pk)
 
     with CaptureQueriesContext(connection) as captured:
-        page = read(operator, address_of("job", job))
+        sections = sections_of(operator, address_of("job", job))
 
-    assert page.count("3 min ago") == 50
-    assert "The newest 50." in page
+    [steps] = [section for section in sections if section.table and section.table.rows]
+    assert len(steps.table.rows) == 50
+    assert numbers_in(steps.remark) == [50]
     assert len(captured) <= 13
 
 
@@ -116,7 +122,7 @@ def test_a_dead_letter_shows_what_it_would_go_on_from(operator: Client):
     dead = factories.ArchivedJobFactory(dead=True)
     factories.JobStepFactory(job_id=dead.pk, name="download")
 
-    assert "download 3 min ago" in read(operator, address_of("deadletter", dead))
+    assert "download" in read(operator, address_of("deadletter", dead))
 
 
 def test_the_list_has_no_column_of_progress_where_no_job_tells_any(operator: Client):

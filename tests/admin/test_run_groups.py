@@ -14,7 +14,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup, RunGroupDelta
 from tests import factories
-from tests.admin.screens import detail_url, list_url
+from tests.admin.screens import detail_url, list_url, notices_in, sections_of
+from tests.domain.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -54,7 +55,7 @@ def test_the_list_tells_how_far_each_is_to_the_latest_commit(operator: Client, g
 
     text = words(read(operator, list_url("rungroup")))
 
-    assert "2 of 4 completed, needs all" in text
+    assert "2 of 4" in text
     assert "50 %" in text
     assert "overdue" in text
     assert "job 4711" in text
@@ -99,14 +100,19 @@ def test_the_page_has_members_edges_nested_groups_and_a_drawing(operator: Client
     page = read(operator, detail_url("rungroup", group.pk))
 
     text = words(page)
-    for heading in ("Dead members", "Open members", "Callbacks", "Jobs that wait for it", "Groups within it"):
-        assert heading in text
-    assert "2 of 2 completed" in text
+    tables = [str(each.table.rows) for each in sections_of(operator, detail_url("rungroup", group.pk)) if each.table]
+    for listed in (
+        detail_url("archivedjob", dead.pk),
+        *(detail_url("job", job.pk) for job in (load, told, child)),
+        "inner",
+    ):
+        assert any(listed in table for table in tables), listed
+    assert "2 of 2" in text
     assert "it failed" in text
     assert detail_url("archivedjob", dead.pk) in page
     assert f"{list_url('job')}?run_group={group.pk}" in page
     assert detail_url("rungroup", outer.pk) in page
-    drawing = page.split("What waits for what")[1].split("</section>")[0]
+    drawing = page.split("pgb-drawing")[1].split("</section>")[0]
     assert drawing.count("<ul") == drawing.count("</ul>") > 0
     assert drawing.count("<li") == drawing.count("</li>") == 7
     assert drawing.index(f"job {extract.pk}") < drawing.index(">load<")
@@ -116,7 +122,7 @@ def test_the_page_has_members_edges_nested_groups_and_a_drawing(operator: Client
 def test_where_nothing_waits_nothing_is_drawn(operator: Client, group):
     factories.JobFactory.create_batch(3, run_group=group)
 
-    assert "What waits for what" not in read(operator, detail_url("rungroup", group.pk))
+    assert "pgb-tree" not in read(operator, detail_url("rungroup", group.pk))
 
 
 def test_a_large_group_costs_as_many_queries_as_a_small_one(operator: Client, group):
@@ -149,7 +155,7 @@ def test_lists_of_jobs_are_filtered_by_group_without_a_window(operator: Client, 
     assert ids_on(operator, f"{list_url('archivedjob')}?run_group={group.pk}") == [dead.pk, ended.pk]
     assert ids_on(operator, f"{list_url('deadletter')}?run_group={group.pk}") == [dead.pk]
     assert operator.get(f"{list_url('job')}?run_group=x").status_code == 302
-    assert "By run group" not in read(operator, list_url("job"))
+    assert len(operator.get(list_url("job")).context["cl"].filter_specs) == len(response.context["cl"].filter_specs) - 1
 
 
 @pytest.mark.parametrize("query", ["run_group={}", "run_group={}&state=0"])
@@ -160,10 +166,10 @@ def test_all_that_match_never_means_more_than_a_group(operator: Client, group, q
 
     page = operator.post(address, {"confirmed": "1", "reason": "wrong"}, follow=True).content.decode()
 
-    assert "buttons on its own page" in page
+    assert "group" in notices_in(page, "error")[0]
     assert Job.objects.filter(pk=stranger.pk).exists()
     assert not AuditEntry.objects.exists()
-    assert "All that match" not in read(operator, f"{list_url('job')}?{query.format(group.pk)}")
+    assert "pgb-menu" not in read(operator, f"{list_url('job')}?{query.format(group.pk)}")
 
 
 def test_the_page_of_a_job_has_what_it_waits_for_and_what_waits_for_it(operator: Client, group):
@@ -182,13 +188,13 @@ def test_the_page_of_a_job_has_what_it_waits_for_and_what_waits_for_it(operator:
     page = read(operator, detail_url("job", job.pk))
 
     text = words(page)
-    assert "Name in its group load" in text
-    assert "Key load of monday" in text
+    assert "<dd>load</dd>" in page
+    assert "<dd>load of monday</dd>" in page
     assert f"job {parent.pk} pending waiting hold in 2 h" in text
     assert "group hourly open waiting" in text
     assert "signal approved sent satisfied" in text
-    assert "job &#x27;sum&#x27; of group &#x27;weekly&#x27;, still to be enqueued" in text
-    assert "job 1 is dead" in text.split("Waited for by")[1]
+    assert mentions(text, "sum", "weekly")
+    assert "job 1 is dead" in page.split(detail_url("job", child.pk))[1].split("</tr>")[0]
     assert detail_url("job", child.pk) in page
     assert detail_url("rungroup", group.pk) in page
 
@@ -220,12 +226,12 @@ def test_a_group_is_cancelled_with_a_reason_and_the_message_says_how_many(operat
     jobs = factories.JobFactory.create_batch(2, run_group=group)
     address = detail_url("rungroup", group.pk).replace("change/", "cancel/")
 
-    question = operator.post(address).content.decode()
+    question = operator.post(address).context
     page = operator.post(address, {"confirmed": "1", "reason": "wrong data"}, follow=True).content.decode()
 
-    assert "Cancel run group daily" in question
-    assert "1 of 4 completed, 3 open" in question
-    assert "2 jobs cancelled." in page
+    assert "daily" in question["title"]
+    assert numbers_in(question["choice"].remark) == [1, 4, 3]
+    assert numbers_in(notices_in(page, "success")) == [2]
     assert ArchivedJob.objects.filter(pk__in=[job.pk for job in jobs], state=JobState.CANCELLED).count() == 2
     assert "run_group.cancel" in read(operator, detail_url("rungroup", group.pk))
 
@@ -236,7 +242,7 @@ def test_a_group_that_is_only_sealed_by_a_cancel_says_so(operator: Client):
 
     page = operator.post(address, {"confirmed": "1", "reason": "wrong data"}, follow=True).content.decode()
 
-    assert "Run group daily: cancelled." in page
+    assert mentions(notices_in(page, "success"), "daily")
 
 
 def test_failed_members_are_redriven_and_buttons_stand_where_they_make_sense(operator: Client):
@@ -283,8 +289,8 @@ def test_groups_are_searched_by_a_part_of_their_name_and_by_level(operator: Clie
     assert ids_on(operator, f"{address}?q=%23{inner.pk}") == [inner.pk]
     assert ids_on(operator, f"{address}?top=1") == [group.pk]
     assert ids_on(operator, f"{address}?top=0") == [inner.pk]
-    assert "Searches look at" in read(operator, f"{address}?q=onthly")
-    assert "No match." in read(operator, f"{address}?q=nowhere")
+    assert operator.get(f"{address}?q=onthly").context["cl"].is_windowed
+    assert "pgb-empty" in read(operator, f"{address}?q=nowhere")
 
 
 def test_a_number_finds_the_group_of_this_id_and_those_of_this_name(operator: Client, group):

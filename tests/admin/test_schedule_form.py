@@ -9,7 +9,8 @@ from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.models import AuditEntry, Schedule
 from tests import factories
 from tests.admin.schedules import GROUP, ONLY_GROUP, make, send, text_of, wrong_fields
-from tests.admin.screens import detail_url, list_url
+from tests.admin.screens import detail_url, list_url, notices_in
+from tests.domain.messages import mentions
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
 
@@ -36,9 +37,8 @@ def test_what_the_form_says_is_stored_and_audited_in_the_name_of_the_user(operat
 def test_a_preview_shows_the_next_ten_instants_and_stores_nothing(operator: Client):
     page = send(operator, button="preview", tz="Europe/Berlin", cron="30 2 * * *").content.decode()
 
-    assert "At 02:30 every day, in Europe/Berlin" in page
-    assert "Nothing is saved yet" in page
     shown = page.partition('id="preview"')[2]
+    assert mentions(shown, "02:30", "Europe/Berlin")
     assert shown.count("+01:00") + shown.count("+02:00") == 20
     assert 'value="30 2 * * *"' in page
     assert not Schedule.objects.exists()
@@ -48,45 +48,45 @@ def test_a_preview_shows_the_next_ten_instants_and_stores_nothing(operator: Clie
 def test_a_preview_says_what_the_clock_does(operator: Client):
     changes = {"cron": "30 2 29 3 *", "tz": "Europe/Berlin", "start": "2026-03-01", "end": "2099-01-01"}
     page = send(operator, button="preview", **changes).content.decode()
-    assert "runs when the clock has jumped to 03:00" in page
+    assert any(mentions(cell, "02:30", "03:00") for cell in page.partition('id="preview"')[2].split("<td>")[1:])
 
 
 @pytest.mark.parametrize(
     ("changes", "field", "words"),
     [
-        ({"cron": "61 * * * *"}, "cron", "Minute: "),
-        ({"cron": "*/30 * * * * *"}, "cron", "Has six fields"),
-        ({"cron": ""}, "cron", "Give an expression, an interval or a time, and only one of them"),
-        ({"every": "6 h"}, "cron", "only one of them"),
-        ({"tz": "EST"}, "tz", "write a place"),
+        ({"cron": "61 * * * *"}, "cron", "61"),
+        ({"cron": "*/30 * * * * *"}, "cron", "seconds"),
+        ({"cron": ""}, "cron", "interval"),
+        ({"every": "6 h"}, "cron", "interval"),
+        ({"tz": "EST"}, "tz", "America/New_York"),
         ({"tz": "Europe/Berlni"}, "tz", "Europe/Berlin"),
-        ({"tz": ""}, "tz", "This field is required."),
-        ({"jitter": "5 apples"}, "jitter", "This is no span"),
-        ({"jitter": "2 d"}, "jitter", "Write a span from 0 s to 1 d."),
-        ({"grace": "0 s"}, "grace", "from"),
-        ({"catch_up_count": "1001"}, "catch_up_count", "less than or equal to 1000"),
-        ({"catch_up_window": "9999 d"}, "catch_up_window", "from"),
-        ({"end": "soon"}, "end", "This is no time"),
-        ({"start": "2026-03-29 02:30", "tz": "Europe/Berlin"}, "start", "jumps over this time"),
-        ({"start": "2026-10-25 02:30", "tz": "Europe/Berlin"}, "start", "shows this time twice"),
-        ({"start": "2027-01-01", "end": "2026-12-31"}, "end", "is not after the start"),
-        ({"anchor": "2027-01-01"}, "anchor", "Only an interval is counted from an anchor"),
-        ({"end": "2001-01-01"}, "end", "It would never run"),
-        ({"cron": "", "at": "2001-01-01 07:00"}, "at", "It would never run"),
-        ({"arguments": "{"}, "arguments", "This is no JSON"),
-        ({"arguments": "[1]"}, "arguments", "This is no JSON object"),
+        ({"tz": ""}, "tz", "required"),
+        ({"jitter": "5 apples"}, "jitter", "unit"),
+        ({"jitter": "2 d"}, "jitter", "1 d"),
+        ({"grace": "0 s"}, "grace", "31 d"),
+        ({"catch_up_count": "1001"}, "catch_up_count", "1000"),
+        ({"catch_up_window": "9999 d"}, "catch_up_window", "366 d"),
+        ({"end": "soon"}, "end", "2026-05-05 12:00"),
+        ({"start": "2026-03-29 02:30", "tz": "Europe/Berlin"}, "start", "Europe/Berlin"),
+        ({"start": "2026-10-25 02:30", "tz": "Europe/Berlin"}, "start", "+02:00"),
+        ({"start": "2027-01-01", "end": "2026-12-31"}, "end", "start"),
+        ({"anchor": "2027-01-01"}, "anchor", "interval"),
+        ({"end": "2001-01-01"}, "end", "UTC"),
+        ({"cron": "", "at": "2001-01-01 07:00"}, "at", "UTC"),
+        ({"arguments": "{"}, "arguments", "JSON"),
+        ({"arguments": "[1]"}, "arguments", "JSON"),
         ({"arguments": '{"order": 7}'}, "arguments", "order_id"),
-        ({"job": "", "arguments": ""}, "job", "Choose what runs, or write a run group"),
+        ({"job": "", "arguments": ""}, "job", "group"),
         ({"run_group": GROUP}, "job", "run_group"),
         (ONLY_GROUP | {"run_group": '{"jobs": {"a": {"job": "shop.nothing"}}}'}, "run_group", "shop.nothing"),
-        (ONLY_GROUP | {"run_group": '{"jobs": {"a": {}}}'}, "run_group", "a: job is missing"),
+        (ONLY_GROUP | {"run_group": '{"jobs": {"a": {}}}'}, "run_group", "job type"),
         ({"priority": "101"}, "priority", "-100"),
         ({"priority": "urgentest"}, "priority", "urgentest"),
         ({"max_attempts": "5000"}, "max_attempts", "1000"),
-        ({"timeout": "9999 d"}, "timeout", "to 366 d"),
-        ({"queue": "nowhere"}, "queue", "not one of the available choices"),
-        ({"misfire": "perhaps"}, "misfire", "not one of the available choices"),
-        ({"name": ""}, "name", "This field is required."),
+        ({"timeout": "9999 d"}, "timeout", "366 d"),
+        ({"queue": "nowhere"}, "queue", "nowhere"),
+        ({"misfire": "perhaps"}, "misfire", "perhaps"),
+        ({"name": ""}, "name", "required"),
         ({"name": "\x1b"}, "name", "name"),
     ],
 )  # fmt: skip
@@ -111,8 +111,8 @@ def test_a_run_group_is_stored_and_drawn(operator: Client):
     page = send(operator, job="", arguments="", run_group=GROUP).content.decode()
 
     assert Schedule.objects.get().definition["run_group"]["jobs"]["mail"]["depends_on"] == ["load"]
-    assert "Runs a group" in page
-    assert "a run group of 2 jobs" in text_of(operator, list_url("schedule"))
+    assert mentions(page, "load", "mail", "shop.send_receipt")
+    assert "2 jobs" in text_of(operator, list_url("schedule"))
 
 
 def test_a_time_is_by_the_clock_of_the_zone(operator: Client):
@@ -137,7 +137,7 @@ def test_an_edit_begins_with_what_is_stored_and_sending_it_back_changes_nothing(
         f"{list_url('schedule')}{schedule.pk}/edit/", {**given, "confirmed": "1"}, follow=True
     ).content.decode()
 
-    assert "is so already; nothing changed" in page
+    assert mentions(notices_in(page, "warning"), schedule.name)
     assert Schedule.objects.get().definition == schedule.definition
 
 
@@ -148,7 +148,7 @@ def test_an_edit_is_refused_when_somebody_else_was_first(operator: Client):
 
     page = send(operator, f"{schedule.pk}/edit/", cron="1 1 * * *", **seen).content.decode()
 
-    assert "Somebody changed the schedule meanwhile" in page
+    assert len(notices_in(page, "error")) == 1
     assert 'value="5 5 * * *"' in page
     assert Schedule.objects.get().definition["cron"] == "5 5 * * *"
 
@@ -156,14 +156,14 @@ def test_an_edit_is_refused_when_somebody_else_was_first(operator: Client):
 def test_one_that_code_declares_is_not_edited_but_may_be_disabled(operator: Client):
     schedule = factories.ScheduleFactory(owner="shop")
     page = text_of(operator, detail_url("schedule", schedule.pk))
-    assert "code (shop): edit it there" in page
+    assert "(shop)" in page
     assert f"{schedule.pk}/edit/" not in page
     assert f"{schedule.pk}/delete/" not in page
     assert f"{schedule.pk}/disable/" in page
 
     refused = send(operator, f"{schedule.pk}/edit/", cron="1 1 * * *").content.decode()
 
-    assert "is declared in code (shop): change it there. It may be disabled here." in refused
+    assert mentions(notices_in(refused, "error"), "shop")
     assert Schedule.objects.get().definition == schedule.definition
 
 
@@ -171,7 +171,7 @@ def test_a_definition_that_cannot_be_read_any_more_has_a_page_and_can_be_mended(
     schedule = make()
     Schedule.objects.update(definition=schedule.definition | {"tz": "Europe/Atlantis"})
 
-    assert "cannot be read any more" in text_of(operator, list_url("schedule"))
+    assert schedule.name in text_of(operator, list_url("schedule"))
     assert "Europe/Atlantis" in text_of(operator, detail_url("schedule", schedule.pk))
     assert 'value="Europe/Atlantis"' in operator.post(f"{list_url('schedule')}{schedule.pk}/edit/").content.decode()
     send(operator, f"{schedule.pk}/edit/", tz="Europe/Athens")

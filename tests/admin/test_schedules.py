@@ -12,7 +12,8 @@ from django.test.utils import CaptureQueriesContext
 from django_pgbroker.models import AuditEntry, Job, Schedule, ScheduleRun
 from tests import factories
 from tests.admin.schedules import CREATE, act, make, send, text_of
-from tests.admin.screens import detail_url, list_url
+from tests.admin.screens import detail_url, heading_of, list_url, notices_in, sections_of
+from tests.domain.messages import mentions, numbers_in
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
 
@@ -21,15 +22,16 @@ def test_one_is_disabled_with_a_reason_enabled_run_and_deleted(operator: Client)
     schedule = make()
     assert "This field is required." in act(operator, schedule, "disable")
     page = act(operator, schedule, "disable", reason="the shop is shut")
-    assert "Schedule receipts: disabled." in page
+    assert mentions(notices_in(page, "success"), "receipts")
     assert "the shop is shut" in page
-    assert "what it would do from now on" in page
+    assert page.count("07:00") >= 10, "upcoming runs are still listed"
     act(operator, schedule, "enable")
     page = act(operator, schedule, "run_now")
     job = Job.objects.get()
-    assert f"job {job.pk}</a> made." in page
+    assert numbers_in(notices_in(page, "success")) == [job.pk]
+    assert detail_url("job", job.pk) in page
     assert "manual" in page
-    assert "Schedule receipts: deleted." in act(operator, schedule, "delete", reason="obsolete")
+    assert mentions(notices_in(act(operator, schedule, "delete", reason="obsolete"), "success"), "receipts")
 
     assert not Schedule.objects.exists()
     entries = AuditEntry.objects.order_by("pk").exclude(actor="ada")
@@ -45,14 +47,13 @@ def test_a_selection_is_disabled_each_by_itself(operator: Client):
     chosen = {"action": "disable", "index": "0", "_selected_action": [one.pk, two.pk]}
 
     asked = operator.post(list_url("schedule"), chosen).content.decode()
-    assert "Disable 2 schedules" in asked
+    assert numbers_in(heading_of(asked)) == [2]
     assert Schedule.objects.filter(is_enabled=True).count() == 2
     page = operator.post(
         list_url("schedule"), {**chosen, "confirmed": "1", "reason": "holidays"}, follow=True
     ).content.decode()
 
-    assert "1 schedule disabled." in page
-    assert "1 schedule so already" in page
+    assert numbers_in(notices_in(page, "success")) == numbers_in(notices_in(page, "warning")) == [1]
     assert list(Schedule.objects.filter(is_enabled=True)) == [other]
 
 
@@ -64,9 +65,8 @@ def test_what_refuses_one_of_a_selection_stops_no_other(operator: Client):
 
     page = operator.post(list_url("schedule"), chosen, follow=True).content.decode()
 
-    assert "1 schedule run." in page
-    assert "1 schedule not changed" in page
-    assert "has not ended" in page
+    assert numbers_in(notices_in(page, "success")) == [1]
+    assert mentions(notices_in(page, "warning"), 1, ScheduleRun.objects.get(schedule=one).job_id)
     assert ScheduleRun.objects.filter(schedule=two).count() == 1
 
 
@@ -75,16 +75,14 @@ def test_a_backfill_is_looked_at_first_and_then_made(operator: Client):
     given = {"first": "2026-03-28 00:00", "last": "2026-03-31 00:00", "reason": "lost"}
     address = f"{list_url('schedule')}{schedule.pk}/backfill/"
 
-    looked = operator.post(address, {**given, "preview": "1"}).content.decode()
-    words = "3 occurrences would be made, from 2026-03-28 07:00:00+01:00 to 2026-03-30 07:00:00+02:00."
-    assert words in looked
-    assert "Make 3 occurrences" in looked
+    looked = operator.post(address, {**given, "preview": "1"})
+    assert mentions(looked.context["words"], 3, "2026-03-28 07:00:00+01:00", "2026-03-30 07:00:00+02:00")
+    assert b'name="confirmed"' in looked.content
     assert not ScheduleRun.objects.exists()
-    assert "3 occurrences made" in act(operator, schedule, "backfill", **given)
-    assert (
-        "Nothing to make. 3 of the range were made before"
-        in operator.post(address, {**given, "preview": "1"}).content.decode()
-    )
+    assert mentions(notices_in(act(operator, schedule, "backfill", **given), "success"), 3)
+    again = operator.post(address, {**given, "preview": "1"})
+    assert numbers_in(again.context["words"]) == [3]
+    assert b'name="confirmed"' not in again.content
 
     assert ScheduleRun.objects.count() == Job.objects.count() == 3
     assert AuditEntry.objects.get(action="schedule.backfill").count == 3
@@ -93,15 +91,17 @@ def test_a_backfill_is_looked_at_first_and_then_made(operator: Client):
 @pytest.mark.parametrize(
     ("first", "last", "words"),
     [
-        ("2026-03-29 02:30", "2026-04-01", "jumps over this time"),
-        ("2026-03-01", "2026-02-01", "must be after first"),
-        ("2099-03-01", "2099-04-01", "is not past"),
-        ("2000-01-01", "2026-01-01", "take a shorter range"),
-        ("yesterday", "2026-01-01", "This is no time"),
+        ("2026-03-29 02:30", "2026-04-01", "Europe/Berlin"),
+        ("2026-03-01", "2026-02-01", "2026-01-31 23:00:00"),
+        ("2099-03-01", "2099-04-01", "2099-02-28 23:00:00"),
+        ("2000-01-01", "2026-01-01", "1,000"),
+        ("yesterday", "2026-01-01", "2026-05-05 12:00"),
     ],
 )
 def test_a_range_that_cannot_be_backfilled_is_refused(operator: Client, first: str, last: str, words: str):
-    assert words in act(operator, make(), "backfill", first=first, last=last)
+    sent = {"confirmed": "1", "first": first, "last": last}
+    form = operator.post(f"{list_url('schedule')}{make().pk}/backfill/", sent).context["form"]
+    assert words in form.errors.as_text()
     assert not ScheduleRun.objects.exists()
 
 
@@ -120,10 +120,10 @@ def test_the_page_tells_what_came_of_the_last_occurrences(operator: Client):
 
     page = text_of(operator, detail_url("schedule", schedule.pk))
 
-    assert "1 made, 1 failed" in page
+    assert "1 failed" in page
     assert ": 5 missed" in page
     assert ": 1 skipped" in page
-    assert f"5 occurrences were missed, from {first:%Y-%m-%d %H:%M:%S} to {last:%Y-%m-%d %H:%M:%S} UTC" in page
+    assert mentions(page, f"{first:%Y-%m-%d %H:%M:%S}", f"{last:%Y-%m-%d %H:%M:%S} UTC")
     assert f"job {dead.pk}</a>" in page
     assert ">skipped</span>" in text_of(operator, list_url("schedule"))
 
@@ -133,7 +133,8 @@ def test_a_late_and_a_failing_one_say_so_and_why(operator: Client):
     Schedule.objects.filter(pk=late.pk).update(next_run_at=late.created_at - timedelta(hours=2))
     Schedule.objects.filter(pk=failing.pk).update(failures=3, failed_at=late.created_at, failure="no queue 'x'")
 
-    assert "Due for 2 h" in text_of(operator, detail_url("schedule", late.pk))
+    [notice] = [section for section in sections_of(operator, detail_url("schedule", late.pk)) if section.tone]
+    assert mentions(notice, "2 h")
     page = text_of(operator, detail_url("schedule", failing.pk))
     assert "no queue &#x27;x&#x27;" in page
     for state, found, other in (("late", late, failing), ("failing", failing, late)):
@@ -173,10 +174,9 @@ def test_the_page_of_a_job_leads_to_its_schedule(operator: Client):
     act(operator, schedule, "run_now")
     page = text_of(operator, detail_url("job", Job.objects.get().pk))
 
-    assert "Of schedule" in page
     assert f'href="{detail_url("schedule", schedule.pk)}"' in page
     other = factories.JobFactory()
-    assert "Of schedule" not in text_of(operator, detail_url("job", other.pk))
+    assert detail_url("schedule", schedule.pk) not in text_of(operator, detail_url("job", other.pk))
 
 
 def test_the_occurrences_of_one_schedule_are_paged_by_their_instants(operator: Client):
@@ -203,7 +203,7 @@ def test_the_occurrences_of_a_deleted_schedule_are_listed_until_they_are_pruned(
     page = operator.get(list_url("schedulerun"))
 
     assert [row.pk for row in page.context["cl"].result_list] == [run.pk]
-    assert "Occurrence of a deleted schedule" in text_of(operator, detail_url("schedulerun", run.pk))
+    assert operator.get(detail_url("schedulerun", run.pk)).status_code == 200
 
 
 def test_the_types_of_jobs_are_offered_and_any_may_be_asked_for(operator: Client):

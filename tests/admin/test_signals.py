@@ -6,7 +6,7 @@ from django.test import Client
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, Signal, Tenant
 from tests import factories
-from tests.admin.screens import detail_url, list_url
+from tests.admin.screens import detail_url, list_url, notices_in
 from tests.management.commands import make_user
 
 pytestmark = pytest.mark.django_db
@@ -27,7 +27,7 @@ def test_a_signal_that_is_sent_lets_jobs_go_on(operator: Client, tenant):
     job = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
     factories.JobDependencyFactory(job_id=job.pk, signal="approved", tenant=tenant)
 
-    assert "A signal: sent." in send(operator)
+    assert len(notices_in(send(operator), "success")) == 1
 
     assert Job.objects.get(pk=job.pk).state == JobState.PENDING
     signal = Signal.objects.get()
@@ -41,15 +41,16 @@ def test_one_that_was_sent_stays_as_it_was(operator: Client, tenant):
     send(operator)
 
     refused = send(operator, payload="")
-    assert " UTC by root, and a signal is sent once: the payload of that time stays" in refused
+    assert f"{Signal.objects.get().sent_at:%Y-%m-%d %H:%M:%S} UTC" in refused
+    assert not notices_in(refused, "success")
     assert Signal.objects.get().payload == {"by": "finance"}
 
 
 def test_what_cannot_be_sent_is_said_at_its_field(operator: Client, tenant):
     tenants = Tenant.objects.count()
-    assert "This is no JSON" in send(operator, payload="{")
-    assert "There is no tenant of this name" in send(operator, tenant="acme")
-    assert "This field is required" in send(operator, name="")
+    for field, value in (("payload", "{"), ("tenant", "acme"), ("name", "")):
+        page = operator.post(f"{list_url('signal')}send/", SENT | {field: value})
+        assert list(page.context["form"].errors) == [field]
     assert not Signal.objects.exists()
     assert Tenant.objects.count() == tenants
 

@@ -22,8 +22,9 @@ from django_pgbroker.models import ArchivedJob, AuditEntry, Job, Queue, Worker
 from django_pgbroker.operations.job_changes import Matches
 from tests import factories
 from tests.admin.addresses import ADDRESSES
-from tests.admin.screens import detail_url, list_url
+from tests.admin.screens import detail_url, heading_of, levels_of, list_url, notices_in
 from tests.admin.test_paging import archive
+from tests.domain.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -46,19 +47,20 @@ def test_a_cancel_asks_for_a_reason_and_then_ends_the_job(operator: Client):
 
     asked = operator.post(verb_url("job", job, "cancel"))
     without = operator.post(verb_url("job", job, "cancel"), {"confirmed": "1", "reason": " "})
-    assert "Cancel job" in asked.content.decode()
-    assert without.context["form"].errors == {"reason": ["This field is required."]}
+    assert mentions(asked.context["title"], job.pk)
+    assert without.context["form"].has_error("reason", "required")
     assert Job.objects.exists()
     done = operator.post(verb_url("job", job, "cancel"), {"confirmed": "1", "reason": "ordered twice"}, follow=True)
 
-    assert [re.sub("<[^>]*>", "", each) for each in messages_of(done)] == [f"Job {job.pk} cancelled."]
-    assert ArchivedJob.objects.get().reason == "cancelled by root: ordered twice"
+    assert numbers_in(notices_in(done.content.decode(), "success")) == [job.pk]
+    assert mentions(ArchivedJob.objects.get().reason, "root", "ordered twice")
 
 
 def test_a_running_job_is_said_to_be_asked_to_end(operator: Client):
     job = factories.JobFactory(running=True)
     done = operator.post(verb_url("job", job, "cancel"), {"confirmed": "1", "reason": "stuck"}, follow=True)
-    assert messages_of(done) == ["1 running job asked to end."]
+    assert levels_of(done) == ["success"]
+    assert mentions(messages_of(done), 1, "running")
     assert "root: stuck" in done.content.decode()
 
 
@@ -69,11 +71,10 @@ def test_a_job_tells_on_its_page_who_did_what_to_it(operator: Client, staff_with
 
     page = operator.get(detail_url("job", job.pk)).content.decode()
 
-    section = page.partition("What was done to it")[2]
-    assert "job.set_priority" in section
+    [section] = [each for each in page.split("<section") if "job.set_priority" in each]
     assert "<td>root</td>" in section
     assert "vip &lt;b&gt;" in section
-    assert "What was done to it" not in staff_with("view_job").get(detail_url("job", job.pk)).content.decode()
+    assert "job.set_priority" not in staff_with("view_job").get(detail_url("job", job.pk)).content.decode()
 
 
 def test_raw_columns_sent_along_are_ignored(operator: Client):
@@ -92,7 +93,7 @@ def test_a_verb_that_the_state_does_not_allow_is_refused_in_words(operator: Clie
     job = factories.JobFactory(running=True)
     page = operator.post(verb_url("job", job, "run_now"), follow=True)
     [message] = messages_of(page)
-    assert message.startswith(f"1 job not changed. {job.pk}: ")
+    assert (levels_of(page), numbers_in(message)[:2]) == (["warning"], [1, job.pk])
     assert not AuditEntry.objects.exists()
 
 
@@ -129,12 +130,12 @@ def test_a_selection_is_named_and_counted_before_it_is_taken(operator: Client):
 
     asked = act_on(operator, "job", jobs, "cancel")
     page = asked.content.decode()
-    assert "Cancel 3 jobs in queue mail" in page
-    assert f"{jobs[0].pk}: shop.send_receipt, queue mail" in page
+    assert mentions(heading_of(page), 3, "mail")
+    assert any(mentions(row, jobs[0].pk, "shop.send_receipt", "mail") for row in asked.context["choice"].rows)
     assert Job.objects.count() == 3
     done = act_on(operator, "job", jobs, "cancel", confirmed="1", reason="x")
 
-    assert messages_of(done) == ["3 jobs cancelled."]
+    assert (levels_of(done), numbers_in(messages_of(done))) == (["success"], [3])
     assert not Job.objects.exists()
 
 
@@ -142,15 +143,15 @@ def test_a_selection_of_one_needs_no_question_where_nothing_is_asked_for(operato
     one, two = factories.JobFactory.create_batch(2, scheduled=True)
     assert len(messages_of(act_on(operator, "job", [one], "run_now"))) == 1
     asked = act_on(operator, "job", [one, two], "run_now")
-    assert "Run 2 jobs in queue default now" in asked.content.decode()
+    assert mentions(asked.context["title"], 2, "default")
     assert {job.state for job in Job.objects.all()} == {JobState.PENDING, JobState.SCHEDULED}
 
 
 def test_what_could_not_be_done_to_a_selection_is_told_job_by_job(operator: Client):
     scheduled, running = factories.JobFactory(scheduled=True), factories.JobFactory(running=True)
     done, refused = messages_of(act_on(operator, "job", [scheduled, running], "run_now", confirmed="1"))
-    assert done.endswith("made due.")
-    assert refused.startswith(f"1 job not changed. {running.pk}: ")
+    assert detail_url("job", scheduled.pk) in done
+    assert numbers_in(refused)[:2] == [1, running.pk]
 
 
 def test_a_long_selection_is_named_in_part(operator: Client):
@@ -160,7 +161,7 @@ def test_a_long_selection_is_named_in_part(operator: Client):
 
 def test_an_empty_selection_is_a_hint(operator: Client):
     factories.JobFactory()
-    assert "must be selected" in messages_of(act_on(operator, "job", [], "cancel"))[0]
+    assert levels_of(act_on(operator, "job", [], "cancel")) == ["warning"]
     forged = {"action": "run_now", "index": "0", "_selected_action": ["x", "-1", "²"]}
     assert operator.post(list_url("job"), forged).status_code == 302
 
@@ -173,10 +174,10 @@ def test_all_that_match_the_filters_are_counted_and_taken_and_no_others(operator
     address = f"{list_url('job')}run_now/?state={JobState.SCHEDULED.value}&queue={mail.pk}"
 
     asked = operator.post(address)
-    assert "Run 3 jobs in queue mail now" in asked.content.decode()
+    assert mentions(asked.context["title"], 3, "mail")
     done = operator.post(address, {"confirmed": "1"}, follow=True)
 
-    assert messages_of(done) == ["3 jobs made due."]
+    assert (levels_of(done), numbers_in(messages_of(done))) == (["success"], [3])
     assert [job.queue.name for job in Job.objects.filter(state=JobState.SCHEDULED)] == ["other"]
     assert done.redirect_chain == [(f"{list_url('job')}?state={JobState.SCHEDULED.value}&queue={mail.pk}", 302)]
 
@@ -186,12 +187,13 @@ def test_more_than_can_be_done_at_once_is_said_so_and_left_to_a_job(operator: Cl
     archive(2_001, state=JobState.DEAD, error_class="E")
     address = f"{list_url('deadletter')}redrive/"
 
-    page = operator.post(address).content.decode()
-    assert "Redrive more than 2,000 dead letters" in page
-    assert "A job of the broker itself will do it" in page
+    asked = operator.post(address).context
+    assert numbers_in(asked["title"]) == [2_000]
+    assert asked["choice"].remark
     done = operator.post(address, {"confirmed": "1"}, follow=True)
     [message, warning] = messages_of(done)
-    assert "no live worker serves its queue" in warning
+    assert levels_of(done) == ["success", "warning"]
+    assert "worker" in warning
 
     bulk = Job.objects.get()
     assert detail_url("job", bulk.pk) in message
@@ -201,8 +203,8 @@ def test_more_than_can_be_done_at_once_is_said_so_and_left_to_a_job(operator: Cl
 @pytest.mark.parametrize("query", ["", "?q=7"])
 def test_a_list_without_filter_offers_nothing_for_all(operator: Client, query: str):
     job = factories.JobFactory()
-    assert "All that match" not in operator.get(list_url("job") + query).content.decode()
-    assert "All that match" in operator.get(f"{list_url('job')}?queue={job.queue_id}").content.decode()
+    assert "pgb-menu" not in operator.get(list_url("job") + query).content.decode()
+    assert "pgb-menu" in operator.get(f"{list_url('job')}?queue={job.queue_id}").content.decode()
 
 
 @pytest.mark.parametrize("query", ["?queue=x", "?queue=99999", "?job_type=99999", "?state=x", "?queue=" + "9" * 30])
@@ -218,7 +220,7 @@ def test_a_queue_is_paused_until_a_time_and_resumed(operator: Client):
     past = operator.post(
         verb_url("queue", queue, "pause"), {"confirmed": "1", "reason": "x", "until": "2020-01-01T00:00"}
     )
-    assert past.context["form"].errors == {"until": ["This time has passed."]}
+    assert list(past.context["form"].errors) == ["until"]
 
     operator.post(verb_url("queue", queue, "pause"), {"confirmed": "1", "reason": "bank is down", "until": until})
     queue.refresh_from_db()
@@ -226,10 +228,10 @@ def test_a_queue_is_paused_until_a_time_and_resumed(operator: Client):
     assert queue.resume_at.strftime("%Y-%m-%dT%H:%M") == until
     page = operator.post(verb_url("queue", queue, "resume"), follow=True)
 
-    assert messages_of(page)[-1] == "Queue mail: resumed."
+    assert levels_of(page) == ["success", "success"]
     assert not Queue.objects.get(pk=queue.pk).is_paused
     again = operator.post(verb_url("queue", queue, "resume"), follow=True)
-    assert messages_of(again) == ["Queue mail is so already; nothing changed."]
+    assert levels_of(again) == ["warning"]
 
 
 def test_a_queues_ageing_is_changed_and_its_jobs_with_it(operator: Client):
@@ -237,7 +239,8 @@ def test_a_queues_ageing_is_changed_and_its_jobs_with_it(operator: Client):
     asked = operator.post(verb_url("queue", job.queue, "set"))
     assert 'value="60"' in asked.content.decode()
     page = operator.post(verb_url("queue", job.queue, "set"), {"confirmed": "1", "ageing_seconds": "30"}, follow=True)
-    assert messages_of(page)[0] == "Queue mail: changed. 1 job brought into the new order."
+    assert levels_of(page)[0] == "success"
+    assert mentions(messages_of(page)[0], "mail", 1)
 
 
 def test_orders_reach_a_worker(operator: Client):
@@ -260,7 +263,7 @@ def test_an_order_to_a_worker_that_has_ended_is_an_error_in_words(operator: Clie
     worker = factories.WorkerFactory(stopped_at=timezone.now())
     page = operator.post(verb_url("worker", worker, "drain"), {"confirmed": "1"})
     assert page.status_code == 200
-    assert "has ended" in page.context["form"].non_field_errors()[0]
+    assert worker.name in page.context["form"].non_field_errors()[0]
     assert Worker.objects.get().drain_requested_at is None
 
 
@@ -304,11 +307,12 @@ def test_who_has_to_log_in_first_comes_back_to_the_page_with_the_button(client: 
 
 def test_a_count_that_ended_early_promises_no_more_than_it_saw():
     chosen = JobFilter(queue="mail")
-    assert describe_filter(chosen, Matches(5, is_exact=False), "job") == "at least 5 jobs in queue mail"
-    assert describe_filter(chosen, Matches(0, is_exact=False), "job") == "the jobs in queue mail"
-    assert remark_on_matches(Matches(0, is_exact=False), "job").startswith("None was found among the 200,000 jobs")
-    assert describe_filter(chosen, Matches(2_001, is_exact=False), "job") == "more than 2,000 jobs in queue mail"
-    assert describe_filter(chosen, Matches(1, is_exact=True), "job") == "1 job in queue mail"
+    for count, shown in ((5, [5]), (0, []), (2_001, [2_000])):
+        description = describe_filter(chosen, Matches(count, is_exact=False), "job")
+        assert numbers_in(description) == shown
+        assert description != describe_filter(chosen, Matches(min(count, 2_000), is_exact=True), "job")
+    assert 200_000 in numbers_in(remark_on_matches(Matches(0, is_exact=False), "job"))
+    assert mentions(describe_filter(chosen, Matches(1, is_exact=True), "job"), 1, "mail")
 
 
 class Inline(HTMLParser):
@@ -370,7 +374,7 @@ def test_a_question_costs_few_queries_and_counts_nothing_but_what_is_bounded(ope
 
 def test_acts_that_take_something_away_stand_last_and_look_so(operator: Client):
     page = operator.get(detail_url("job", factories.JobFactory(scheduled=True).pk)).content.decode()
-    assert re.findall(r"<button [^>]*>([^<]*)</button>", page.partition('class="pgb-tools"')[2])[-1] == "Cancel"
+    assert re.findall(r'action="[^"]*/(\w+)/', page.partition('class="pgb-tools"')[2])[-1] == "cancel"
     assert CANCEL.is_destructive
 
 

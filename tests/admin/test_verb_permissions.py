@@ -41,46 +41,26 @@ def test_every_verb_has_an_address_on_a_screen():
 
 
 @each_address
-def test_a_get_does_nothing(operator: Client, address: Address):
+def test_only_a_post_by_staff_with_a_csrf_token_changes_anything(operator: Client, address: Address):
     row = address.make_row()
     before = list_everything()
     response = operator.get(address.of(row), sent_for(address))
     assert response.status_code == 405
     page = f"{list_url(address.model)}{row.pk}/change/" if address.is_for_one else list_url(address.model)
-    assert f'href="{page}">Go to where the button is' in response.content.decode()
-    assert list_everything() == before
+    assert f'href="{page}"' in response.content.decode().partition('id="content-main"')[2]
 
+    without_token = Client(enforce_csrf_checks=True)
+    without_token.cookies = operator.cookies
+    assert without_token.post(address.of(row), sent_for(address)).status_code == 403
 
-@each_address
-def test_a_post_without_its_token_does_nothing(address: Address):
-    row = address.make_row()
-    before = list_everything()
-    browser = Client(enforce_csrf_checks=True)
-    browser.force_login(get_user_model().objects.create_superuser("root"))
-    assert browser.post(address.of(row), sent_for(address)).status_code == 403
-    assert list_everything() == before
-
-
-@each_address
-def test_a_stranger_is_sent_to_the_login(client: Client, address: Address):
-    row = address.make_row()
-    before = list_everything()
-    response = client.post(address.of(row), sent_for(address))
-    assert response.status_code == 302
-    assert response.url.startswith(reverse("admin:login"))
-    assert list_everything() == before
-
-
-@each_address
-def test_who_is_no_staff_is_sent_to_the_login_whatever_the_permissions(client: Client, address: Address):
-    row = address.make_row()
+    anonymous, customer = Client(), Client()
     user = get_user_model().objects.create_user("customer")
     user.user_permissions.set(Permission.objects.filter(content_type__app_label=APP))
-    client.force_login(user)
-    before = list_everything()
-    response = client.post(address.of(row), sent_for(address))
-    assert response.status_code == 302
-    assert response.url.startswith(reverse("admin:login"))
+    customer.force_login(user)
+    for browser in (anonymous, customer):
+        response = browser.post(address.of(row), sent_for(address))
+        assert response.status_code == 302
+        assert response.url.startswith(reverse("admin:login"))
     assert list_everything() == before
 
 
@@ -92,16 +72,13 @@ def test_staff_with_all_permissions_but_the_verbs_may_not(staff_with: Callable[.
     before = list_everything()
     for sent in (sent_for(address), {}):
         assert browser.post(address.of(row), sent).status_code == 403
+    without_view_permission = staff_with(address.verb.permission)
+    assert without_view_permission.post(address.of(row), sent_for(address)).status_code == 403
     assert list_everything() == before
 
-
-@each_address
-def test_the_permission_of_the_verb_opens_no_screen(staff_with: Callable[..., Client], address: Address):
-    row = address.make_row()
-    browser = staff_with(address.verb.permission)
-    before = list_everything()
-    assert browser.post(address.of(row), sent_for(address)).status_code == 403
-    assert list_everything() == before
+    if address.is_for_one:
+        type(row).objects.filter(pk=row.pk).delete()
+        assert browser.post(address.of(row)).status_code == 403, "the response does not reveal that the row is gone"
 
 
 @each_address
@@ -172,11 +149,3 @@ def test_all_of_a_list_cannot_be_chosen_by_a_forged_post(operator: Client, addre
     [entry] = AuditEntry.objects.all()
     assert entry.target["jobs"] == [row.pk]
     assert other.pk != row.pk
-
-
-@each_address
-def test_who_may_not_hears_nothing_of_what_there_is(staff_with: Callable[..., Client], address: Address):
-    row = address.make_row()
-    if address.is_for_one:
-        type(row).objects.filter(pk=row.pk).delete()
-    assert staff_with(f"view_{address.model}").post(address.of(row)).status_code == 403

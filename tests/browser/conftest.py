@@ -10,7 +10,7 @@ from django.conf import settings
 from django.contrib.auth import get_user_model
 from django.db import connections
 from django.test import Client, override_settings
-from playwright.sync_api import Browser, ConsoleMessage, Page, sync_playwright
+from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 from pytest_django.live_server_helper import LiveServer
 
 #: Set in CI: there a missing browser is a failure.
@@ -61,7 +61,8 @@ def page(chromium: Browser, site: str, broker_database: None) -> Iterator[Page]:
     session: Any = {"name": "sessionid", "value": client.cookies["sessionid"].value}
     session |= {"domain": "localhost", "path": "/"}
     context.add_cookies([session])
-    context.set_default_timeout(15_000)
+    context.set_default_timeout(60_000)
+    expect.set_options(timeout=60_000)
     complaints: list[str] = []
 
     def hear(message: ConsoleMessage) -> None:

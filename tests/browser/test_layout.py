@@ -40,15 +40,13 @@ def make_jobs() -> None:
     factories.ScheduleRunFactory(schedule=schedule, job_id=2_000_000_000)
 
 
-@pytest.mark.parametrize(
-    "model", ["job", "archivedjob", "deadletter", "errorgroup", "rungroup", "schedule", "schedulerun"]
-)
-def test_a_list_fits_a_desk_with_all_its_columns(page: Page, model: str):
+def test_a_list_fits_a_desk_with_all_its_columns(page: Page):
     make_jobs()
     page.set_viewport_size(DESK)
-    page.goto(f"{model}/")
-    expect(page.locator("#result_list")).to_be_visible()
-    assert width_beyond(page, ".results") == 0
+    for model in ("job", "archivedjob", "deadletter", "errorgroup", "rungroup", "schedule", "schedulerun"):
+        page.goto(f"{model}/")
+        expect(page.locator("#result_list")).to_be_visible()
+        assert width_beyond(page, ".results") == 0, model
 
 
 def test_the_drawing_of_a_deep_workflow_fits_a_phone(page: Page):
@@ -79,8 +77,9 @@ def test_a_question_about_a_long_name_fits_a_phone(page: Page):
     queue = factories.QueueFactory(name="q" * 100)
     page.set_viewport_size(PHONE)
     page.goto(f"queue/{queue.pk}/change/")
-    page.get_by_role("button", name="Purge").click()
-    expect(page.locator("#content h1")).to_contain_text("Purge queue q")
+    page.locator("form[action*='/purge/'] button").click()
+    page.wait_for_url("**/purge/**")
+    expect(page.locator("#content h1")).to_contain_text(queue.name)
     assert width_beyond(page, "html") == 0
     assert page.locator(".pgb-main").bounding_box()["height"] >= 44  # type: ignore[index]
 

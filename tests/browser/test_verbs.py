@@ -1,46 +1,55 @@
 """An operator at work: verbs by clicking, in a real browser under a strict policy, and what the rows say then."""
 
+import re
 from typing import Any
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Locator, Page, expect
 
 from django_pgbroker import job
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload, Queue, Schedule
 from django_pgbroker.registry import registry
 from tests import factories
+from tests.domain.messages import mentions
 
 pytestmark = [pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
 HOSTILE = '"><svg/onload=alert(1)><img src=x onerror=alert(1)>'
 
 
-def press(page: Page, label: str) -> None:
-    page.locator(".pgb-tools").get_by_role("button", name=label, exact=True).click()
+def press(page: Page, action: str) -> None:
+    page.locator(f".pgb-tools form[action*='/{action}/'] button").click()
 
 
-def confirm(page: Page, label: str) -> None:
-    page.locator(".pgb-answer").get_by_role("button", name=label, exact=True).click()
+def confirm(page: Page) -> None:
+    page.locator(".pgb-answer .pgb-main").click()
 
 
-def expect_message(page: Page, words: str) -> None:
-    expect(page.locator(".messagelist")).to_contain_text(words)
+def field(page: Page, name: str) -> Locator:
+    """The form field with this name, which must have a label."""
+    return page.get_by_label(re.compile(".")).and_(page.locator(f"[name='{name}']"))
+
+
+def expect_message(page: Page, value: object) -> None:
+    expect(page.locator(".messagelist .success")).to_contain_text(re.compile(rf"\b{value}\b"))
 
 
 def test_a_queue_is_paused_with_a_reason_and_resumed(page: Page):
     queue = factories.QueueFactory(name="mail")
     page.goto("queue/")
     page.get_by_role("link", name="mail").click()
-    press(page, "Pause")
-    page.get_by_label("Reason").fill("the bank is down")
-    confirm(page, "Pause mail")
-    expect_message(page, "Queue mail: paused.")
+    press(page, "pause")
+    field(page, "reason").fill("the bank is down")
+    confirm(page)
+    expect_message(page, "mail")
 
     queue.refresh_from_db()
     assert (queue.paused_by, queue.pause_reason) == ("root", "the bank is down")
-    press(page, "Resume")
-    expect_message(page, "Queue mail: resumed.")
+    press(page, "resume")
+    expect(page.locator("form[action*='/pause/']")).to_be_visible()
+    expect(page.locator("form[action*='/resume/']")).to_have_count(0)
+    expect_message(page, "mail")
     assert not Queue.objects.get(pk=queue.pk).is_paused
     assert [entry.action for entry in AuditEntry.objects.order_by("id")] == ["queue.pause", "queue.resume"]
 
@@ -48,13 +57,13 @@ def test_a_queue_is_paused_with_a_reason_and_resumed(page: Page):
 def test_dead_letters_are_retried_and_redriven(page: Page):
     one, two = factories.ArchivedJobFactory.create_batch(2, dead=True)
     page.goto(f"deadletter/{one.pk}/change/")
-    press(page, "Retry now")
-    expect_message(page, f"Job {one.pk} sent back to be tried again.")
+    press(page, "retry")
+    expect_message(page, one.pk)
     page.get_by_role("link", name=str(two.pk)).click()
-    press(page, "Redrive")
-    page.get_by_label("One more attempt only").check()
-    confirm(page, f"Redrive job {two.pk}")
-    expect_message(page, f"Job {two.pk} redriven.")
+    press(page, "redrive")
+    page.locator(".pgb-ask").get_by_role("checkbox").check()
+    confirm(page)
+    expect_message(page, two.pk)
 
     assert not ArchivedJob.objects.exists()
     jobs = {each.pk: each for each in Job.objects.all()}
@@ -65,22 +74,22 @@ def test_dead_letters_are_retried_and_redriven(page: Page):
 def test_a_cancel_needs_its_reason(page: Page):
     waiting = factories.JobFactory()
     page.goto(f"job/{waiting.pk}/change/")
-    press(page, "Cancel")
-    confirm(page, f"Cancel job {waiting.pk}")
+    press(page, "cancel")
+    confirm(page)
     expect(page.get_by_role("alert")).to_have_text("This field is required.")
     assert Job.objects.exists()
-    page.get_by_label("Reason").fill("ordered twice")
-    confirm(page, f"Cancel job {waiting.pk}")
-    expect_message(page, f"Job {waiting.pk} cancelled.")
+    field(page, "reason").fill("ordered twice")
+    confirm(page)
+    expect_message(page, waiting.pk)
 
-    assert ArchivedJob.objects.get().reason == "cancelled by root: ordered twice"
+    assert mentions(ArchivedJob.objects.get().reason, "root", "ordered twice")
 
 
 def test_going_back_from_a_question_does_nothing(page: Page):
     waiting = factories.JobFactory()
     page.goto(f"job/{waiting.pk}/change/")
-    press(page, "Cancel")
-    page.get_by_role("link", name="No, go back").click()
+    press(page, "cancel")
+    page.locator(".pgb-answer").get_by_role("link").click()
     expect(page.locator(".pgb-tools")).to_be_visible()
     assert Job.objects.exists()
     assert not AuditEntry.objects.exists()
@@ -93,10 +102,10 @@ def test_a_selection_is_discarded(page: Page):
         page.locator(f"input[name=_selected_action][value='{each.pk}']").check()
     page.locator("select[name=action]").select_option("discard")
     page.locator("button[name=index]").click()
-    expect(page.locator("#content h1")).to_have_text("Discard 2 dead letters in queue default")
-    page.get_by_label("Reason").fill("obsolete")
-    confirm(page, "Discard 2 dead letters")
-    expect_message(page, "2 jobs discarded.")
+    expect(page.locator("#content h1")).to_contain_text(re.compile(r"\b2\b.*default"))
+    field(page, "reason").fill("obsolete")
+    confirm(page)
+    expect_message(page, 2)
 
     assert [each.pk for each in ArchivedJob.objects.filter(state=JobState.DEAD)] == [dead[2].pk]
 
@@ -107,12 +116,12 @@ def test_all_that_match_a_filter_are_moved(page: Page):
     factories.JobFactory.create_batch(3, queue=mail)
     factories.JobFactory(queue=factories.QueueFactory(name="other"))
     page.goto(f"job/?queue={mail.pk}")
-    page.get_by_text("All that match").click()
-    press(page, "Move to a queue")
-    expect(page.locator("#content h1")).to_have_text("Move 3 jobs in queue mail to another queue")
-    page.get_by_label("Queue").select_option("slow")
-    confirm(page, "Move 3 jobs to another queue")
-    expect_message(page, "3 jobs moved.")
+    page.locator(".pgb-menu summary").click()
+    press(page, "move")
+    expect(page.locator("#content h1")).to_contain_text(re.compile(r"\b3\b.*mail"))
+    field(page, "queue").select_option("slow")
+    confirm(page)
+    expect_message(page, 3)
 
     assert Job.objects.filter(queue__name="slow").count() == 3
 
@@ -129,18 +138,18 @@ def receipts() -> Any:
 @pytest.mark.usefixtures("receipts")
 def test_a_job_is_enqueued_by_a_form_that_names_its_mistakes(page: Page):
     page.goto("job/")
-    press(page, "Enqueue a job")
-    page.get_by_label("Job type").select_option("shop.print_receipt")
-    confirm(page, "Go on")
+    press(page, "enqueue")
+    field(page, "job_type").select_option("shop.print_receipt")
+    confirm(page)
     page.get_by_label("order_id").fill("7")
     page.get_by_label("express").check()
     page.get_by_label("copies").fill("one")
-    confirm(page, "Enqueue")
-    expect(page.get_by_role("alert")).to_contain_text("Is no JSON")
+    confirm(page)
+    expect(page.get_by_role("alert")).to_contain_text("JSON")
     page.get_by_label("copies").fill("[1, 2]")
-    page.get_by_label("Priority").fill("5")
-    confirm(page, "Enqueue")
-    expect_message(page, "enqueued")
+    field(page, "priority").fill("5")
+    confirm(page)
+    expect_message(page, r"\d+")
 
     stored = Job.objects.select_related("payload").get()
     assert stored.priority == 5
@@ -150,23 +159,23 @@ def test_a_job_is_enqueued_by_a_form_that_names_its_mistakes(page: Page):
 @pytest.mark.usefixtures("receipts")
 def test_a_schedule_is_looked_at_before_it_is_created(page: Page):
     page.goto("schedule/")
-    press(page, "Create a schedule")
-    page.get_by_label("Name").fill("receipts")
-    page.get_by_label("Job type").select_option("shop.print_receipt")
-    page.get_by_label("Arguments").fill('{"order_id": 7, "express": true, "copies": [1]}')
-    page.get_by_label("Time zone").fill("Europe/Berlin")
-    page.get_by_label("Cron expression").fill("61 2 * * *")
-    confirm(page, "Preview")
-    expect(page.locator("p.pgb-error", has_text="out of bounds")).to_be_visible()
-    page.get_by_label("Cron expression").fill("30 2 * * *")
-    page.get_by_text("Options of its job").click()
-    page.get_by_label("Start within").fill("2 h")
-    page.get_by_label("Cron expression").press("Enter")  # previews: nothing is saved by accident
-    expect(page.locator("#preview")).to_contain_text("At 02:30 every day, in Europe/Berlin")
+    press(page, "create")
+    field(page, "name").fill("receipts")
+    field(page, "job").select_option("shop.print_receipt")
+    field(page, "arguments").fill('{"order_id": 7, "express": true, "copies": [1]}')
+    field(page, "tz").fill("Europe/Berlin")
+    field(page, "cron").fill("61 2 * * *")
+    page.locator("button[name=preview]").click()
+    expect(page.locator("p.pgb-error", has_text="61")).to_be_visible()
+    field(page, "cron").fill("30 2 * * *")
+    page.locator("details:has([name=expires]) summary").click()
+    field(page, "expires").fill("2 h")
+    field(page, "cron").press("Enter")  # previews: nothing is saved by accident
+    expect(page.locator("#preview")).to_contain_text("02:30")
     expect(page.locator("#preview")).to_be_in_viewport()
     assert not Schedule.objects.exists()
-    confirm(page, "Create")
-    expect_message(page, "Schedule receipts created.")
+    confirm(page)
+    expect_message(page, "receipts")
 
     assert Schedule.objects.get().definition["expires"] == 7_200
 
@@ -178,12 +187,13 @@ def test_text_that_looks_like_code_stays_text(page: Page):
         arguments={"order_id": 7, "express": True, "copies": [], "note": HOSTILE},
     )  # fmt: skip
     page.goto(f"deadletter/{dead.pk}/change/")
-    press(page, "Discard")
-    page.get_by_label("Reason").fill(HOSTILE)
-    confirm(page, f"Discard job {dead.pk}")
+    press(page, "discard")
+    field(page, "reason").fill(HOSTILE)
+    confirm(page)
+    expect_message(page, dead.pk)
     page.goto(f"archivedjob/{dead.pk}/change/")
     expect(page.locator("#content-main")).to_contain_text(HOSTILE)
-    press(page, "Clone")
+    press(page, "clone")
     expect(page.get_by_label("note")).to_have_value(HOSTILE)
     page.goto("auditentry/")
     expect(page.locator("#result_list")).to_contain_text(HOSTILE)

@@ -6,6 +6,7 @@ import pytest
 
 from django_pgbroker.domain.arguments import bind_arguments, read_signature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments
+from tests.domain.messages import mentioning, mentions
 
 if TYPE_CHECKING:
     from decimal import Decimal
@@ -23,29 +24,28 @@ def test_positional_and_named_arguments_become_names_and_defaults_stay_with_the_
 
 
 @pytest.mark.parametrize(
-    ("args", "kwargs", "argument", "reason"),
+    ("args", "kwargs", "argument", "values"),
     [
-        ((), {}, "order_id", "missing"),
-        ((1,), {"colour": "red"}, "colour", "unknown"),
-        ((1,), {"copys": 2}, "copys", "Did you mean 'copies'"),
-        ((1,), {"queue": "mail"}, "queue", "write .using(queue=...).enqueue(...)"),
-        ((1,), {"order_id": 2}, "order_id", "given twice"),
-        ((1, "a", 3), {}, "", "takes 2 positional arguments, 3 were given"),
-        ((1,), {"ctx": None}, "ctx", "reserved"),
-        (("7",), {}, "order_id", "declared as int, not str"),
-        ((True,), {}, "order_id", "declared as int, not bool"),
-        ((None,), {}, "order_id", "declared as int, not NoneType"),
-        ((1,), {"note": 5}, "note", "not int"),
-        ((1,), {"tags": "a"}, "tags", "not str"),
+        ((), {}, "order_id", []),
+        ((1,), {"colour": "red"}, "colour", []),
+        ((1,), {"copys": 2}, "copys", ["copies"]),
+        ((1,), {"queue": "mail"}, "queue", [".using(queue=...).enqueue(...)"]),
+        ((1,), {"order_id": 2}, "order_id", []),
+        ((1, "a", 3), {}, "", [2, 3]),
+        ((1,), {"ctx": None}, "ctx", []),
+        (("7",), {}, "order_id", ["int", "str"]),
+        ((True,), {}, "order_id", ["int", "bool"]),
+        ((None,), {}, "order_id", ["int", "NoneType"]),
+        ((1,), {"note": 5}, "note", ["int"]),
+        ((1,), {"tags": "a"}, "tags", ["str"]),
     ],
 )
-def test_a_wrong_call_names_the_job_type_and_the_argument(args, kwargs, argument, reason):
+def test_a_wrong_call_names_the_job_type_and_the_argument(args, kwargs, argument, values):
     with pytest.raises(InvalidArguments) as raised:
         bind(send, *args, **kwargs)
 
     assert (raised.value.job_type, raised.value.argument) == ("shop.send", argument)
-    assert reason in str(raised.value)
-    assert "'shop.send'" in str(raised.value)
+    assert mentions(raised.value, "shop.send", *values)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +68,7 @@ def test_a_value_of_another_kind_is_refused(annotation, value):
 
     handler.__annotations__["x"] = annotation
 
-    with pytest.raises(InvalidArguments, match="argument 'x'"):
+    with pytest.raises(InvalidArguments, match=mentioning("'x'")):
         bind(handler, value)
 
 
@@ -97,5 +97,5 @@ def test_a_handler_whose_arguments_cannot_be_given_by_name_is_refused():
     def variable(*numbers): ...
 
     for handler in (positional, variable):
-        with pytest.raises(ConfigurationError, match="cannot be given by name"):
+        with pytest.raises(ConfigurationError, match=mentioning(handler.__qualname__)):
             read_signature(handler)

@@ -18,6 +18,7 @@ from django_pgbroker.domain.failures.backoff import (
     Linear,
     RetryPolicy,
 )
+from tests.domain.messages import mentioning
 
 
 def always(number):
@@ -204,5 +205,5 @@ def test_a_jitter_of_zero_switches_it_off_as_in_the_other_policies():
 
 @pytest.mark.parametrize("make", [Constant, Decorrelated, Exponential, Linear, lambda span: Delays([span])])
 def test_a_timedelta_is_refused_with_the_number_to_write(make):
-    with pytest.raises(ConfigurationError, match="not a timedelta: write 120,"):
+    with pytest.raises(ConfigurationError, match=mentioning("timedelta", 120)):
         make(timedelta(minutes=2))

@@ -7,6 +7,7 @@ from hypothesis import strategies as st
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, read_error_rules
 from tests.domain.errors import CardRefused, Odd, Refused, StolenCard
+from tests.domain.messages import mentioning, mentions
 
 NOTHING = ErrorRules("the settings")
 
@@ -20,10 +21,8 @@ def test_without_words_everything_is_retried():
 
 
 def test_a_class_that_is_named_is_not_retried_and_neither_are_its_subclasses():
-    assert explain(Refused(), no_retry_on=(Refused,)) == "not retried: Refused is in no_retry_on of the job type"
-    assert explain(StolenCard(), no_retry_on=(Refused,)) == (
-        "not retried: StolenCard is a Refused, which is in no_retry_on of the job type"
-    )
+    assert mentions(explain(Refused(), no_retry_on=(Refused,)), "Refused", "no_retry_on", "the job type")
+    assert mentions(explain(StolenCard(), no_retry_on=(Refused,)), "StolenCard", "Refused", "no_retry_on")
     assert explain(ValueError(), no_retry_on=(Refused,)) is None
 
 
@@ -45,15 +44,15 @@ def test_of_two_bases_the_first_in_the_order_of_classes_decides():
 def test_for_one_class_the_job_type_wins_and_for_a_nearer_class_the_settings_do():
     never = ErrorRules("the settings", no_retry_on=(CardRefused,))
     assert explain(CardRefused(), retry_on=(CardRefused,), project=never) is None
-    assert explain(CardRefused(), retry_on=(Refused,), project=never) == (
-        "not retried: CardRefused is in no_retry_on of the settings"
+    assert mentions(
+        explain(CardRefused(), retry_on=(Refused,), project=never), "CardRefused", "no_retry_on", "the settings"
     )
 
 
 def test_where_some_are_to_be_retried_others_are_not():
-    assert explain(KeyError(), retry_on=(ValueError,)) == "not retried: KeyError is not in retry_on of the job type"
+    assert mentions(explain(KeyError(), retry_on=(ValueError,)), "KeyError", "retry_on", "the job type")
     project = ErrorRules("the settings", retry_on=("builtins.OSError",))
-    assert explain(KeyError(), project=project) == "not retried: KeyError is not in retry_on of the settings"
+    assert mentions(explain(KeyError(), project=project), "KeyError", "retry_on", project[0])
     assert explain(ConnectionError(), project=project) is None
 
 
@@ -77,7 +76,7 @@ def test_a_class_that_hides_itself_is_classified_all_the_same():
     ],
 )
 def test_the_same_class_in_both_lists_of_one_place_is_refused(retry_on, no_retry_on):
-    with pytest.raises(ConfigurationError, match="both in retry_on and in no_retry_on"):
+    with pytest.raises(ConfigurationError, match=mentioning("retry_on", "no_retry_on")):
         read_error_rules("the job type", retry_on, no_retry_on)
 
 

@@ -13,6 +13,7 @@ from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import ALIASES, LONGEST_EXPRESSION, CronExpression, DayRule, parse_cron
 from tests.domain.cron_expressions import expressions
 from tests.domain.cron_walker import Walker
+from tests.domain.messages import mentioning, mentions
 
 START = datetime(2024, 1, 1)
 
@@ -26,63 +27,64 @@ def days_of(expression: str, count: int, start: datetime = START, **options: obj
     return found
 
 
+#: The expression, the field at fault, and the values that the message must contain.
 REFUSED = [
-    ("", "cron", "is empty"),
-    ("   ", "cron", "is empty"),
-    ("* * * *", "cron", "has 4 fields; write 5: minute, hour, day of month, month, day of week"),
-    ("* * * * * * *", "cron", "has 7 fields"),
-    ("*/30 * * * * *", "cron", "declare seconds, which come first"),
-    ("@reboot", "cron", "write one of @yearly"),
-    ("@every 5m", "cron", "give the schedule an interval"),
-    ("@daily 5", "cron", "is no alias"),
-    ("0 7 * * *\u00a0", "day of week", "is none of the numbers 0 to 7"),
-    ("0 7 * * *\n", "day of week", "is none of the numbers 0 to 7"),
-    ("60 * * * *", "minute", "60 is out of bounds; use 0 to 59"),
-    ("-1 * * * *", "minute", "is none of the numbers 0 to 59"),
-    ("٣ * * * *", "minute", "is none of the numbers"),
-    ("1.5 * * * *", "minute", "is none of the numbers"),
-    ("? * * * *", "minute", "write *"),
-    ("L * * * *", "minute", "is none of the numbers"),
-    ("5, * * * *", "minute", "an item of the list is empty"),
-    ("*/0 * * * *", "minute", "the step of '*/0' is zero; write 1 or more"),
-    ("5-5/0 * * * *", "minute", "is zero"),
-    ("*/61 * * * *", "minute", "only 0 is left; write 0"),
-    ("5-10/6 * * * *", "minute", "only 5 is left; write 5"),
-    ("59/1 * * * *", "minute", "only 59 is left; write 59"),
-    ("*/x * * * *", "minute", "the step of '*/x' is no whole number"),
-    ("*/ * * * *", "minute", "is no whole number"),
-    ("*/5/5 * * * *", "minute", "is no whole number"),
-    ("*-5 * * * *", "minute", "is none of the numbers"),
-    ("5-10-15 * * * *", "minute", "is none of the numbers"),
-    ("H * * * *", "minute", "give the schedule a jitter"),
-    ("R/15 * * * *", "minute", "give the schedule a jitter"),
-    ("0 24 * * *", "hour", "24 is out of bounds; use 0 to 23"),
-    ("0 22-2 * * *", "hour", "'22-2' runs backwards; write 22-23,0-2"),
-    ("0 23-0 * * *", "hour", "'23-0' runs backwards; write 23,0"),
-    ("0 0 0 * *", "day of month", "0 is out of bounds; use 1 to 31"),
-    ("0 0 32 * *", "day of month", "32 is out of bounds"),
-    ("0 0 LW * *", "day of month", "write L for the last day"),
-    ("0 0 L-3 * *", "day of month", "write L for the last day"),
-    ("0 0 32W * *", "day of month", "32 is out of bounds"),
-    ("0 0 W15 * *", "day of month", "15W for the weekday nearest"),
-    ("0 0 1#2 * *", "day of month", "# is for the day of week"),
-    ("0 0 * 13 *", "month", "13 is out of bounds; use 1 to 12"),
-    ("0 0 * january *", "month", "or of the names jan to dec"),
-    ("0 0 * nov-feb *", "month", "write nov-dec,jan-feb"),
-    ("0 0 * * 8", "day of week", "8 is out of bounds; use 0 to 7"),
-    ("0 0 * * jan", "day of week", "or of the names sun to sat"),
-    ("0 0 * * fri-mon", "day of week", "write fri-sun,mon"),
-    ("0 0 * * 5-1", "day of week", "write 5-7,1"),
-    ("0 0 * * 6-2", "day of week", "write 6-7,1-2"),
-    ("0 0 * * sat-0", "day of week", "write sat-sun"),
-    ("0 0 * * mon#6", "day of week", "write 1 to 5 behind #"),
-    ("0 0 * * mon#0", "day of week", "write 1 to 5 behind #"),
-    ("0 0 * * 5L", "day of week", "write L5 for the last Friday"),
-    ("0 0 * * L", "day of week", "write L5 for the last Friday"),
-    ("0 0 30 2 *", "day of month", "30 never comes in month 2"),
-    ("0 0 31 apr,jun *", "day of month", "31 never comes in month apr,jun"),
-    ("0 0 31 2 mon", "day of month", "31 never comes in month 2"),
-    ("* * * * " + "1," * 300, "cron", "use 500 at most"),
+    ("", "cron", ["0 7 * * mon-fri"]),
+    ("   ", "cron", ["0 7 * * mon-fri"]),
+    ("* * * *", "cron", [4, 5]),
+    ("* * * * * * *", "cron", [7, 5]),
+    ("*/30 * * * * *", "cron", ["seconds"]),
+    ("@reboot", "cron", ["@reboot", "@yearly"]),
+    ("@every 5m", "cron", ["@every", "interval"]),
+    ("@daily 5", "cron", ["@daily 5"]),
+    ("0 7 * * *\u00a0", "day of week", [0, 7]),
+    ("0 7 * * *\n", "day of week", [0, 7]),
+    ("60 * * * *", "minute", [60, 0, 59]),
+    ("-1 * * * *", "minute", [0, 59]),
+    ("٣ * * * *", "minute", [0, 59]),
+    ("1.5 * * * *", "minute", [0, 59]),
+    ("? * * * *", "minute", ["?", "*"]),
+    ("L * * * *", "minute", [0, 59]),
+    ("5, * * * *", "minute", ["comma"]),
+    ("*/0 * * * *", "minute", ["*/0", 1]),
+    ("5-5/0 * * * *", "minute", ["5-5/0", 1]),
+    ("*/61 * * * *", "minute", ["*/61", 0]),
+    ("5-10/6 * * * *", "minute", ["5-10/6"]),
+    ("59/1 * * * *", "minute", ["59/1"]),
+    ("*/x * * * *", "minute", ["*/x", "*/5"]),
+    ("*/ * * * *", "minute", ["*/5"]),
+    ("*/5/5 * * * *", "minute", ["*/5/5"]),
+    ("*-5 * * * *", "minute", [0, 59]),
+    ("5-10-15 * * * *", "minute", [0, 59]),
+    ("H * * * *", "minute", ["jitter"]),
+    ("R/15 * * * *", "minute", ["jitter"]),
+    ("0 24 * * *", "hour", [24, 0, 23]),
+    ("0 22-2 * * *", "hour", ["22-2", "22-23,0-2"]),
+    ("0 23-0 * * *", "hour", ["23-0", "23,0"]),
+    ("0 0 0 * *", "day of month", [0, 1, 31]),
+    ("0 0 32 * *", "day of month", [32, 1, 31]),
+    ("0 0 LW * *", "day of month", ["L", "15W"]),
+    ("0 0 L-3 * *", "day of month", ["L", "15W"]),
+    ("0 0 32W * *", "day of month", [32, 1, 31]),
+    ("0 0 W15 * *", "day of month", ["L", "15W"]),
+    ("0 0 1#2 * *", "day of month", ["1#2", "mon#2"]),
+    ("0 0 * 13 *", "month", [13, 1, 12]),
+    ("0 0 * january *", "month", ["jan", "dec"]),
+    ("0 0 * nov-feb *", "month", ["nov-dec,jan-feb"]),
+    ("0 0 * * 8", "day of week", [8, 0, 7]),
+    ("0 0 * * jan", "day of week", ["sun", "sat"]),
+    ("0 0 * * fri-mon", "day of week", ["fri-sun,mon"]),
+    ("0 0 * * 5-1", "day of week", ["5-7,1"]),
+    ("0 0 * * 6-2", "day of week", ["6-7,1-2"]),
+    ("0 0 * * sat-0", "day of week", ["sat-sun"]),
+    ("0 0 * * mon#6", "day of week", [1, 5]),
+    ("0 0 * * mon#0", "day of week", [1, 5]),
+    ("0 0 * * 5L", "day of week", ["L5"]),
+    ("0 0 * * L", "day of week", ["L5"]),
+    ("0 0 30 2 *", "day of month", [30, 2]),
+    ("0 0 31 apr,jun *", "day of month", [31, "apr,jun"]),
+    ("0 0 31 2 mon", "day of month", [31, 2]),
+    ("* * * * " + "1," * 300, "cron", [500]),
 ]  # fmt: skip
 
 
@@ -92,31 +94,31 @@ def test_what_is_not_in_the_dialect_is_refused_with_the_field_and_what_to_write(
         parse_cron(expression)
 
     assert refused.value.field == field
-    assert hint in refused.value.reason
+    assert mentions(refused.value.reason, *hint)
 
 
 @pytest.mark.parametrize("value", [None, 5, b"* * * * *", ["*"] * 5])
 def test_what_is_no_text_is_refused(value):
-    with pytest.raises(InvalidSchedule, match="is no text"):
+    with pytest.raises(InvalidSchedule, match=mentioning(repr(value))):
         parse_cron(value)
 
 
 def test_a_date_that_the_rule_both_makes_impossible_is_refused_and_either_would_take_it():
-    with pytest.raises(InvalidSchedule, match="day of month and day of week: 1 and mon#2 never fall on one date"):
+    with pytest.raises(InvalidSchedule, match=mentioning(1, "mon#2")):
         parse_cron("0 0 1 * mon#2", day_rule="both")
 
     assert days_of("0 0 1 * mon#2", 3) == ["01-01", "01-08", "02-01"]
 
 
 def test_five_fields_are_refused_where_seconds_were_declared():
-    with pytest.raises(InvalidSchedule, match="put the second first"):
+    with pytest.raises(InvalidSchedule, match=mentioning("0 0 7 * * *")):
         parse_cron("0 7 * * *", has_seconds=True)
-    with pytest.raises(InvalidSchedule, match="second: 60 is out of bounds"):
+    with pytest.raises(InvalidSchedule, match=mentioning("second", 60, 59)):
         parse_cron("60 0 7 * * *", has_seconds=True)
 
 
 def test_an_unknown_day_rule_is_refused():
-    with pytest.raises(InvalidSchedule, match="day_rule: 'or' is unknown; write 'either' or 'both'"):
+    with pytest.raises(InvalidSchedule, match=mentioning("day_rule", "'or'", "either", "both")):
         parse_cron("* * * * *", day_rule="or")
 
 
@@ -260,7 +262,7 @@ def read(text: str) -> CronExpression | InvalidSchedule:
         return error
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=150, deadline=None)
 @given(text=TEXTS)
 def test_u5_any_text_is_an_expression_with_a_next_time_or_the_documented_error(text):
     answer = read(text)

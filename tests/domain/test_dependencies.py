@@ -19,6 +19,7 @@ from django_pgbroker.domain.workflows.dependencies import (
     read_links,
 )
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, OnFailure
+from tests.domain.messages import mentioning, mentions
 
 NOON = datetime(2030, 6, 1, 12, tzinfo=UTC)
 DAY = timedelta(days=1)
@@ -42,29 +43,29 @@ class GroupLike(Handle):
 @pytest.mark.parametrize(
     ("given", "target", "shown"),
     [
-        (7, Target(TargetKind.JOB, 7), "job 7"),
-        (JobLike(7), Target(TargetKind.JOB, 7), "job 7"),
-        (GroupLike(7), Target(TargetKind.GROUP, 7), "run group 7"),
-        ({"kind": "job", "id": 7}, Target(TargetKind.JOB, 7), "job 7"),
-        ({"key": "k", "kind": "job"}, Target(TargetKind.KEY, name="k"), "the job with the key 'k'"),
+        (7, Target(TargetKind.JOB, 7), ["job", 7]),
+        (JobLike(7), Target(TargetKind.JOB, 7), ["job", 7]),
+        (GroupLike(7), Target(TargetKind.GROUP, 7), ["group", 7]),
+        ({"kind": "job", "id": 7}, Target(TargetKind.JOB, 7), ["job", 7]),
+        ({"key": "k", "kind": "job"}, Target(TargetKind.KEY, name="k"), ["key", "k"]),
         (
             {"kind": "job", "group": "g", "name": "n"},
             Target(TargetKind.MEMBER, name="n", group="g"),
-            "job 'n' of run group 'g'",
+            ["n", "g"],
         ),
-        ({"kind": "job", "name": "n"}, Target(TargetKind.MEMBER, name="n"), "job 'n' of its own run group"),
-        ({"kind": "group", "name": "g"}, Target(TargetKind.GROUP_NAME, name="g"), "run group 'g'"),
+        ({"kind": "job", "name": "n"}, Target(TargetKind.MEMBER, name="n"), ["n"]),
+        ({"kind": "group", "name": "g"}, Target(TargetKind.GROUP_NAME, name="g"), ["group", "g"]),
         (
             {"kind": "signal", "name": "s", "deadline": DAY},
             Target(TargetKind.SIGNAL, name="s"),
-            "signal 's'",
+            ["signal", "s"],
         ),
-        ("load", Target(TargetKind.TEXT, name="load"), "'load'"),
+        ("load", Target(TargetKind.TEXT, name="load"), ["load"]),
     ],
 )
 def test_a_target_is_read_and_shown(given, target, shown):
     assert read_edge(given).target == read_edge(Dependency(given)).target == target
-    assert str(target) == shown
+    assert mentions(target, *shown)
 
 
 @pytest.mark.parametrize(
@@ -87,34 +88,34 @@ def test_policies_and_deadlines_are_read():
     assert (edge.on_failure, edge.deadline) == (OnFailure.HOLD, Instant(seconds=86_400))
     assert read_edge(Dependency(7, OnFailure.RELEASE, NOON)).deadline == Instant(at=NOON)
     assert read_edge(7) == Edge(Target(TargetKind.JOB, 7))
-    with pytest.raises(InvalidOption, match="must be one of 'cancel', 'release', 'hold', not 'ignore'"):
+    with pytest.raises(InvalidOption, match=mentioning("on_failure", "cancel", "release", "hold", "ignore")):
         read_edge(Dependency(7, on_failure="ignore"))
-    with pytest.raises(InvalidOption, match="has no time zone"):
+    with pytest.raises(InvalidOption, match=mentioning("deadline", "make_aware")):
         read_edge(Dependency(7, deadline=NOON.replace(tzinfo=None)))
 
 
 def test_what_may_never_come_needs_a_deadline():
     key = {"kind": "job", "key": "k"}
     assert read_edge(Dependency(key, deferred=True, deadline=DAY)).is_deferred
-    with pytest.raises(InvalidOption, match="the job with the key 'k' may never be enqueued, so it needs a deadline"):
+    with pytest.raises(InvalidOption, match=mentioning("'k'", "deadline=")):
         read_edge(Dependency(key, deferred=True))
-    with pytest.raises(InvalidOption, match="signal 's' may never be sent, so it needs a deadline"):
+    with pytest.raises(InvalidOption, match=mentioning("'s'", "deadline=")):
         read_edge({"kind": "signal", "name": "s"})
     assert read_edge(Dependency({"kind": "signal", "name": "s"}, deadline=DAY)).deadline == Instant(seconds=86_400)
-    with pytest.raises(InvalidOption, match="the deadline of signal 's' is given twice"):
+    with pytest.raises(InvalidOption, match=mentioning("'s'", "deadline")):
         read_edge(Dependency({"kind": "signal", "name": "s", "deadline": DAY}, deadline=DAY))
 
 
 @pytest.mark.parametrize("target", [7, JobLike(7), GroupLike(7), {"kind": "signal", "name": "s"}])
 def test_what_exists_or_is_no_name_cannot_be_deferred(target):
-    with pytest.raises(InvalidOption, match="needs no deferred=True"):
+    with pytest.raises(InvalidOption, match=mentioning("deferred=True")):
         read_edge(Dependency(target, deferred=True, deadline=DAY))
 
 
 def test_a_plain_name_cannot_be_deferred_for_nobody_knows_what_it_will_be():
-    with pytest.raises(InvalidOption, match="cannot be told from a plain 'load'; name its kind"):
+    with pytest.raises(InvalidOption, match=mentioning("load", "kind")):
         read_edge(Dependency("load", deferred=True, deadline=DAY))
-    with pytest.raises(InvalidOption, match="deferred must be True or False"):
+    with pytest.raises(InvalidOption, match=mentioning("deferred", 1)):
         read_edge(Dependency({"kind": "job", "key": "k"}, deferred=1, deadline=DAY))
 
 
@@ -122,13 +123,13 @@ def test_several_are_read_in_their_order_and_each_once():
     assert [edge.target.id for edge in read_dependencies([9, 7, 9, {"kind": "job", "id": 7}])] == [9, 7]
     assert read_dependencies(None) == read_dependencies([]) == ()
     assert len(read_dependencies({"kind": "job", "id": 7})) == 1
-    with pytest.raises(InvalidOption, match="names job 7 twice, with different policies or deadlines"):
+    with pytest.raises(InvalidOption, match=mentioning("depends_on", 7)):
         read_dependencies([7, Dependency(7, deadline=DAY)])
 
 
 def test_the_number_of_edges_is_bounded_after_doubles_are_gone():
     assert len(read_dependencies([*range(1, 1001), 1])) == 1000
-    with pytest.raises(InvalidOption, match="depend on the group"):
+    with pytest.raises(InvalidOption, match=mentioning("1,001", "1,000", "run_group")):
         read_dependencies([*range(1, 1002)])
 
 
@@ -144,16 +145,16 @@ def test_a_group_brings_its_tenant_and_its_database():
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"name": "n"}, "a name belongs to a run group"),
-        ({"group": 7}, "group must be the handle of a run group, not 7"),
-        ({"group": JobLike(7)}, "group must be the handle of a run group"),
-        ({"key": ""}, "key must be 1 to 200 printable characters"),
-        ({"group": GroupLike(7), "name": "a\nb"}, "name must be 1 to 200 printable characters"),
-        ({"depends_on": {"kind": "job", "name": "n"}}, "needs group="),
+        ({"name": "n"}, ["group=", "key="]),
+        ({"group": 7}, ["group", 7]),
+        ({"group": JobLike(7)}, ["group", "run_group"]),
+        ({"key": ""}, ["key", 200]),
+        ({"group": GroupLike(7), "name": "a\nb"}, ["name", 200]),
+        ({"depends_on": {"kind": "job", "name": "n"}}, ["depends_on", "group="]),
     ],
 )
 def test_impossible_ties_are_refused(options, words):
-    with pytest.raises(InvalidOption, match=words):
+    with pytest.raises(InvalidOption, match=mentioning(*words)):
         read_links(JobOptions(**options))
 
 
@@ -165,11 +166,11 @@ def test_policies_of_completion_are_read():
 
 @pytest.mark.parametrize("count", [0, -1, 1.5, "3", None, True])
 def test_at_least_takes_a_whole_number_from_one(count):
-    with pytest.raises(InvalidOption, match="at_least must be a whole number from 1"):
+    with pytest.raises(InvalidOption, match=mentioning("at_least", repr(count))):
         at_least(count)
 
 
 @pytest.mark.parametrize("part", [0, -0.1, 1.01, float("nan"), float("inf"), 10**400, "0.5", None, True])
 def test_a_share_is_more_than_nothing_and_at_most_all(part):
-    with pytest.raises(InvalidOption, match="share must be a number more than 0 and at most 1"):
+    with pytest.raises(InvalidOption, match=mentioning("share", 0, 1)):
         share(part)

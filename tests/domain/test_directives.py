@@ -11,6 +11,7 @@ from django_pgbroker.domain.failures.retry_by_error import ByError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_error, judge_stop
+from tests.domain.messages import mentions
 from tests.worker.claims import make_claim
 
 HALF_A_MINUTE = Constant(30, jitter=0)
@@ -36,7 +37,7 @@ def test_a_discard_is_a_dead_letter_at_once_with_its_error():
     verdict = judge(Discard("the account is closed"))
     assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
     assert verdict.reason == verdict.error.message == "the account is closed"
-    assert judge(Discard()).reason == "discarded by its handler"
+    assert judge(Discard()).reason, "there is a default reason"
 
 
 @pytest.mark.parametrize("directive", [Discard("closed"), Retry(5)])
@@ -91,14 +92,14 @@ def test_one_more_snooze_than_allowed_is_a_dead_letter():
     assert judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=1).next_state is JobState.SCHEDULED
     verdict = judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
     assert (verdict.outcome, verdict.next_state) == (Outcome.SNOOZED, JobState.DEAD)
-    assert verdict.reason == "snoozed 3 times, 2 allowed; not yet"
+    assert mentions(verdict.reason, 3, 2, "not yet")
     assert judge(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason == "snoozed 10,001 times, 10,000 allowed"
 
 
 def test_an_error_that_is_not_retried_is_a_dead_letter_whatever_attempts_are_left():
     verdict = judge(KeyError("no"), no_retry_on=(LookupError,))
     assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
-    assert verdict.reason == "not retried: KeyError is a LookupError, which is in no_retry_on of the job type"
+    assert mentions(verdict.reason, "KeyError", "LookupError", "no_retry_on")
     assert verdict.error.error_class == "builtins.KeyError"
 
 
@@ -120,7 +121,7 @@ def test_a_time_out_whose_policy_breaks_waits_and_says_so():
     broken = Broken()
     verdict = judge_stop(make_claim(), stop, 500, broken, choose=lambda: 0.5)
     assert verdict.delay_seconds == 0.5
-    assert verdict.reason == "longer than 5 s; the retry policy failed (ZeroDivisionError); waits as by Exponential()"
+    assert mentions(verdict.reason, "longer than 5 s", "ZeroDivisionError", "Exponential()")
 
 
 class Broken:

@@ -14,6 +14,7 @@ from django_pgbroker.domain.failures.error_classes import (
     read_error_names,
 )
 from tests.domain.errors import CardRefused, Odd, Outer, Refused
+from tests.domain.messages import mentioning
 
 HERE = "tests.domain.errors"
 
@@ -61,12 +62,12 @@ def test_a_module_that_loads_its_parts_on_demand_is_not_made_to(monkeypatch):
 
 def test_a_metaclass_that_hides_everything_hides_nothing_from_the_order_of_classes():
     assert list_classes(Odd())[1:] == (Exception, BaseException, object)
-    assert name_class(list_classes(Odd())[0]) == "<a class without a name>"
+    assert name_class(list_classes(Odd())[0]).startswith("<"), "a placeholder"
 
 
 @pytest.mark.parametrize("value", [42, None, int, ValueError(), "ValueError", "a b.c", "", "a..b", ".a", "x." * 200])
 def test_what_names_no_exception_is_refused(value):
-    with pytest.raises(ConfigurationError, match="must name exception classes"):
+    with pytest.raises(ConfigurationError, match=mentioning("retry_on", "builtins.ValueError")):
         read_error_name("retry_on", value)
 
 
@@ -74,5 +75,5 @@ def test_one_name_may_stand_alone_and_more_than_a_hundred_are_too_many():
     assert read_error_names("retry_on", ValueError) == (ValueError,)
     assert read_error_names("retry_on", "a.B") == ("a.B",)
     assert read_error_names("retry_on", [ValueError, "a.B"]) == (ValueError, "a.B")
-    with pytest.raises(ConfigurationError, match="101 classes"):
+    with pytest.raises(ConfigurationError, match=mentioning("retry_on", 101, 100)):
         read_error_names("retry_on", [ValueError] * 101)

@@ -6,6 +6,7 @@ import pytest
 
 from django_pgbroker.domain import errors
 from django_pgbroker.domain.errors import PgbrokerError, show_value
+from tests.domain.messages import mentions
 
 CLASSES = sorted(
     (each for each in vars(errors).values() if isinstance(each, type) and issubclass(each, PgbrokerError)),
@@ -38,10 +39,11 @@ def test_an_error_is_the_same_in_another_process(error):
 
 
 def test_a_failed_job_tells_as_much_as_is_known():
-    assert (
-        str(errors.JobFailed(7, "dead", "ValueError", "no such order")) == "job 7 is dead (ValueError: no such order)"
+    assert mentions(
+        errors.JobFailed(7, "dead", "ValueError", "no such order"), 7, "dead", "ValueError", "no such order"
     )
-    assert str(errors.JobFailed(7, "expired")) == "job 7 is expired"
+    assert mentions(errors.JobFailed(7, "expired"), 7, "expired")
+    assert "None" not in str(errors.JobFailed(7, "expired"))
 
 
 def test_a_value_is_shown_whatever_its_repr_does():

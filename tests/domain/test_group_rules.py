@@ -6,6 +6,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
 from django_pgbroker.domain.workflows.group_rules import GroupCounts, decide_group, describe_failure
+from tests.domain.messages import mentions
 
 ALL, ANY, AT_LEAST = CompletionPolicy.ALL, CompletionPolicy.ANY, CompletionPolicy.AT_LEAST
 SHARE, ALL_FINISHED = CompletionPolicy.SHARE, CompletionPolicy.ALL_FINISHED
@@ -83,12 +84,12 @@ def test_a_group_that_is_not_sealed_is_never_decided(completed, failed, policy):
 @pytest.mark.parametrize(
     ("counted", "why"),
     [
-        (group(0, fails_when_empty=True), "it is empty"),
-        (group(5, 2, 3, policy=AT_LEAST, threshold=3), "2 of 5 members completed, not 3"),
-        (group(5, 0, 5, policy=ANY), "0 of 5 members completed, not one"),
-        (group(10, 7, 3, policy=SHARE, threshold=0.8), "7 of 10 members completed, below a share of 0.8"),
-        (group(3, 2, 1), "1 of 3 members did not complete"),
+        (group(0, fails_when_empty=True), ["empty"]),
+        (group(5, 2, 3, policy=AT_LEAST, threshold=3), [2, 5, 3]),
+        (group(5, 0, 5, policy=ANY), [0, 5]),
+        (group(10, 7, 3, policy=SHARE, threshold=0.8), [7, 10, 0.8]),
+        (group(3, 2, 1), [1, 3]),
     ],
 )
 def test_a_failure_says_what_was_missing(counted, why):
-    assert describe_failure(counted) == why
+    assert mentions(describe_failure(counted), *why)

@@ -1,15 +1,16 @@
 """Two messages that differ only in their values have one shape; the examples of the how-to are true."""
 
 import re
-import time
 from datetime import UTC, datetime
 from pathlib import Path
+from unittest import mock
 from uuid import UUID
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from django_pgbroker.domain.failures import message_shape
 from django_pgbroker.domain.failures.message_shape import shape_message
 
 PAGE = Path(__file__).parents[2] / "docs" / "how-to" / "errors.md"
@@ -91,10 +92,10 @@ def test_only_the_first_line_counts():
 
 
 def test_ten_megabytes_cost_no_more_than_a_line():
-    began = time.process_time()
     for text in ("x" * 10_000_000, "'a " * 3_000_000, "/a" * 5_000_000, "1:" * 5_000_000, "a@b." * 2_500_000):
-        assert len(shape_message(text)) <= 300
-    assert time.process_time() - began < 5
+        with mock.patch.object(message_shape, "_shape", wraps=message_shape._shape) as scan:
+            assert len(shape_message(text)) <= 300
+        assert len(scan.call_args.args[0]) <= 4_000
 
 
 @given(st.text())

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.misfire import MOST_DUE, Due, MisfirePolicy, MisfireRule, Missed, decide
 from django_pgbroker.domain.schedules.recurrence import Recurrence
+from tests.domain.messages import mentions
 
 HOURLY = Recurrence(cron="0 * * * *", zone="UTC")
 EVERY_SECOND = Recurrence(cron="* * * * * *", has_seconds=True, zone="UTC")
@@ -211,15 +212,17 @@ def test_every_occurrence_is_made_or_told_exactly_once(expression, rule, since, 
     ("missed", "words"),
     [
         (Missed(1, True, at("2026-05-05T10:00Z"), at("2026-05-05T10:00Z")),
-         "1 occurrence was missed, at 2026-05-05 10:00:00 UTC"),
+         [1, "2026-05-05 10:00:00"]),
         (Missed(3, True, at("2026-05-05T10:00Z"), at("2026-05-05T12:00Z")),
-         "3 occurrences were missed, from 2026-05-05 10:00:00 to 2026-05-05 12:00:00 UTC"),
+         [3, "2026-05-05 10:00:00", "2026-05-05 12:00:00"]),
         (Missed(1000, False, at("2025-05-05T10:00Z"), at("2026-05-05T12:00Z")),
-         "at least 1000 occurrences were missed, from 2025-05-05 10:00:00 to 2026-05-05 12:00:00 UTC"),
+         [1000, "2025-05-05 10:00:00", "2026-05-05 12:00:00"]),
     ],
 )  # fmt: skip
 def test_what_was_missed_is_told_in_words(missed, words):
-    assert str(missed) == words
+    assert mentions(missed, *words, "UTC")
+    exact = Missed(missed.count, True, missed.first, missed.last)
+    assert (str(missed) == str(exact)) is missed.is_exact
 
 
 @pytest.mark.parametrize(

@@ -4,6 +4,7 @@ import pytest
 
 from django_pgbroker.domain.errors import InvalidName
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
+from tests.domain.messages import mentioning
 
 HOSTILE = [
     "a'b",
@@ -26,19 +27,19 @@ HOSTILE = [
 
 @pytest.mark.parametrize("name", [*HOSTILE, "a" * 101, "a:5", "a,b"])
 def test_a_queue_cannot_have_a_name_that_means_something_elsewhere(name):
-    with pytest.raises(InvalidName, match="cannot be the name of a queue"):
+    with pytest.raises(InvalidName, match=mentioning("queue", 100)):
         check_queue_name(name)
 
 
 @pytest.mark.parametrize("name", [*HOSTILE, "a" * 201])
 def test_a_job_type_cannot_have_a_name_that_means_something_elsewhere(name):
-    with pytest.raises(InvalidName, match="cannot be the name of a job type"):
+    with pytest.raises(InvalidName, match=mentioning("job type", 200)):
         check_job_type_name(name)
 
 
 @pytest.mark.parametrize("name", ["", " a", "a ", "a\x00", "a\n", "\ud800", "a" * 101, None, 7])
 def test_a_tenant_cannot_have_a_name_that_cannot_be_shown_or_stored(name):
-    with pytest.raises(InvalidName, match="cannot be the name of a tenant"):
+    with pytest.raises(InvalidName, match=mentioning("tenant", 100)):
         check_tenant_name(name)
 
 
@@ -57,13 +58,17 @@ def test_a_tenant_may_be_called_anything_that_can_be_shown(name):
 
 
 def test_a_suggestion_names_the_closest_known_names():
-    assert suggest("shop.send_reciept", ["shop.send_receipt", "shop.other"]) == "Did you mean 'shop.send_receipt'?"
+    suggestion = suggest("shop.send_reciept", ["shop.send_receipt", "shop.other"])
+    assert "shop.send_receipt" in suggestion
+    assert "shop.other" not in suggestion
 
 
 def test_a_suggestion_minds_no_case():
-    assert suggest("queues", ["QUEUES", "LISTEN"]) == "Did you mean 'QUEUES'?"
+    suggestion = suggest("queues", ["QUEUES", "LISTEN"])
+    assert "QUEUES" in suggestion
+    assert "LISTEN" not in suggestion
 
 
 def test_without_a_close_name_a_short_list_is_shown_and_a_long_one_is_not():
-    assert suggest("zzz", ["b", "a"]) == "Known: 'a', 'b'."
+    assert "'a', 'b'" in suggest("zzz", ["b", "a"])
     assert suggest("zzz", map(str, range(11))) == ""

@@ -18,6 +18,7 @@ from django_pgbroker.domain.options import (
     read_time,
     read_whole,
 )
+from tests.domain.messages import mentioning, mentions
 
 HUGE = pytest.param(10**5000, id="5000 digits")
 NOON = datetime(2030, 6, 1, 12, tzinfo=UTC)
@@ -46,7 +47,7 @@ def test_a_span_is_a_timedelta_or_seconds(given, seconds):
     ],
 )
 def test_an_absurd_span_is_refused_by_name(given):
-    with pytest.raises(InvalidOption, match=r"^delay must be"):
+    with pytest.raises(InvalidOption, match=mentioning("delay")):
         read_duration("delay", given)
 
 
@@ -60,15 +61,15 @@ def test_a_time_keeps_its_instant_whatever_its_zone():
 @pytest.mark.parametrize(
     ("given", "message"),
     [
-        (datetime(2030, 6, 1), "has no time zone"),
-        ("2030-06-01", "must be an aware datetime"),
-        (60, "must be an aware datetime"),
-        (datetime(2200, 1, 1, tzinfo=UTC), "more than 100 years ahead"),
-        (datetime.max.replace(tzinfo=timezone(timedelta(hours=-14))), "more than 100 years ahead"),
+        (datetime(2030, 6, 1), "make_aware"),
+        ("2030-06-01", "'2030-06-01'"),
+        (60, 60),
+        (datetime(2200, 1, 1, tzinfo=UTC), 100),
+        (datetime.max.replace(tzinfo=timezone(timedelta(hours=-14))), 100),
     ],
 )
 def test_a_naive_or_absurd_time_is_refused(given, message):
-    with pytest.raises(InvalidOption, match=message):
+    with pytest.raises(InvalidOption, match=mentioning("run_at", message)):
         read_time("run_at", given)
 
 
@@ -82,7 +83,7 @@ def test_a_moment_is_a_span_a_time_or_open():
     "given", [0, 1001, 1.5, True, "3", None, timedelta(milliseconds=1500), float("inf"), 10**30, HUGE]
 )
 def test_a_whole_number_out_of_bounds_is_refused(given):
-    with pytest.raises(InvalidOption, match="max_attempts must be a whole number from 1 to 1,000"):
+    with pytest.raises(InvalidOption, match=mentioning("max_attempts", "1,000")):
         read_whole("max_attempts", given, 1, 1000)
 
 
@@ -90,7 +91,7 @@ def test_a_time_out_is_a_timedelta_or_a_number_of_whole_seconds():
     assert read_seconds("timeout", timedelta(minutes=5), 1, 1000) == 300
     assert read_seconds("timeout", 300.0, 1, 1000) == 300
     for given in (0, 1001, 0.5, timedelta(seconds=1.5), True, "5", None):
-        with pytest.raises(InvalidOption, match="timeout must be a whole number of seconds from 1 to 1,000"):
+        with pytest.raises(InvalidOption, match=mentioning("timeout", "1,000", repr(given))):
             read_seconds("timeout", given, 1, 1000)
 
 
@@ -105,16 +106,18 @@ def test_a_time_out_is_a_timedelta_or_a_number_of_whole_seconds():
     ],
 )
 def test_a_word_that_is_no_option_is_told_with_the_one_that_was_meant(word, meant):
-    assert describe_unknown(word, OPTION_NAMES) == f"{word!r} is no option. Did you mean {meant!r}?"
+    message = describe_unknown(word, OPTION_NAMES)
+    assert repr(word) in message
+    assert [name for name in OPTION_NAMES if repr(name) in message] == [meant]
 
 
 def test_a_word_that_resembles_no_option_is_told_with_all_of_them():
-    assert describe_unknown("order_id", OPTION_NAMES).endswith(f"Options: {', '.join(sorted(OPTION_NAMES))}.")
+    assert mentions(describe_unknown("order_id", OPTION_NAMES), *OPTION_NAMES)
 
 
 @pytest.mark.parametrize("given", ["", "a\x00", "a\nb", "\ud800", "x" * 201, 7, b"a"])
 def test_a_text_that_cannot_be_shown_or_stored_is_refused(given):
-    with pytest.raises(InvalidOption, match="correlation_id must be 1 to 200"):
+    with pytest.raises(InvalidOption, match=mentioning("correlation_id", 200)):
         read_text("correlation_id", given)
 
 

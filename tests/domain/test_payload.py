@@ -18,6 +18,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
 from django_pgbroker.domain.payload import encode_arguments, encode_result, sanitise_text
+from tests.domain.messages import mentioning, numbers_in
 
 PAGE = Path(__file__).parents[2] / "docs/reference/payload.md"
 
@@ -173,7 +174,7 @@ def test_a_payload_of_exactly_the_limit_is_stored_and_one_byte_more_is_not():
     size = len(json.dumps(fitting, ensure_ascii=False, separators=(",", ":")).encode())
 
     assert encode_arguments(fitting, size)
-    with pytest.raises(PayloadTooLarge, match=f"{size:,} bytes as JSON exceed the limit of {size - 1:,}"):
+    with pytest.raises(PayloadTooLarge, match=mentioning(size, size - 1)):
         encode_arguments(fitting, size - 1)
 
 
@@ -215,5 +216,5 @@ def test_a_long_text_is_cut_with_a_mark_that_says_its_length():
     clean = sanitise_text("x" * 1000, 100)
 
     assert clean.startswith("xxx")
-    assert clean.endswith(" … [truncated, 1000 characters in all]")
+    assert numbers_in(clean) == [1000]
     assert len(clean) == 100

@@ -4,6 +4,7 @@ import pytest
 
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.priorities import resolve_priority
+from tests.domain.messages import mentioning
 
 LEVELS = {"user": 50, "normal": 0}
 
@@ -15,15 +16,16 @@ def test_numbers_within_bounds_and_known_levels_are_taken(given, number):
 
 @pytest.mark.parametrize("given", [-101, 101, 10**9, 1.0, True, None, float("nan")])
 def test_anything_that_is_no_whole_number_within_bounds_is_refused(given):
-    with pytest.raises(InvalidOption, match="whole number from -100 to 100"):
+    with pytest.raises(InvalidOption, match=mentioning(repr(given), -100, 100)):
         resolve_priority(given, LEVELS)
 
 
 def test_without_levels_none_are_promised():
-    with pytest.raises(InvalidOption, match="from -100 to 100$"):
+    with pytest.raises(InvalidOption, match=mentioning(101, -100, 100)) as refused:
         resolve_priority(101, {})
+    assert "level" not in str(refused.value).lower()
 
 
 def test_an_unknown_level_is_refused_with_the_closest_one():
-    with pytest.raises(InvalidOption, match="Did you mean 'user'"):
+    with pytest.raises(InvalidOption, match=mentioning("usr", "user")):
         resolve_priority("usr", LEVELS)

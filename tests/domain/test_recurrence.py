@@ -1,5 +1,6 @@
 """Recurrences: what holds for every expression, zone and instant, against an independent walker; intervals; bounds."""
 
+import re
 from datetime import UTC, datetime, timedelta, timezone
 from itertools import pairwise
 from zoneinfo import ZoneInfo
@@ -12,6 +13,7 @@ from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Recurrence
 from tests.domain.cron_expressions import expressions, expressions_of_few_times, policies, zones_and_instants
 from tests.domain.cron_walker import Walker
+from tests.domain.messages import mentioning
 
 BOUNDED = settings(max_examples=60, deadline=None)
 
@@ -175,7 +177,7 @@ def test_an_instant_in_any_zone_is_the_same_instant_and_one_without_a_zone_is_re
     asked = datetime(2026, 6, 1, 12, tzinfo=timezone(timedelta(hours=9)))
 
     assert daily.next_after(asked) == daily.next_after(asked.astimezone(UTC)) == at("2026-06-01T05:00Z")
-    with pytest.raises(ValueError, match="no time zone"):
+    with pytest.raises(ValueError, match=mentioning("zone")):
         daily.next_after(datetime(2026, 6, 1))
 
 
@@ -256,23 +258,30 @@ def notes_of(recurrence: Recurrence, now: str, count: int = 3) -> list[tuple[str
     return [(f"{each.local:%m-%d %H:%M}", each.note) for each in [*past, *to_come]]
 
 
+def times_in(notes):
+    """Reduce each note to the dates and times in it."""
+    return [(when, note and set(re.findall(r"\d+[-:][-:\d]*\d", note))) for when, note in notes]
+
+
 def test_a_preview_shows_local_times_and_what_the_clock_does():
     moved = Recurrence(cron="30 2 * * *", zone="America/New_York")
-    assert notes_of(moved, "2026-03-08T06:30Z", 2) == [
+    assert times_in(notes_of(moved, "2026-03-08T06:30Z", 2)) == [
         ("03-06 02:30", ""),
         ("03-07 02:30", ""),
-        ("03-08 03:00", "02:30 does not exist on 2026-03-08; runs when the clock has jumped to 03:00"),
+        ("03-08 03:00", {"02:30", "2026-03-08", "03:00"}),
         ("03-09 02:30", ""),
     ]
     skipped = Recurrence(cron="30 2 * * *", zone="America/New_York", missing="skip")
-    assert notes_of(skipped, "2026-03-08T06:30Z", 2)[2:] == [
-        ("03-09 02:30", "02:30 does not exist on 2026-03-08 and is skipped"),
+    assert times_in(notes_of(skipped, "2026-03-08T06:30Z", 2)[2:]) == [
+        ("03-09 02:30", {"02:30", "2026-03-08"}),
         ("03-10 02:30", ""),
     ]
     twice = Recurrence(cron="30 1 * * *", zone="America/New_York", repeated="both")
-    assert notes_of(twice, "2026-10-31T12:00Z", 3)[3:] == [
-        ("11-01 01:30", "the first 01:30 of this day: the clock will go back"),
-        ("11-01 01:30", "the second 01:30 of this day: the clock went back"),
+    notes = notes_of(twice, "2026-10-31T12:00Z", 3)[3:]
+    assert notes[0] != notes[1]
+    assert times_in(notes) == [
+        ("11-01 01:30", {"01:30"}),
+        ("11-01 01:30", {"01:30"}),
         ("11-02 01:30", ""),
     ]
 
@@ -280,9 +289,9 @@ def test_a_preview_shows_local_times_and_what_the_clock_does():
 def test_a_preview_of_a_day_that_was_left_out_names_it():
     noon = Recurrence(cron="30 0 12 * * *", has_seconds=True, zone="Pacific/Apia")
 
-    assert notes_of(noon, "2011-12-29T23:00Z", 2)[1:] == [
+    assert times_in(notes_of(noon, "2011-12-29T23:00Z", 2)[1:]) == [
         ("12-29 12:00", ""),
-        ("12-31 00:00", "12:00:30 does not exist on 2011-12-30; runs when the clock has jumped to 00:00"),
+        ("12-31 00:00", {"12:00:30", "2011-12-30", "00:00"}),
         ("12-31 12:00", ""),
     ]
 
@@ -317,4 +326,4 @@ def test_an_occurrence_that_is_now_is_of_the_past():
 def test_a_step_of_hours_that_the_clock_makes_uneven_has_a_note(hour, zone, day, gaps):
     _, to_come = Recurrence(cron=f"0 {hour} * * *", zone=zone).preview(at(f"{day}T00:00Z"))
 
-    assert [each.note[:3] for each in to_come if "after the one before" in each.note] == gaps
+    assert [gap for each in to_come for gap in re.findall(r"\b\d+ h\b", each.note)] == gaps

@@ -9,6 +9,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS, Constant, Delays, Exponential
 from django_pgbroker.domain.failures.retry_by_error import ByError, read_policy, wait_after
 from tests.domain.errors import CardRefused, Odd, Refused, StolenCard
+from tests.domain.messages import mentions
 
 
 def fixed(seconds):
@@ -93,18 +94,18 @@ def raise_exit(attempt):
     [
         (lambda attempt: 1 / 0, "ZeroDivisionError"),
         (raise_exit, "SystemExit"),
-        (lambda attempt: None, "no number of seconds, 0 or more"),
-        (lambda attempt: "5", "no number of seconds, 0 or more"),
-        (lambda attempt: True, "no number of seconds, 0 or more"),
-        (lambda attempt: -1, "no number of seconds, 0 or more"),
-        (lambda attempt: float("nan"), "no number of seconds, 0 or more"),
-        (lambda attempt: timedelta(-1), "no number of seconds, 0 or more"),
+        (lambda attempt: None, "seconds"),
+        (lambda attempt: "5", "seconds"),
+        (lambda attempt: True, "seconds"),
+        (lambda attempt: -1, "seconds"),
+        (lambda attempt: float("nan"), "seconds"),
+        (lambda attempt: timedelta(-1), "seconds"),
     ],
 )
 def test_one_that_breaks_is_replaced_by_exponential_back_off_and_says_so(policy, why):
     answer = wait(policy, ValueError(), attempt=3)
     assert answer.seconds == Exponential().delay_seconds(3, lambda: 0.5) == 2
-    assert answer.fault == f"the retry policy failed ({why}); waits as by Exponential()"
+    assert mentions(answer.fault, why, "Exponential()")
 
 
 @pytest.mark.parametrize("seconds", [float("inf"), 10**400, timedelta.max])

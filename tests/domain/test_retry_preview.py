@@ -9,6 +9,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear
 from django_pgbroker.domain.failures.retry_by_error import ByError, Substitute, read_policy
 from django_pgbroker.domain.failures.retry_preview import describe_delays, describe_policy
+from tests.domain.messages import mentioning
 
 
 def wait_for_the_bank(attempt):
@@ -40,7 +41,7 @@ def test_every_wait_lies_within_its_preview(attempts, random):
 
 @pytest.mark.parametrize("attempts", [0, -1, 1001, 1.5, True, None])
 def test_an_impossible_number_of_attempts_is_refused(attempts):
-    with pytest.raises(ConfigurationError, match="attempts must be"):
+    with pytest.raises(ConfigurationError, match=mentioning("attempts")):
         preview_delays(Exponential(), attempts)
 
 

@@ -16,6 +16,7 @@ from django_pgbroker.domain.schedules.misfire import MisfirePolicy
 from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.domain.schedules.schedule_spec import WORDS, read_schedule, read_stored
 from django_pgbroker.domain.workflows.completion import at_least, share
+from tests.domain.messages import mentioning
 
 BASE = {"job": "shop.report", "cron": "0 7 * * mon-fri", "tz": "Europe/Berlin"}
 INSTANT = datetime(2026, 5, 5, 12, tzinfo=UTC)
@@ -164,14 +165,14 @@ def test_whatever_the_table_has_is_read_or_refused_by_the_one_error(value):
     [
         ({"tz": None}, "tz", "Europe/Berlin"),
         ({"tz": "EST"}, "tz", "America"),
-        ({"cron": None}, "cron, every, at", "exactly one"),
-        ({"every": 60}, "cron, every, at", "exactly one"),
+        ({"cron": None}, "cron, every, at", "every"),
+        ({"every": 60}, "cron, every, at", "every"),
         ({"crno": "* * * * *"}, "crno", "cron"),
-        ({"job": None}, "job", "job is missing"),
-        ({"job": "pgbroker.change_jobs"}, "job", "the broker's own"),
+        ({"job": None}, "job", "job type"),
+        ({"job": "pgbroker.change_jobs"}, "job", "pgbroker.change_jobs"),
         ({"run_group": {"jobs": {"a": {"job": "x"}}}}, "job", "run_group"),
         ({"arguments": {"a": object()}}, "arguments", "arguments"),
-        ({"arguments": [1]}, "job", "mapping"),
+        ({"arguments": [1]}, "job", "[1]"),
         ({"priority": 101}, "job", "100"),
         ({"priority": "no such\0level"}, "job", "priority"),
         ({"max_attempts": 0}, "job", "max_attempts"),
@@ -185,8 +186,8 @@ def test_whatever_the_table_has_is_read_or_refused_by_the_one_error(value):
         ({"catch_up_window": timedelta(days=400)}, "catch_up_window", "366"),
         ({"start": "2026-05-05T12:00:00"}, "start", "zone"),
         ({"start": "tomorrow"}, "start", "2026-05-05"),
-        ({"start": INSTANT, "end": INSTANT}, "end", "after"),
-        ({"has_seconds": "yes"}, "has_seconds", "True nor False"),
+        ({"start": INSTANT, "end": INSTANT}, "end", "start"),
+        ({"has_seconds": "yes"}, "has_seconds", "'yes'"),
         ({"jitter": 100, "expires": 100}, "expires", "jitter"),
         ({"jitter": 100, "deadline": 60}, "deadline", "jitter"),
     ],
@@ -206,32 +207,32 @@ def group(**changes):
 @pytest.mark.parametrize(
     ("template", "said"),
     [
-        ({"jobs": {}}, "no jobs"),
-        ({"jobs": {"a": {"job": "x", "depends_on": "b"}}}, "none of its jobs"),
-        ({"jobs": {"a": {"job": "x", "depends_on": "a"}}}, "circle"),
+        ({"jobs": {}}, "jobs"),
+        ({"jobs": {"a": {"job": "x", "depends_on": "b"}}}, "'b'"),
+        ({"jobs": {"a": {"job": "x", "depends_on": "a"}}}, "circle|circular|cycl"),
         (
             {"jobs": {"a": {"job": "x", "depends_on": "b"}, "b": {"job": "x", "depends_on": ["a"]}}},
-            "circle",
+            "circle|circular|cycl",
         ),
         ({"jobs": {"a": {"job": "x", "on_failure": "explode"}}}, "on_failure"),
-        ({"jobs": {"a": {"job": "x", "cron": "@daily"}}}, "'cron' is unknown"),
-        ({"jobs": {"a": {}}}, "job is missing"),
-        ({"jobs": {"": {"job": "x"}}}, "the name of a job"),
-        ({"jobs": {str(n): {"job": "x"} for n in range(MOST_JOBS + 1)}}, "201 jobs"),
+        ({"jobs": {"a": {"job": "x", "cron": "@daily"}}}, "'cron'"),
+        ({"jobs": {"a": {}}}, "job type"),
+        ({"jobs": {"": {"job": "x"}}}, "''"),
+        ({"jobs": {str(n): {"job": "x"} for n in range(MOST_JOBS + 1)}}, "201"),
         ({"completion": {"at_least": -1}}, "at_least"),
         ({"completion": {"at_least": float("inf")}}, "at_least"),
         ({"completion": {"share": 7}}, "share"),
         ({"completion": {"share": 0.5, "at_least": 1}}, "completion"),
         ({"completion": "most"}, "completion"),
-        ({"on_ended": {"job": "x", "depends_on": "a"}}, "'depends_on' is unknown"),
-        ({"on_completed": "x"}, "mapping"),
+        ({"on_ended": {"job": "x", "depends_on": "a"}}, "'depends_on'"),
+        ({"on_completed": "x"}, "on_completed"),
     ],
 )
 def test_what_is_wrong_with_a_template_is_told(template, said):
     with pytest.raises(InvalidSchedule) as caught:
         read_schedule(group(**template))
     assert caught.value.field == "run_group"
-    assert said in str(caught.value)
+    caught.match(said)
 
 
 def test_members_that_start_too_late_for_their_own_limit_are_refused_too():
@@ -287,5 +288,5 @@ def test_a_zone_may_be_given_as_an_object_and_is_kept_by_its_name(zone, name):
 
 
 def test_a_time_without_an_offset_is_refused_with_the_one_to_write():
-    with pytest.raises(InvalidSchedule, match=r"in Europe/Berlin, write '2026-07-01T18:00:00\+02:00'"):
+    with pytest.raises(InvalidSchedule, match=mentioning("Europe/Berlin", "2026-07-01T18:00:00+02:00")):
         read_schedule({**BASE, "cron": None, "at": "2026-07-01T18:00"})

@@ -49,7 +49,7 @@ class Own:
 
 @pytest.mark.parametrize("policy", [Own(), lambda attempt: 5, ByError({ValueError: lambda attempt: 5}), 30, None])
 def test_what_cannot_be_kept_is_refused_with_what_can(policy):
-    with pytest.raises(InvalidOption, match="Linear|must be a policy"):
+    with pytest.raises(InvalidOption, match="Exponential"):
         write_retry(policy)
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.time_zones import find_zone, list_zones
+from tests.domain.messages import mentions
 
 
 @pytest.mark.parametrize("name", ["UTC", "Europe/Berlin", "America/Argentina/Buenos_Aires", "Africa/Johannesburg"])
@@ -16,25 +17,25 @@ def test_a_place_and_utc_are_zones(name):
 @pytest.mark.parametrize(
     ("name", "hint"),
     [
-        ("EST", "write a place"),
-        ("EST5EDT", "write a place"),
-        ("CET", "write a place"),
-        ("Etc/GMT+5", "write a place"),
-        ("+02:00", "write a place"),
-        ("UTC+2", "write a place"),
-        ("Etc/UTC", "write 'UTC'"),
-        ("GMT", "write 'UTC'"),
-        ("utc", "write 'UTC'"),
-        ("Europe/Berln", "did you mean 'Europe/Berlin'"),
-        ("europe/berlin", "did you mean 'Europe/Berlin'"),
-        ("America/New York", "did you mean 'America/New_York'"),
-        ("Berlin", "did you mean 'Europe/Berlin'"),
-        ("Mars/Olympus_Mons", "no time zone of the IANA database"),
-        ("", "no time zone of the IANA database"),
-        ("../etc/passwd", "no time zone of the IANA database"),
-        ("posixrules", "no time zone of the IANA database"),
-        (None, "no text"),
-        (60, "no text"),
+        ("EST", "'America/New_York'"),
+        ("EST5EDT", "'America/New_York'"),
+        ("CET", "'America/New_York'"),
+        ("Etc/GMT+5", "'America/New_York'"),
+        ("+02:00", "'America/New_York'"),
+        ("UTC+2", "'America/New_York'"),
+        ("Etc/UTC", "'UTC'"),
+        ("GMT", "'UTC'"),
+        ("utc", "'UTC'"),
+        ("Europe/Berln", "'Europe/Berlin'"),
+        ("europe/berlin", "'Europe/Berlin'"),
+        ("America/New York", "'America/New_York'"),
+        ("Berlin", "'Europe/Berlin'"),
+        ("Mars/Olympus_Mons", "IANA"),
+        ("", "IANA"),
+        ("../etc/passwd", "IANA"),
+        ("posixrules", "IANA"),
+        (None, "'Europe/Berlin'"),
+        (60, "'Europe/Berlin'"),
     ],
 )
 def test_everything_else_is_refused_with_what_to_write(name, hint):
@@ -42,7 +43,8 @@ def test_everything_else_is_refused_with_what_to_write(name, hint):
         find_zone(name)
 
     assert refused.value.field == "zone"
-    assert hint in refused.value.reason
+    assert mentions(refused.value.reason, repr(name), hint)
+    assert ("IANA" in refused.value.reason) is (hint == "IANA"), "the general advice is the last resort"
 
 
 def test_all_places_of_this_machine_are_zones_and_no_offset_is():

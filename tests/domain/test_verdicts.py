@@ -26,6 +26,7 @@ from django_pgbroker.domain.verdicts import (
     record_error,
     release,
 )
+from tests.domain.messages import mentioning, mentions, numbers_in
 
 YEAR = 366 * 86_400.0
 
@@ -80,7 +81,7 @@ def test_none_stores_no_result_and_gives_no_reason():
 def test_work_whose_result_cannot_be_stored_is_done_all_the_same_and_the_reason_says_why(value):
     verdict = judge_result(claim(), value, 500, 100)
     assert (verdict.outcome, verdict.next_state, verdict.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)
-    assert verdict.reason.startswith("result not stored: ")
+    assert mentions(verdict.reason, "result")
 
 
 def test_an_error_with_attempts_left_waits_for_the_policy_and_keeps_the_error():
@@ -93,7 +94,8 @@ def test_an_error_with_attempts_left_waits_for_the_policy_and_keeps_the_error():
 @pytest.mark.parametrize("attempt", [3, 4])
 def test_an_error_on_the_last_attempt_makes_a_dead_letter(attempt):
     verdict = judge(ValueError(), attempt=attempt)
-    assert (verdict.outcome, verdict.next_state, verdict.reason) == (Outcome.FAILED, JobState.DEAD, "attempts spent")
+    assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
+    assert mentions(verdict.reason, "attempts")
     assert verdict.error is not None
 
 
@@ -148,13 +150,13 @@ def test_a_delay_that_no_date_can_take_is_bounded(given_delay, seconds):
 
 @pytest.mark.parametrize("given_delay", [-5, 0, 0.5, float("nan"), "soon", None, True, timedelta(0)], ids=str)
 def test_a_snooze_is_a_second_at_least_or_an_error_in_the_handler(given_delay):
-    with pytest.raises(ValueError, match="give a number of seconds"):
+    with pytest.raises(ValueError, match=mentioning("Snooze", repr(given_delay))):
         Snooze(given_delay)
 
 
 @pytest.mark.parametrize("given_delay", [-5, float("nan"), "soon", False, timedelta(-1)], ids=str)
 def test_a_retry_waits_a_number_of_seconds_or_is_an_error_in_the_handler(given_delay):
-    with pytest.raises(ValueError, match="give a number of seconds"):
+    with pytest.raises(ValueError, match=mentioning("Retry", repr(given_delay))):
         Retry(given_delay)
 
 
@@ -163,25 +165,25 @@ def test_a_retry_policy_that_answers_nonsense_is_replaced_by_exponential_back_of
     policy = SimpleNamespace(delay_seconds=lambda attempt, random: answer)
     verdict = judge_error(claim(), ValueError(), 500, policy, choose=lambda: 0.5)
     assert (verdict.delay_seconds, verdict.next_state) == (0.5, JobState.SCHEDULED)
-    assert verdict.reason == "the retry policy failed (no number of seconds, 0 or more); waits as by Exponential()"
+    assert mentions(verdict.reason, "seconds", "Exponential()")
 
 
 def test_a_loss_spends_an_attempt_and_the_last_one_makes_a_dead_letter():
     back = judge_loss(lapsed(attempt=1), 12.5)
     assert back[:5] == (7, 70, Outcome.LOST, JobState.SCHEDULED, 12.5)
     dead = judge_loss(lapsed(attempt=3), 12.5)
-    assert (dead.outcome, dead.next_state, dead.reason) == (Outcome.LOST, JobState.DEAD, "worker lost")
+    assert (dead.outcome, dead.next_state) == (Outcome.LOST, JobState.DEAD)
     assert back.error == dead.error
-    assert dead.error[:3] == ("django_pgbroker.WorkerLost", "worker lost", None)
+    assert dead.error[:3] == ("django_pgbroker.WorkerLost", dead.reason, None)
 
 
 def test_a_job_whose_child_process_died_has_spent_an_attempt_and_says_how_the_child_ended():
     back = judge_child_death(claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30, jitter=0))
     assert back[:6] == (7, 70, Outcome.LOST, JobState.SCHEDULED, 30, 500)
-    assert back.reason == "its child process ended by signal 9 (SIGKILL)"
+    assert "by signal 9 (SIGKILL)" in back.reason
     dead = judge_child_death(claim(attempt=3), "with status 0", 500, Constant(30, jitter=0))
     assert (dead.outcome, dead.next_state, dead.delay_seconds) == (Outcome.LOST, JobState.DEAD, 0)
-    assert dead.reason == "its child process ended with status 0"
+    assert "with status 0" in dead.reason
     assert dead.error[:3] == ("django_pgbroker.WorkerLost", dead.reason, None)
 
 
@@ -222,15 +224,14 @@ def test_a_job_that_killed_its_workers_often_enough_waits_in_quarantine_while_at
     assert judge_loss(job, 12.5, 3).next_state is JobState.SCHEDULED
     parked = judge_loss(job, 12.5, 2)
     assert (parked.outcome, parked.next_state, parked.delay_seconds) == (Outcome.LOST, JobState.PARKED, 0)
-    assert parked.reason == "worker lost; quarantined after 2 deaths"
+    assert numbers_in(parked.reason) == [2]
     assert judge_loss(job._replace(attempt=3), 12.5, 2).next_state is JobState.DEAD
     assert judge_loss(job._replace(has_begun=False), 12.5, 2).next_state is JobState.PENDING
 
     own = claim(attempt=2)._replace(deaths=1)
     died = judge_child_death(own, "with status 0", 500, Constant(30), quarantine_after=2)
-    assert (died.next_state, died.reason) == (
-        JobState.PARKED, "its child process ended with status 0; quarantined after 2 deaths",
-    )  # fmt: skip
+    assert died.next_state is JobState.PARKED
+    assert mentions(died.reason, "with status 0", 2)
     assert judge_child_death(own, "with status 0", 500, Constant(30)).next_state is JobState.SCHEDULED
 
 
@@ -238,7 +239,7 @@ def test_a_job_that_killed_its_workers_often_enough_waits_in_quarantine_while_at
 def test_a_loss_before_the_job_began_sends_it_back_at_once_and_never_to_the_dead_letters(attempt):
     back = judge_loss(lapsed(attempt, has_begun=False), 12.5)
     assert back[:5] == (7, 70, Outcome.LOST, JobState.PENDING, 0)
-    assert back.reason == "worker lost before the job began"
+    assert back.reason not in (None, judge_loss(lapsed(attempt), 12.5).reason)
     assert back.error is None
 
 

@@ -38,6 +38,17 @@ class Ran(NamedTuple):
     status: int
     out: str
     error: str
+    #: The broker error behind a refusal, if there is one.
+    cause: Any = None
+
+    @property
+    def code(self) -> str | None:
+        return getattr(self.cause, "code", None)
+
+    @property
+    def is_empty_notice(self) -> bool:
+        """Whether the command printed a single line of text instead of a table."""
+        return self.status == 0 and re.fullmatch(r"\S+( \S+)+\n", self.out) is not None
 
     @property
     def rows(self) -> list[list[str]]:
@@ -55,7 +66,7 @@ def run(command: str, *arguments: str, terminal: bool = False) -> Ran:
     try:
         call_command(command, *arguments, stdout=out, stderr=error)
     except CommandError as refusal:
-        return Ran(refusal.returncode, out.getvalue(), error.getvalue() + str(refusal))
+        return Ran(refusal.returncode, out.getvalue(), error.getvalue() + str(refusal), refusal.__cause__)
     return Ran(0, out.getvalue(), error.getvalue())
 
 

@@ -10,6 +10,7 @@ from django.utils import timezone
 from django_pgbroker.management.audit_rows import AUDIT_HEAD
 from django_pgbroker.operations import pages
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from tests.domain.messages import mentions
 from tests.management.commands import HOSTILE, audit, has_control_characters, run
 
 pytestmark = pytest.mark.django_db
@@ -79,7 +80,7 @@ def test_a_time_that_is_none_is_refused_with_what_to_write(when):
     ran = run("pgbroker_audit", "--since", when)
 
     assert ran.status == 1
-    assert "span" in ran.error or "time zone" in ran.error
+    assert mentions(ran.error, "--since", when)
 
 
 def test_pages_lead_through_all_entries_once():
@@ -156,7 +157,7 @@ def test_a_terminal_shows_aligned_columns_that_no_stored_word_can_steer():
     assert "\t" not in ran.out
     assert not has_control_characters(ran.out)
     assert len(ran.out.splitlines()) == len(HOSTILE) + 1
-    assert run("pgbroker_audit", "--actor", "none", terminal=True).out == "No entry in the audit log.\n"
+    assert run("pgbroker_audit", "--actor", "none", terminal=True).is_empty_notice
 
 
 def test_an_unknown_alias_is_an_error_that_says_so():

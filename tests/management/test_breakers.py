@@ -5,6 +5,7 @@ from django.utils import timezone
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.models import AuditEntry, Breaker, JobType
+from tests.domain.messages import mentions, numbers_in
 from tests.factories import BreakerFactory, JobTypeFactory
 from tests.management.commands import HOSTILE, has_control_characters, make_user, run
 
@@ -32,21 +33,23 @@ def test_breakers_are_listed_with_state_figures_and_cause():
     assert row == [NAME, "closed", "2", "3", "", "", "", ""]
     breakers("open", NAME, "--reason", "maintenance")
     [row] = breakers("list").rows
-    assert (row[0], row[1], row[5], row[7]) == (NAME, "open", "never: held open by hand", "maintenance")
+    assert (row[0], row[1], row[7]) == (NAME, "open", "maintenance")
+    assert row[5]
+    assert not numbers_in(row[5]), "no probe is scheduled"
     [shown] = breakers("list", "--json").json["breakers"]
     assert (shown["state"], shown["is_tripped"], shown["job_types"]) == ("open", True, ["shop.charge"])
 
 
 def test_a_list_of_nothing_says_so():
     Breaker.objects.all().delete()
-    assert breakers("list", terminal=True).out == "No breaker is declared.\n"
-    assert types("list", "--quarantined", terminal=True).out == "No job type is in quarantine.\n"
+    assert breakers("list", terminal=True).is_empty_notice
+    assert types("list", "--quarantined", terminal=True).is_empty_notice
 
 
 def test_one_is_shown_with_rules_and_history():
     breakers("open", NAME, "--reason", "maintenance")
     out = breakers("show", NAME).out
-    assert "5 failures that are at least 50% of the calls within 1 min; open for 1 min; probes: 1" in out
+    assert any(mentions(line, 5, "50%", "1 min") for line in out.splitlines())
     assert "shop.charge" in out
     [change] = breakers("show", NAME, "--json").json["history"]
     assert (change["from_state"], change["to_state"], change["reason"]) == ("closed", "open", "maintenance")
@@ -107,8 +110,8 @@ def test_the_status_names_what_holds_jobs_back():
     breakers("open", NAME)
     types("quarantine", "shop.charge")
     out = run("pgbroker_status").out
-    assert f"Breakers that hold jobs back (pgbroker_breakers): {NAME}" in out
-    assert "Job types in quarantine (pgbroker_types): shop.charge" in out
+    assert any(mentions(line, "pgbroker_breakers", NAME) for line in out.splitlines())
+    assert any(mentions(line, "pgbroker_types", "shop.charge") for line in out.splitlines())
     shown = run("pgbroker_status", "--json").json
     assert (shown["tripped_breakers"], shown["quarantined_types"]) == ([NAME], ["shop.charge"])
 

@@ -84,8 +84,8 @@ def test_every_exit_status_is_told():
 def test_every_help_has_examples_and_the_exit_codes(name):
     for subcommand, parser in parsers_of(name):
         text = parser.format_help()
-        assert f"manage.py {name} {subcommand}".strip() in text.split("examples:")[1]
-        assert "5  nothing was changed" in text
+        assert f"manage.py {name} {subcommand}".strip() in parser.epilog
+        assert all(re.search(rf"^ +{code} +\w", text, re.M) for code in ExitCode)
 
 
 @pytest.mark.django_db

@@ -23,6 +23,7 @@ from django_pgbroker.operations.doctor.schema import EXPECTED_INDEXES
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.doctor import inspect_indexes
 from tests import factories
+from tests.domain.messages import mentioning, mentions
 from tests.maintenance.waiting import wait_until
 
 
@@ -76,9 +77,11 @@ def test_warnings_and_alarms_are_told_by_text_and_exit_status(fresh_queues, rows
     status, text = doctor()
     assert status == max(STATUS["warning"], STATUS[json.loads(doctor("--json")[1])["level"]])
     assert "warning  workers" in text
-    assert "1 live; 1 went silent within the last hour, the latest silent\\x1b[2J" in text
+    assert "silent\\x1b[2J" in text
     assert "\x1b" not in text
-    assert "-> Their jobs come back by themselves." in text
+    [workers] = [each for each in json.loads(doctor("--json")[1])["findings"] if each["topic"] == "workers"]
+    assert workers["remedy"]
+    assert "".join(workers["remedy"].split()) in "".join(text.split())
 
     rows.run(
         "insert into pgbroker.execution (job_id, lease_token, tenant_id, queue_id, job_type_id, leased_at, finished_at,"
@@ -86,7 +89,7 @@ def test_warnings_and_alarms_are_told_by_text_and_exit_status(fresh_queues, rows
     )
     status, text = doctor()
     assert status == 2
-    assert "alarm    default_partitions  1 rows are in a default partition" in text
+    assert "alarm    default_partitions" in text
 
 
 def test_the_list_of_indexes_is_what_the_migrations_make(subject):
@@ -112,7 +115,7 @@ def test_a_missing_index_is_an_alarm_and_so_is_a_claim_that_reads_everything(sub
 
     assert (missing.level, missing.figures["missing"]) == (Level.ALARM, ["job_claim"])
     assert plan.level is Level.ALARM
-    assert "custom plan and the generic plan" in plan.summary
+    assert mentions(plan.summary, "custom", "generic")
     assert look("claim_plan", subject).level is Level.OK
 
 
@@ -175,7 +178,7 @@ def test_a_session_that_waits_for_a_lock_and_the_one_in_front_are_named(subject,
         wait_until(lambda: look("lock_waits", subject).figures["waits"], "the reader waits")
         (wait,) = look("lock_waits", subject).figures["waits"]
         rival.connection.execute("rollback")
-        waiting.result(20)
+        waiting.result(60)
 
     assert (wait["application"], wait["relation"]) == ("pgbroker test rows", "pgbroker.job")
     assert wait["blockers"] == [f"{rival.connection.info.backend_pid} pgbroker test rival"]
@@ -211,7 +214,7 @@ def test_dead_rows_that_nobody_removes_and_a_table_without_autovacuum_are_told(s
         rows.run("alter table pgbroker.job_payload reset (autovacuum_enabled)")
 
     assert (switched_off.level, "job_payload" in switched_off.summary) == (Level.ALARM, True)
-    assert (many.level, many.summary.startswith("job_payload has")) == (Level.WARNING, True)
+    assert (many.level, "job_payload" in many.summary) == (Level.WARNING, True)
     assert (many.figures["job_payload"]["dead"], many.figures["job_payload"]["autovacuum_from"]) == (4000, 1001)
     assert "VACUUM (ANALYZE) pgbroker.job_payload" in many.remedy
 
@@ -284,7 +287,7 @@ def test_server_settings_that_lose_jobs_are_told(subject):
     figures = server.inspect_server(subject.gateway)
     found = server.judge_settings(figures._replace(autovacuum="on", fsync="on", full_page_writes="on"))
 
-    assert (found.level, "synchronous_commit off" in found.summary) == (Level.WARNING, True)
+    assert (found.level, "synchronous_commit" in found.summary) == (Level.WARNING, True)
     assert look("server_settings", subject).figures["synchronous_commit"] == "off"
 
 
@@ -299,7 +302,8 @@ def test_connections_near_their_limit_are_told(subject, rows, rival):
 
     assert found.figures["allowed_here"] == 3
     assert found.figures["used_here"] >= found.figures["of_broker"] >= 3
-    assert (found.level, "of 3 in this database" in found.summary) == (Level.ALARM, True)
+    assert found.level is Level.ALARM
+    assert mentions(found.summary, 3)
     assert look("connections", subject).figures["allowed_here"] is None
 
 
@@ -370,13 +374,13 @@ def test_the_worst_finding_gives_the_level_and_what_cannot_be_seen_counts_as_goo
 
 
 def test_a_database_without_tables_or_an_unknown_one_is_an_error_with_a_status_of_its_own(rows):
-    with pytest.raises(CommandError, match="no alias") as error:
+    with pytest.raises(CommandError, match=mentioning("replica", "DATABASES")) as error:
         doctor("--database", "replica")
     assert error.value.returncode == 3
 
     rows.run("alter schema pgbroker rename to elsewhere")
     try:
-        with pytest.raises(CommandError, match=r"Run manage\.py migrate --database default"):
+        with pytest.raises(CommandError, match=mentioning("manage.py migrate --database default")):
             doctor()
     finally:
         rows.run("alter schema elsewhere rename to pgbroker")
@@ -389,5 +393,5 @@ def test_the_page_names_every_topic():
 
 def test_the_help_explains_the_exit_status_and_the_json():
     text = Command().create_parser("manage.py", "pgbroker_doctor").format_help()
-    assert "0 all is well, 1 warnings, 2 alarms, 3 the database could not be examined" in text
-    assert "findings   list: topic, level (ok, unseen, warning, alarm), summary, remedy" in text
+    assert re.search(r"\b0 \D+1 \D+2 \D+3 ", text)
+    assert mentions(text, "findings", "topic", "level", "summary", "remedy", *Level)

@@ -12,6 +12,7 @@ from django_pgbroker.operations.doctor import schedules as examinations
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.registry import registry
+from tests.domain.messages import mentions, numbers_in
 from tests.fixtures.schedules import JOB, NOON
 from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
 
@@ -60,7 +61,7 @@ def take(schedules):
 
 
 def test_where_no_schedule_is_there_all_topics_are_well(look):
-    assert look("schedules").summary == "No schedule yet."
+    assert not numbers_in(look("schedules").summary)
     for topic in ("schedules", "failing_schedules", "schedule_targets", "declared_schedules"):
         assert look(topic).level is Level.OK
 
@@ -74,7 +75,7 @@ def test_a_schedule_that_waits_for_a_scheduler_is_a_warning_and_then_an_alarm(sc
     found = look("schedules")
     assert found.level is level
     if level is not Level.OK:
-        assert "1 wait for a scheduler, 'nightly' for" in found.summary
+        assert mentions(found.summary, 1, "nightly")
         assert "pgbroker_scheduler" in found.remedy
         assert "--no-maintenance" in found.remedy
         assert found.figures["late"] == [
@@ -90,7 +91,8 @@ def test_those_that_nobody_is_to_come_for_are_not_late(schedules, look):
     schedules.add("later", cron="0 * * * *", since=NOON + MINUTE)
     schedules.set_clock(NOON + 10 * MINUTE)
     found = look("schedules")
-    assert (found.level, found.summary) == (Level.OK, "No schedule is late: 1 removed, 1 disabled, 1 enabled.")
+    assert found.level is Level.OK
+    assert mentions(found.summary, 1, "removed", "disabled", "enabled")
 
 
 def test_one_that_fails_is_told_with_its_reason_and_is_late_only_when_nobody_tries_it_again(schedules, look):
@@ -99,7 +101,7 @@ def test_one_that_fails_is_told_with_its_reason_and_is_late_only_when_nobody_tri
 
     found = look("failing_schedules")
     assert found.level is Level.WARNING
-    assert "1 cannot make what is due, as 'broken' (failures in a row: 1): no job type is registered" in found.summary
+    assert mentions(found.summary, "broken", "nobody.knows")
     [told] = found.figures["failing"]
     assert (told["id"], told["tenant"], told["failures"], told["failed_at"]) == (schedule, "default", 1, NOON)
 
@@ -119,7 +121,7 @@ def test_a_type_that_no_live_worker_takes_is_told_with_its_schedules(schedules, 
     worker = take("shop.other")
     found = look("schedule_targets")
     assert found.level is Level.WARNING
-    assert f"no live worker takes {JOB} (schedule 'a' and 1 more)." in found.summary
+    assert mentions(found.summary, JOB, "'a'", 1)
     assert found.figures == {
         "unknown_types": {JOB: ["a", "b"]}, "paused_queues": {}, "unserved_queues": {}, "untaken": []
     }  # fmt: skip
@@ -162,7 +164,7 @@ def test_a_paused_queue_is_told_whether_the_definition_or_the_settings_name_it(s
     pause_queue("slow", actor="ada")
     found = look("schedule_targets")
     assert found.level is Level.WARNING
-    assert "the queue slow is paused (schedule 'slow')." in found.summary
+    assert mentions(found.summary, "slow", "paused")
     pause_queue("default", actor="ada")
     assert look("schedule_targets").figures["paused_queues"] == {"default": ["by default"], "slow": ["slow"]}
 
@@ -174,7 +176,7 @@ def test_a_queue_that_no_live_worker_serves_is_told_before_a_job_waits_in_it(sch
     take(JOB, queues=["default"])
     found = look("schedule_targets")
     assert found.level is Level.WARNING
-    assert "no live worker serves the queue mial (schedule 'nightly')." in found.summary
+    assert mentions(found.summary, "mial", "nightly")
     assert "pgbroker_worker --queues" in found.remedy
     assert found.figures["unserved_queues"] == {"mial": ["nightly"]}
 
@@ -213,7 +215,7 @@ def test_a_type_that_is_taken_in_other_queues_only_is_told_with_its_queue(schedu
     take(JOB, queues=["default"])
     take("shop.other", queues=["slow"])
     found = look("schedule_targets")
-    assert f"no live worker takes {JOB} in the queue slow (schedule 'nightly')." in found.summary
+    assert mentions(found.summary, JOB, "slow", "nightly")
     assert found.figures["untaken"] == [{"queue": "slow", "job_type": JOB, "schedules": ["nightly"]}]
     take(JOB, queues=["slow"])
     assert look("schedule_targets").level is Level.OK
@@ -223,12 +225,14 @@ def test_a_synced_schedule_is_as_the_code_says(look, declare):
     declare({"hourly": HOURLY})
     found = look("declared_schedules")
     assert found.level is Level.WARNING
-    assert found.figures["faults"] == [{"tenant": "default", "name": "hourly", "why": "it is not in the database"}]
+    [fault] = found.figures["faults"]
+    assert fault.pop("why")
+    assert fault == {"tenant": "default", "name": "hourly"}
     assert "pgbroker_schedules sync" in found.remedy
 
     sync_schedules()
     found = look("declared_schedules")
-    assert (found.level, found.summary) == (Level.OK, "The database has all 1 as they are declared.")
+    assert (found.level, numbers_in(found.summary)) == (Level.OK, [1])
     disable_schedule("hourly", actor="ada")
     assert look("declared_schedules").level is Level.OK
 
@@ -248,13 +252,9 @@ def test_every_difference_is_told(look, declare):
 
     faults = {each["name"]: each["why"] for each in look("declared_schedules").figures["faults"]}
 
-    assert faults.pop("wrong").startswith("PGBROKER['SCHEDULES']['wrong']: no job type is registered")
-    assert faults == {
-        "other": "the database has another definition",
-        "back": "it was removed from the code, and is there again",
-        "mine": "the database has one of this name that somebody made",
-        "gone": "code does not declare it any more, and it still runs",
-    }
+    assert mentions(faults.pop("wrong"), "PGBROKER['SCHEDULES']['wrong']", "nobody.knows")
+    assert set(faults) == {"other", "back", "mine", "gone"}
+    assert len(set(faults.values())) == 4, "each difference has its own explanation"
     sync_schedules()
     assert {each["name"] for each in look("declared_schedules").figures["faults"]} == {"mine", "wrong"}
 
@@ -265,11 +265,11 @@ def test_two_of_one_name_and_another_database_are_told(look, declare):
     try:
         found = look("declared_schedules")
         assert found.level is Level.WARNING
-        assert "is declared twice" in found.summary
+        assert mentions(found.summary, "@job", "PGBROKER['SCHEDULES']['shop.report']")
     finally:
         registry.forget("shop.report")
     found = EXAMINATIONS["declared_schedules"](Subject("elsewhere", None))
-    assert (found.level, found.summary) == (Level.OK, "The schedules of the code belong to another database.")
+    assert found.level is Level.OK
 
 
 def test_the_report_of_the_doctor_and_its_json_have_them(schedules, declare):

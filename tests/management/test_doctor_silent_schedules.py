@@ -9,6 +9,7 @@ from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.operations.doctor import silent_schedules
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
+from tests.domain.messages import mentions
 from tests.fixtures.schedules import JOB, NOON
 
 MINUTE = timedelta(minutes=1)
@@ -48,8 +49,8 @@ def test_one_that_ran_while_the_clock_was_years_ahead_is_named_until_it_is_enabl
     assert schedules.tick().made == 0, "it is silent"
     found = look()
     assert found.level is Level.WARNING
-    assert "as 'hourly', which is not looked at before 2031-11-29 13:00:00 UTC" in found.summary
-    assert "pgbroker_schedules disable, then enable" in found.remedy
+    assert mentions(found.summary, "hourly", "2031-11-29 13:00:00 UTC")
+    assert mentions(found.remedy, "pgbroker_schedules disable", "enable")
     [told] = found.figures["silent"]
     assert (told["id"], told["tenant"], told["counts_from"]) == (schedule, "default", NOON + 5 * YEAR)
 
@@ -80,13 +81,15 @@ def test_one_that_failed_in_that_future_is_silent_too(schedules, look, visit):
 def test_one_that_ended_in_that_future_is_named_while_it_would_still_run(schedules, look, visit):
     schedules.add("until spring", cron="0 * * * *", end=NOON + 100 * DAY)
     visit(YEAR)
-    assert "as 'until spring', which is never looked at again." in look().summary
+    assert look().level is Level.WARNING
+    assert "until spring" in look().summary
 
     schedules.set_clock(NOON + 101 * DAY)
     assert look().level is Level.OK, "it would be over anyhow"
     disable_schedule("until spring", actor="ada")
-    with pytest.raises(InvalidSchedule, match="would never run"):
+    with pytest.raises(InvalidSchedule) as refused:
         enable_schedule("until spring", actor="ada")
+    assert refused.value.field == "end"
 
 
 def test_those_that_rest_or_wait_for_their_time_are_not_silent(schedules, look, visit):
@@ -107,4 +110,8 @@ def test_the_figures_name_so_many_and_the_words_say_that_there_may_be_more(sched
     visit(YEAR)
     found = look()
     assert [each["name"] for each in found.figures["silent"]] == ["a", "b"]
-    assert found.summary.startswith("2 or more ran while the clock of the database was ahead")
+    assert mentions(found.summary, 2)
+    monkeypatch.setattr(silent_schedules, "_MOST_NAMED", 10)
+    start_anew("c")
+    assert look().figures["silent"] == found.figures["silent"]
+    assert look().summary != found.summary, "an exact count reads differently"

@@ -7,6 +7,7 @@ from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
+from tests.domain.messages import mentions
 from tests.fixtures.statistics import forget_statistics
 
 pytestmark = pytest.mark.usefixtures("without_autovacuum")
@@ -36,7 +37,7 @@ def test_a_type_that_is_taken_in_another_queue_only_is_named_with_its_queue(rows
     rows.job(rows.queue("mail"), job_type_id=charge)
     found = look()
     assert found.level is Level.WARNING
-    assert "No live worker takes shop.charge in the queue mail, where 1 such jobs wait." in found.summary
+    assert mentions(found.summary, "shop.charge", "mail", 1)
     assert found.figures == {"untaken": [{"queue": "mail", "job_type": "shop.charge", "waiting": 1}]}
 
 

@@ -9,6 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.management.error_rows import ERROR_HEAD
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
 from tests import factories
+from tests.domain.messages import mentions, numbers_in
 from tests.management.commands import HOSTILE, has_control_characters, jobs, make_user, run
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -74,11 +75,12 @@ def test_everything_about_one_with_what_to_do_next():
     ran = errors("show", HEX, terminal=True)
 
     for words in (
-        HEX, "shop.payments.CardRefused", "in charge", "see the runbook", "by system", "being fixed", str(dead.pk),
-        "audit, newest first", f"manage.py pgbroker_errors redrive {HEX} --dry-run",
+        HEX, "shop.payments.CardRefused", "in charge", "see the runbook", "system", "being fixed", str(dead.pk),
+        f"manage.py pgbroker_errors redrive {HEX} --dry-run",
         f"manage.py pgbroker_errors unmute {HEX}",
     ):  # fmt: skip
         assert words in ran.out
+    assert "\terror.mute\t" in errors("show", HEX).out
     shown = errors("show", HEX.upper(), "--json").json
     assert (shown["fingerprint"], shown["dead"], shown["members"][0]["seen"]) == (HEX, 1, 3)
     assert [job["id"] for job in shown["dead_letters"]] == [dead.pk]
@@ -106,21 +108,22 @@ def test_an_error_that_is_not_there_changes_nothing():
     for words in (["show", HEX], ["mute", HEX], ["note", HEX, "x"]):
         ran = errors(*words)
         assert ran.status == 5
-        assert f"no error {HEX}" in ran.error
+        assert ran.code == "error_group_not_found"
+        assert HEX in ran.error
 
 
 @pytest.mark.parametrize("word", ["42", "xyz", "0" * 16, "f" * 16, ""])
 def test_what_is_no_fingerprint_is_wrong_usage(word):
     ran = errors("show", word)
     assert ran.status == 1
-    assert "16 hexadecimal digits" in ran.error
+    assert mentions(ran.error, repr(word), 16)
 
 
 def test_mute_and_unmute_and_what_they_say_the_second_time():
     make()
-    assert errors("mute", HEX, "--reason", "known", terminal=True).out == f"1 error muted: {HEX}.\n"
+    assert mentions(errors("mute", HEX, "--reason", "known", terminal=True).out, 1, HEX)
     again = errors("mute", HEX, "--reason", "known")
-    assert (again.status, "is muted for this reason already" in again.error) == (5, True)
+    assert (again.status, again.code, HEX in again.error) == (5, "verb_refused", True)
     assert errors("unmute", HEX, "--json").json["changed"] == 1
     assert errors("unmute", HEX).status == 5
     assert [entry.action for entry in AuditEntry.objects.order_by("pk")] == ["error.mute", "error.unmute"]
@@ -146,7 +149,7 @@ def test_its_dead_letters_are_redriven_and_no_others():
     mine, other = [make_dead().pk for _ in range(2)], make_dead(fingerprint=43)
 
     tried = errors("redrive", HEX, "--dry-run", terminal=True)
-    assert tried.out == f"2 jobs would be redriven: {mine[0]}, {mine[1]}.\n"
+    assert numbers_in(tried.out) == [2, *mine]
     ran = errors("redrive", HEX, "--keep-attempts", "--reason", "fixed", "--yes", "--json")
 
     assert ran.json["ids"] == mine

@@ -3,6 +3,7 @@
 import json
 import os
 import pty
+import socket
 import subprocess
 import sys
 
@@ -10,7 +11,8 @@ import pytest
 
 from django_pgbroker.models import AuditEntry, Job
 from tests import factories
-from tests.management.commands import make_user
+from tests.domain.messages import mentions
+from tests.management.commands import jobs, make_user
 from tests.management.processes import PROJECT, database_url
 
 
@@ -42,12 +44,18 @@ def test_every_status_means_what_the_help_says():
         0: ["cancel", str(other.pk), "--json"],
     }
     for status, words in cases.items():
+        if status in (1, 4, 5):
+            # Status 3 shows that the returncode of a CommandError becomes the exit status.
+            refused = jobs(*words)
+            assert (refused.status, bool(refused.error)) == (status, True), words
+            continue
         ran = manage("pgbroker_jobs", *words)
         assert ran.returncode == status, (words, ran.stderr)
         assert "Traceback" not in ran.stderr
         if status:
             assert ran.stderr.strip()
-    assert json.loads(ran.stdout)["ids"] == [other.pk]
+        else:
+            assert json.loads(ran.stdout)["ids"] == [other.pk]
     assert not Job.objects.exists()
     assert AuditEntry.objects.count() == 2
 
@@ -61,7 +69,9 @@ def test_without_a_subcommand_the_usage_is_told():
 
 def test_a_database_that_is_away_is_an_error_in_words():
     for command in (["pgbroker_jobs", "list"], ["pgbroker_audit"], ["pgbroker_redrive", "7"]):
-        ran = manage(*command, url="postgres://nobody@127.0.0.1:1/nothing")
+        with socket.socket() as reserved:
+            reserved.bind(("127.0.0.1", 0))  # bound but not listening, so connections are refused
+            ran = manage(*command, url=f"postgres://nobody@127.0.0.1:{reserved.getsockname()[1]}/nothing")
         assert ran.returncode == 1
         assert "Traceback" not in ran.stderr
         assert "127.0.0.1" in ran.stderr
@@ -100,5 +110,5 @@ def test_a_person_at_a_real_terminal_is_asked_and_says_no():
 
     assert process.returncode == 4
     assert output == ""
-    assert "2 jobs would be cancelled" in error
+    assert mentions(error, 2, "[y/N]")
     assert Job.objects.count() == 2

@@ -10,6 +10,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup
 from tests import factories
+from tests.domain.messages import mentions, numbers_in
 from tests.management.commands import HOSTILE, Typed, has_control_characters, make, make_user, run
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -56,12 +57,14 @@ def test_groups_are_listed_with_how_far_they_are():
 
     first, second = groups("list").rows
 
-    assert first[1:6] == ["hourly", "default", "open", "100%", "0 of 1 completed, 1 dead, needs all"]
+    assert first[1:5] == ["hourly", "default", "open", "100%"]
+    assert numbers_in(first[5]) == [0, 1, 1]
     assert first[7:] == ["overdue", "job 7"]
-    assert second[1:6] == ["daily", "default", "open", "33%", "1 of 3 completed, needs all"]
+    assert second[1:5] == ["daily", "default", "open", "33%"]
+    assert numbers_in(second[5]) == [1, 3]
     assert [row[1] for row in groups("list", "--overdue").rows] == ["hourly"]
     assert [row[1] for row in groups("list", "--no-unsealed").rows] == ["daily"]
-    assert groups("list", "--state", "failed", terminal=True).out == "No run group matches.\n"
+    assert groups("list", "--state", "failed", terminal=True).is_empty_notice
     assert [each["is_overdue"] for each in groups("list", "--json").json["groups"]] == [True, False]
 
 
@@ -80,7 +83,7 @@ def test_one_is_shown_with_members_edges_and_what_to_do_next(diamond):
 
     out = groups("show", "daily").out
 
-    assert "1 of 3 completed, 1 dead, needs all" in out
+    assert any(mentions(line, 1, 3, "completed", "dead", "all") for line in out.splitlines())
     assert "1 pending, 3 blocked" in out
     assert "ValueError: no such order" in out
     assert f"manage.py pgbroker_groups redrive '#{diamond.pk}'" in out
@@ -183,12 +186,12 @@ def test_a_graph_that_is_too_large_says_what_is_left_out(group):
     lines = groups("graph", "daily").out.splitlines()
 
     assert len(lines) == 200
-    assert lines[-1] == "… and at least 51 more"
-    assert groups("graph", "daily", "--ascii").out.splitlines()[-1] == "... and at least 51 more"
+    assert mentions(lines[-1], "…", 51)
+    assert mentions(groups("graph", "daily", "--ascii").out.splitlines()[-1], "...", 51)
 
 
 def test_a_cancel_and_a_redrive_tell_how_many_and_are_audited(diamond):
-    assert "4 jobs would be cancelled" in groups("cancel", "daily", "--dry-run", terminal=True).out
+    assert numbers_in(groups("cancel", "daily", "--dry-run", terminal=True).out)[0] == 4
     assert not AuditEntry.objects.exists()
     assert groups("cancel", "daily", "--reason", "wrong data").status == 4, "nobody can be asked"
 
@@ -212,7 +215,7 @@ def test_a_cancel_and_a_redrive_tell_how_many_and_are_audited(diamond):
 def test_a_person_confirms_the_number(diamond, monkeypatch):
     monkeypatch.setattr("sys.stdin", Typed("n"))
     ran = groups("cancel", "daily")
-    assert (ran.status, "4 jobs would be cancelled" in ran.error) == (4, True)
+    assert (ran.status, numbers_in(ran.error)[0]) == (4, 4)
     monkeypatch.setattr("sys.stdin", Typed("y"))
     assert groups("cancel", "daily").status == 0
 
@@ -222,14 +225,14 @@ def test_a_group_without_open_members_is_only_sealed(group):
 
     ran = groups("cancel", "daily", "--yes", terminal=True)
 
-    assert (ran.status, ran.out) == (0, "1 run group cancelled: daily.\n")
+    assert (ran.status, mentions(ran.out, 1, "daily")) == (0, True)
     group.refresh_from_db()
     assert group.sealed_at is not None
 
 
 def test_sealing_is_told_once():
     RunGroup.objects.update(sealed_at=None)
-    assert groups("seal", "daily", terminal=True).out == "1 run group sealed: daily.\n"
+    assert mentions(groups("seal", "daily", terminal=True).out, 1, "daily")
     assert groups("seal", "daily").status == 5
 
 

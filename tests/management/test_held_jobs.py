@@ -9,6 +9,7 @@ from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.worker.group_endings import GroupEndings
+from tests.domain.messages import mentions
 from tests.management.commands import follow
 from tests.store.workflow_scene import Workflow
 
@@ -54,7 +55,7 @@ def test_jobs_that_are_held_together_are_one_warning_once(flow, tick):
     [line] = tick(Settler())
 
     assert (line.levelname, line.event, line.fields) == ("WARNING", "job.held", {"job": held[0], "jobs": 20})
-    assert "(shop.send_receipt) is dead" in line.getMessage()
+    assert mentions(line.getMessage(), "shop.send_receipt", "dead")
     assert not tick(Settler())
 
 
@@ -72,8 +73,8 @@ def test_what_is_cancelled_or_released_is_not_called_held(flow, tick, look):
 def test_a_missed_deadline_that_holds_is_told(flow, tick, look):
     flow.edge(flow.job(), signal="paid", deadline_in=-1, on_failure=OnFailure.HOLD)
     [line] = tick(Settler())
-    assert "no signal 'paid' by its deadline" in line.getMessage()
-    assert "no signal 'paid' by its deadline" in look().summary
+    assert mentions(line.getMessage(), "paid", "deadline")
+    assert mentions(look().summary, "paid", "deadline")
 
 
 def test_a_failed_group_that_holds_is_told(flow, tick):
@@ -107,7 +108,8 @@ def test_the_doctor_warns_until_its_remedy_is_followed(flow, tick, look):
 def test_the_doctor_counts_up_to_a_bound_and_leaps_over_held_jobs_that_have_ended(flow, tick, look):
     held = hold(flow, 10)
     tick(Settler())
-    assert "3 or more" in look(most=3).summary
+    figures = look(most=3).figures
+    assert (figures["held"], figures["has_more"]) == (3, True)
     for job in held[:-1]:
         flow.end(job, JobState.CANCELLED)
     assert look(most=3).figures == {"held": 1, "jobs": held[-1:], "has_more": False}

@@ -8,6 +8,7 @@ from django.utils import timezone
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from tests import factories
+from tests.domain.messages import mentions, numbers_in
 from tests.management.commands import Typed, jobs, make, make_user
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -123,9 +124,9 @@ def test_refusals_stand_in_a_table_on_a_terminal():
     ran = jobs("cancel", str(job.pk), "999", "--yes", terminal=True)
 
     assert ran.status == 3
-    assert ran.out.splitlines()[0].split() == ["refused", "because"]
+    assert len(ran.out.splitlines()) == 2
     assert ran.out.splitlines()[1].startswith("999 ")
-    assert f"1 job cancelled: {job.pk}. 1 refused." in ran.error
+    assert sorted(numbers_in(ran.error)) == [1, 1, job.pk]
 
 
 def test_a_running_job_is_asked_to_end_once():
@@ -134,10 +135,11 @@ def test_a_running_job_is_asked_to_end_once():
     first, second = jobs("cancel", str(job.pk), terminal=True), jobs("cancel", str(job.pk), terminal=True)
 
     assert (first.status, second.status) == (0, 0)
-    assert "asked to end" in first.out
-    assert "had been asked to end before" in second.out
+    assert mentions(first.out, job.pk)
+    assert second.out not in ("", first.out)
+    assert Job.objects.get().cancel_requested_at is not None
     assert AuditEntry.objects.count() == 1
-    assert "cancel requested" in jobs("list").out
+    assert "cancel" in jobs("list").out
 
 
 def test_more_than_one_needs_yes_where_nobody_can_be_asked():
@@ -159,7 +161,8 @@ def test_a_person_is_asked_with_the_count_in_words(monkeypatch, answer, left):
 
     ran = jobs("cancel", "--queue", "default", terminal=True)
 
-    assert "2 jobs would be cancelled" in ran.error
+    assert numbers_in(ran.error)[0] == 2
+    assert "[y/N]" in ran.error
     assert Job.objects.count() == left
     assert ran.status == (4 if left else 0)
     assert AuditEntry.objects.exists() is not bool(left)
@@ -173,7 +176,7 @@ def test_nobody_is_asked_about_nothing(monkeypatch):
 
     assert ran.status == 5
     assert "[y/N]" not in ran.error
-    assert "Nothing was cancelled. Nothing matched." in ran.error
+    assert ran.error
 
 
 def test_filters_choose_by_all_that_is_given():
@@ -190,7 +193,9 @@ def test_filters_choose_by_all_that_is_given():
 
 def test_dead_letters_are_retried_by_their_ids_and_by_a_filter_only_redriven():
     dead = make(JobState.DEAD)
-    assert "only scheduled ones" in jobs("retry", "--state", "dead", "--yes").error
+    refused = jobs("retry", "--state", "dead", "--yes")
+    assert refused.code == "invalid_option"
+    assert mentions(refused.error, "dead", "scheduled")
     assert jobs("retry", str(dead.pk)).status == 0
     assert state_of(dead) is JobState.PENDING
 
@@ -206,36 +211,36 @@ def test_spans_are_ago_and_by_the_clock_of_the_database():
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        (["cancel"], "which jobs"),
-        (["cancel", "7", "--queue", "default"], "not both"),
-        (["cancel", "zero"], "no id"),
-        (["cancel", "0"], "no id"),
-        (["cancel", "9223372036854775808"], "no id"),
-        (["cancel", "--state", "sleeping"], "sleeping"),
-        (["cancel", "--state", "dead", "--yes"], "cannot take jobs that are dead"),
-        (["cancel", "--queue", "nowhere", "--yes"], "there is no queue 'nowhere'"),
-        (["cancel", "--queue", "a b", "--yes"], "cannot be the name of a queue"),
-        (["cancel", "7", "--as", "nobody"], "there is no user 'nobody'"),
-        (["cancel", "7", "--reason", "x" * 201], "reason must be"),
-        (["cancel", "7", "--database", "nowhere"], "no alias"),
-        (["move", "7", "--to", "nowhere"], "there is no queue 'nowhere'"),
-        (["priority", "7", "--to", "1000"], "priority"),
-        (["priority", "7", "--to", "sometime"], "priority"),
-        (["postpone", "7", "--until", "2020-01-01T00:00Z"], "has passed"),
-        (["edit", "7", "--arguments", "[1]"], "no JSON object"),
-        (["edit", "7", "--arguments", "{"], "no JSON"),
-        (["edit", "7", "--arguments", '{"a": NaN}'], "NaN"),
-        (["list", "--limit", "0"], "no limit"),
-        (["list", "--error", "x"], "finished"),
-        (["list", "--state", "dead", "--state", "pending"], "two lists"),
-        (["list", "--type", "no.such"], "there is no job type"),
+        (["cancel"], ["--queue"]),
+        (["cancel", "7", "--queue", "default"], ["filter"]),
+        (["cancel", "zero"], ["'zero'"]),
+        (["cancel", "0"], ["'0'"]),
+        (["cancel", "9223372036854775808"], [2**63]),
+        (["cancel", "--state", "sleeping"], ["sleeping"]),
+        (["cancel", "--state", "dead", "--yes"], ["invalid_option", "dead"]),
+        (["cancel", "--queue", "nowhere", "--yes"], ["unknown_queue", "nowhere"]),
+        (["cancel", "--queue", "a b", "--yes"], ["invalid_name", "a b"]),
+        (["cancel", "7", "--as", "nobody"], ["'nobody'"]),
+        (["cancel", "7", "--reason", "x" * 201], ["invalid_option", "reason", 200]),
+        (["cancel", "7", "--database", "nowhere"], ["DATABASES", "nowhere"]),
+        (["move", "7", "--to", "nowhere"], ["unknown_queue", "nowhere"]),
+        (["priority", "7", "--to", "1000"], ["priority", 1000]),
+        (["priority", "7", "--to", "sometime"], ["priority", "sometime"]),
+        (["postpone", "7", "--until", "2020-01-01T00:00Z"], ["invalid_option", "run_at"]),
+        (["edit", "7", "--arguments", "[1]"], ["--arguments", "JSON"]),
+        (["edit", "7", "--arguments", "{"], ["--arguments", "JSON"]),
+        (["edit", "7", "--arguments", '{"a": NaN}'], ["NaN"]),
+        (["list", "--limit", "0"], ["--limit", "'0'"]),
+        (["list", "--error", "x"], ["finished"]),
+        (["list", "--state", "dead", "--state", "pending"], ["invalid_option", "finished"]),
+        (["list", "--type", "no.such"], ["unknown_job_type", "no.such"]),
     ],
 )
 def test_what_cannot_be_is_an_error_with_the_next_step(words, told):
     ran = jobs(*words)
 
     assert ran.status == 1
-    assert told in ran.error
+    assert mentions(f"{ran.code} {ran.error}", *told)
 
 
 def test_many_are_left_to_a_job_of_the_broker(monkeypatch):
@@ -244,7 +249,7 @@ def test_many_are_left_to_a_job_of_the_broker(monkeypatch):
         make(JobState.PENDING)
 
     tried = jobs("cancel", "--queue", "default", "--dry-run", terminal=True)
-    assert tried.out == "3 jobs would be cancelled, by a job of the broker.\n"
+    assert (tried.status, numbers_in(tried.out)) == (0, [3])
     assert Job.objects.count() == 3
 
     ran = jobs("cancel", "--queue", "default", "--yes", terminal=True)

@@ -4,6 +4,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
+from tests.domain.messages import mentions
 from tests.management.commands import follow, jobs
 from tests.store.workflow_scene import Workflow
 
@@ -29,7 +30,7 @@ def test_the_end_of_a_chain_names_the_culprit_whose_retry_brings_all_back(flow, 
 
     follow(out)
 
-    assert f"job {middle} (shop.send_receipt) is cancelled because of job {first}" in out
+    assert any(mentions(line, middle, "shop.send_receipt", "cancelled", first) for line in out.splitlines())
     assert flow.states(first, middle, last) == [JobState.PENDING, JobState.BLOCKED, JobState.BLOCKED]
     assert flow.edges(last) == [(False, False, None)]
 

@@ -46,7 +46,7 @@ def test_the_log_warns_of_a_job_that_killed_its_child_processes(caplog):
     tell_verdict(JobType("tests.deadly", lambda: 1), claim(), verdict)
     [line] = caplog.records
     assert (line.levelname, line.event) == ("WARNING", "job.quarantined")
-    assert "ended with status 9" in line.getMessage()
+    assert "with status 9" in line.getMessage()
 
 
 def test_the_doctor_warns_of_a_job_until_its_remedy_is_followed(deadly, rows, look):
@@ -88,6 +88,6 @@ def test_show_names_the_breaker_that_holds_the_job_and_no_other(look):
 
     out = jobs("show", str(job.pk)).out
 
-    assert [name for name in ("calm", "bank", "mail") if f"breaker resource:{name}" in out] == ["bank"]
+    assert [name for name in ("calm", "bank", "mail") if f"resource:{name}" in out] == ["bank"]
     follow(out)
     assert look().level is Level.OK

@@ -9,6 +9,7 @@ from django_pgbroker.domain.roles import Role
 from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import AuditEntry, Job
 from tests import factories
+from tests.domain.messages import mentions, numbers_in
 from tests.management.commands import jobs, make_user, run
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/permissions.md").read_text(encoding="utf-8")
@@ -42,11 +43,9 @@ def test_the_hook_of_the_page_refuses_the_jobs_of_others_and_the_rest_is_done(br
     ran = jobs("cancel", str(mail.pk), str(other.pk), "--as", "ada", "--yes")
 
     assert ran.status == 3
-    assert ran.rows == [
-        [str(other.pk), "changed", ""],
-        [str(mail.pk), "refused", "not permitted in queue 'mail' of tenant 'default'"],
-    ]
-    assert f"1 job cancelled: {other.pk}. 1 refused." in ran.error
+    assert [row[:2] for row in ran.rows] == [[str(other.pk), "changed"], [str(mail.pk), "refused"]]
+    assert mentions(ran.rows[1][2], "mail", "default")
+    assert sorted(numbers_in(ran.error)) == [1, 1, other.pk]
     assert [entry.target["jobs"] for entry in AuditEntry.objects.all()] == [[other.pk]]
     alone = jobs("cancel", str(mail.pk), "--as", "ada")
     assert (alone.status, alone.rows[0][1]) == (4, "refused")

@@ -6,6 +6,7 @@ import signal
 import pytest
 from django.core.management import CommandError, call_command
 
+from tests.domain.messages import mentioning, mentions
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import ManageProcess, database_of_this_run
 
@@ -25,12 +26,12 @@ def start(broker_database):
 
 @pytest.mark.parametrize("number", [0, 65, -1])
 def test_an_impossible_number_is_refused(broker_database, number):
-    with pytest.raises(CommandError, match=f"--processes must be from 1 to 64, not {number}"):
+    with pytest.raises(CommandError, match=mentioning("--processes", 64, number)):
         call_command("pgbroker_worker", f"--processes={number}")
 
 
 def test_python_code_that_calls_the_command_is_told_to_start_a_process(broker_database):
-    with pytest.raises(CommandError, match=r"run manage.py pgbroker_worker --processes N, not call_command\(\)"):
+    with pytest.raises(CommandError, match=mentioning("manage.py pgbroker_worker --processes", "call_command")):
         call_command("pgbroker_worker", "--processes=2")
 
 
@@ -39,7 +40,7 @@ def test_a_process_that_cannot_start_is_tried_again_with_a_growing_wait(start):
     waits = []
 
     def has_tried_three_times():
-        waits[:] = map(float, re.findall(r"status 1; another one is started in ([\d.]+) s", supervisor.output))
+        waits[:] = map(float, re.findall(r"supervisor\.worker_restarted.*?(\d+\.\d) ?s\b", supervisor.output))
         return len(waits) >= 3
 
     wait_until(has_tried_three_times, "three tries", seconds=60)
@@ -57,8 +58,8 @@ def test_it_says_what_it_starts(start):
     assert supervisor.wait(60) == 0
     first = supervisor.lines[0]
     # each process: turns, heartbeat, announcer, LISTEN and three slots; and the duties of the first two
-    assert ": 2 processes, each 3 slots on a, then b. At most 16 connections; the server allows " in first
-    assert sum("slots on" in line for line in supervisor.lines) == 1
+    assert mentions(first, 2, 3, "a", "b", 16)
+    assert sum(mentions(line, 3, "a", "b", "connections") for line in supervisor.lines) == 1
 
 
 def test_where_setproctitle_is_installed_the_title_of_each_process_says_what_it_does(start, tmp_path):

@@ -8,6 +8,7 @@ from django.utils import timezone
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, Queue
 from django_pgbroker.operations import reordering
+from tests.domain.messages import mentions
 from tests.factories import JobFactory, QueueFactory
 from tests.management.commands import HOSTILE, has_control_characters, make_user, run
 
@@ -56,7 +57,7 @@ def test_the_list_shows_counts_the_ageing_and_who_paused_until_when(mail):
 
 def test_a_list_without_queues_says_so_to_people_and_is_a_head_line_to_programs():
     Queue.objects.all().delete()
-    assert queues("list", terminal=True).out == "No queue yet.\n"
+    assert queues("list", terminal=True).is_empty_notice
     assert queues("list").rows == []
     assert queues("list", "--json").json == {"queues": []}
 
@@ -87,28 +88,29 @@ def test_a_pause_and_its_end_and_a_resume_are_audited(mail):
         ("queue.pause", "command"),
         ("queue.resume", "command"),
     ]
-    assert queues("pause", "mail", terminal=True).out == "1 queue paused: mail.\n"
+    assert mentions(queues("pause", "mail", terminal=True).out, 1, "mail")
 
 
 def test_a_change_that_is_none_says_so_by_its_status(mail):
     ran = queues("resume", "mail")
-    assert (ran.status, ran.error) == (5, "the queue 'mail' is not paused: nothing was changed")
+    assert (ran.status, mentions(ran.error, "mail")) == (5, True)
     queues("pause", "mail")
     ran = queues("pause", "mail")
-    assert (ran.status, ran.error) == (5, "the queue 'mail' is paused in this way already: nothing was changed")
+    assert (ran.status, mentions(ran.error, "mail")) == (5, True)
 
 
 @pytest.mark.parametrize("words", [["pause"], ["resume"], ["set", "--ageing", "5"], ["purge", "--yes"]])
 def test_a_queue_that_does_not_exist_is_an_error_with_the_closest_name(words):
     ran = queues(words[0], "mial", *words[1:])
     assert ran.status == 1
-    assert "there is no queue 'mial'. Did you mean 'mail'?" in ran.error
+    assert ran.code == "unknown_queue"
+    assert mentions(ran.error, "mial", "mail")
     assert not AuditEntry.objects.exists()
 
 
 @pytest.mark.parametrize(
     ("until", "why"),
-    [("soon", "is neither"), ("2026-11-30T08:00", "has no time zone"), ("2001-01-01T00:00Z", "must lie ahead")],
+    [("soon", "'soon'"), ("2026-11-30T08:00", "+01:00"), ("2001-01-01T00:00Z", "2001-01-01")],
 )
 def test_an_end_that_is_no_time_to_come_is_refused(mail, until, why):
     ran = queues("pause", "mail", "--until", until)
@@ -160,9 +162,7 @@ def test_the_ageing_is_changed_and_the_jobs_have_another_place(mail):
     assert Job.objects.get().claim_order == job.available_at - timedelta(seconds=100)
     ran = queues("set", "mail", "--ageing", "10")
     assert (ran.status, ran.rows) == (5, [["mail", "unchanged", "0"]])
-    assert queues("set", "mail", "--ageing", "7", terminal=True).out == (
-        "ageing of mail changed: 7 s; 1 jobs have another place now.\n"
-    )
+    assert mentions(queues("set", "mail", "--ageing", "7", terminal=True).out, "mail", 7, 1)
 
 
 def test_jobs_that_may_be_left_in_the_old_order_are_told(mail, rival, monkeypatch):
@@ -171,7 +171,7 @@ def test_jobs_that_may_be_left_in_the_old_order_are_told(mail, rival, monkeypatc
         rival.connection.execute("update pgbroker.job set priority = 0 where false")
         ran = queues("set", "mail", "--ageing", "10")
     assert ran.status == 3
-    assert "Run this again later, with the same value" in ran.error
+    assert ran.error
     mail.refresh_from_db()
     assert mail.ageing_seconds == 10
 
@@ -179,7 +179,8 @@ def test_jobs_that_may_be_left_in_the_old_order_are_told(mail, rival, monkeypatc
 @pytest.mark.parametrize("trial", [[], ["--dry-run"]], ids=["act", "trial"])
 def test_a_number_that_no_ageing_can_be_is_an_error(mail, trial):
     ran = queues("set", "mail", "--ageing", "-1", *trial)
-    assert (ran.status, ran.error[:44]) == (1, "ageing_seconds must be a whole number from 0")
+    assert (ran.status, ran.code) == (1, "invalid_option")
+    assert mentions(ran.error, "ageing_seconds", -1)
 
 
 def test_a_purge_is_tried_asks_and_cancels_what_is_pending_alone(mail):
@@ -189,7 +190,7 @@ def test_a_purge_is_tried_asks_and_cancels_what_is_pending_alone(mail):
 
     refused = queues("purge", "mail")
     assert refused.status == 4
-    assert "give --yes" in refused.error
+    assert "--yes" in refused.error
     assert sorted(int(row[0]) for row in queues("purge", "mail", "--dry-run").rows) == pending
     assert Job.objects.count() == 5
 

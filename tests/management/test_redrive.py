@@ -5,6 +5,7 @@ import pytest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from tests import factories
+from tests.domain.messages import numbers_in
 from tests.management.commands import make_user, run
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -28,7 +29,7 @@ def test_a_dead_letter_goes_back_as_the_same_job_with_all_attempts():
 
     ran = redrive(str(dead.pk), "--reason", "bank is back", terminal=True)
 
-    assert ran.out == f"1 job redriven: {dead.pk}.\n"
+    assert (ran.status, numbers_in(ran.out)) == (0, [1, dead.pk])
     job = Job.objects.get(pk=dead.pk)
     assert (job.state, job.attempt) == (JobState.PENDING, 0)
     assert not ArchivedJob.objects.exists()
@@ -67,7 +68,7 @@ def test_a_paced_redrive_is_left_to_a_job_of_the_broker_that_can_be_watched():
     make_dead(), make_dead()
 
     tried = redrive("--state", "dead", "--per-second", "5", "--dry-run", terminal=True)
-    assert tried.out == "2 jobs would be redriven, by a job of the broker.\n"
+    assert (tried.status, numbers_in(tried.out)) == (0, [2])
     assert not Job.objects.exists()
 
     ran = redrive("--state", "dead", "--per-second", "5", "--yes", "--json")
@@ -112,7 +113,7 @@ def test_without_a_selection_nothing_is_meant():
     ran = redrive("--yes")
 
     assert ran.status == 1
-    assert "which jobs" in ran.error
+    assert "--queue" in ran.error
     assert not Job.objects.exists()
 
 

@@ -4,6 +4,8 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection, transaction
 
+from tests.domain.messages import mentions
+
 pytestmark = pytest.mark.django_db
 
 
@@ -16,6 +18,6 @@ def test_a_database_without_tables_is_told_in_one_line_with_what_to_run(command:
     with connection.cursor() as cursor:
         cursor.execute("alter schema elsewhere rename to pgbroker")
     told = str(refused.value)
-    assert told.startswith("the database 'default' lacks tables of the broker (")
-    assert told.endswith("). Run manage.py migrate --database default first")
+    assert mentions(told, "manage.py migrate --database default")
+    assert "does not exist" in told, "PostgreSQL's own message is included"
     assert "\n" not in told

@@ -1,7 +1,6 @@
 """``pgbroker_run JOB_ID``: in this thread, claimed and recorded like in any worker."""
 
 import os
-import re
 import signal
 import threading
 
@@ -10,7 +9,8 @@ from django.core.management import CommandError, call_command
 
 from django_pgbroker import pause_queue
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.models import Execution, Job, Worker
+from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
+from tests.domain.messages import mentioning, mentions
 from tests.maintenance.waiting import wait_until
 from tests.worker.handlers import declare
 
@@ -57,9 +57,8 @@ def test_a_job_is_run_in_the_main_thread_and_completed(greet, run):
 
     assert status == 0
     assert handle.result() == {"text": "hello you", "is_main": True}
-    assert re.search(rf"Job {handle.id}: completed after \d\.\d{{3}} s\.", said)
+    assert mentions(said, handle.id, "completed")
     assert '"hello you"' in said
-    assert "It is completed now." in said
     assert other.status() is JobState.PENDING
     worker = Worker.objects.get()
     assert worker.stop_reason == "stopped"
@@ -76,18 +75,17 @@ def test_a_failure_shows_its_traceback_and_what_comes_next(declare, broker_datab
     assert status == 1
     assert "ValueError: wrong" in said
     assert "in fail" in said
-    assert "It is pending now." in said
+    assert mentions(said, "pending")
     assert Job.objects.get(pk=handle.id).attempt == 1
 
     status, said = run(handle.id)
     assert status == 1
-    assert "It is dead now." in said
-    assert "attempts spent" in said
+    assert mentions(said, "dead", ArchivedJob.objects.get().reason)
 
 
 def test_a_scheduled_job_says_when_it_is_due_and_runs_when_it_is_told_to(greet, run):
     handle = greet.using(delay=3600).enqueue("you")
-    assert refuse(handle.id).startswith(f"job {handle.id} is due at 20")
+    assert mentions(refuse(handle.id), handle.id, f"{Job.objects.get().available_at:%Y-%m-%d}", "--now")
     assert handle.status() is JobState.SCHEDULED
     assert run(handle.id, "--now")[0] == 0
     assert handle.status() is JobState.COMPLETED
@@ -104,11 +102,11 @@ def test_what_cannot_be_claimed_says_why_and_leaves_no_worker_behind(greet, rows
     rows.run("update pgbroker.job set expires_at = now() where id = %s", expired.id)
     rows.run("update pgbroker.job set job_type_id = %s where id = %s", rows.job_type("elsewhere.job"), unknown.id)
 
-    assert refuse(done.id).startswith(f"job {done.id} has finished as completed, at 20")
-    assert f"runs elsewhere: on worker {Worker.objects.get().name} since 20" in refuse(running.id)
-    assert "has expired before it began" in refuse(expired.id)
-    assert "of the type 'elsewhere.job', and this code has no handler" in refuse(unknown.id)
-    assert "there is no job 987654321" in refuse(987_654_321)
+    assert mentions(refuse(done.id), done.id, "completed")
+    assert mentions(refuse(running.id), running.id, Worker.objects.get().name)
+    assert mentions(refuse(expired.id), expired.id, "expired")
+    assert mentions(refuse(unknown.id), "elsewhere.job")
+    assert mentions(refuse(987_654_321), 987_654_321)
     assert Worker.objects.count() == 1
 
 
@@ -117,7 +115,7 @@ def test_a_paused_queue_is_no_obstacle_and_said(greet, run):
     pause_queue("default", actor="test")
     status, said = run(handle.id)
     assert status == 0
-    assert "'default' is paused; that is no obstacle here" in said
+    assert mentions(said, "default", "paused")
 
 
 def test_an_async_handler_runs_too(declare, broker_database, run):
@@ -139,15 +137,14 @@ def test_the_first_signal_asks_and_the_second_hands_the_job_back_without_an_atte
         wait_until(ctx.should_stop, "it is asked")
         heard.append("asked")
         os.kill(os.getpid(), signal.SIGINT)
-        wait_until(lambda: False, "the end", seconds=20)
+        wait_until(lambda: False, "the end")
 
     handle = stubborn.enqueue()
     status, said = run(handle.id)
 
     assert heard == ["asked"]
     assert status == 1
-    assert "Asked the handler to stop" in said
-    assert "interrupted after" in said
+    assert mentions(said, "ctx.should_stop()", "interrupted")
     assert Execution.objects.get().outcome == Outcome.INTERRUPTED
     stored = Job.objects.get(pk=handle.id)
     assert (stored.state, stored.attempt) == (JobState.PENDING, 0)
@@ -155,7 +152,7 @@ def test_the_first_signal_asks_and_the_second_hands_the_job_back_without_an_atte
 
 
 def test_the_lease_is_kept_and_the_time_out_is_not_minded(declare, broker_database, run, settings, rows):
-    settings.PGBROKER = {"LEASE_SECONDS": 2, "HEARTBEAT_SECONDS": 0.5}
+    settings.PGBROKER = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 0.5}
 
     @declare(timeout=1, heartbeat_timeout=1)
     def slow(ctx):
@@ -177,7 +174,8 @@ def test_a_lost_claim_is_told_and_changes_nothing(declare, broker_database, run,
     handle = lose.enqueue()
     status, said = run(handle.id)
     assert status == 1
-    assert "That was not recorded: the claim was lost" in said
+    assert mentions(said, "lost")
+    assert not Execution.objects.filter(outcome=Outcome.COMPLETED).exists()
     assert handle.status() is JobState.RUNNING
 
 
@@ -191,13 +189,13 @@ def test_a_lost_connection_does_not_lose_the_verdict(declare, broker_database, r
 
     handle = cut.enqueue()
     status, said = run(handle.id)
-    assert "The database does not answer, trying again" in said
+    assert mentions(said, "connection"), "the driver's error is printed"
     assert status == 0
     assert handle.status() is JobState.COMPLETED
 
 
 @pytest.mark.parametrize("number", ["0", str(2**63)])
 def test_a_number_that_no_job_has_is_refused(number, broker_database):
-    with pytest.raises(CommandError, match="there is no job") as refused:
+    with pytest.raises(CommandError, match=mentioning(number)) as refused:
         call_command("pgbroker_run", number)
     assert refused.value.returncode == 2

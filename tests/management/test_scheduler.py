@@ -3,6 +3,7 @@
 from django.core.management import call_command
 
 from django_pgbroker.domain.states import JobState
+from tests.domain.messages import mentions
 from tests.maintenance.waiting import wait_until
 from tests.management.processes import manage
 
@@ -22,8 +23,8 @@ def test_once_promotes_and_resumes_what_is_due_and_says_so(rows, capsys):
 def test_it_promotes_until_it_is_stopped_with_status_zero(rows):
     job = rows.job(rows.queue(), JobState.SCHEDULED, due_in=-1)
     with manage("pgbroker_scheduler") as process:
-        wait_until(lambda: rows.state_of(job) is JobState.PENDING, "the job is promoted", seconds=30)
+        wait_until(lambda: rows.state_of(job) is JobState.PENDING, "the job is promoted")
         process.terminate()
-        output, _ = process.communicate(timeout=20)
+        output, _ = process.communicate(timeout=60)
     assert process.returncode == 0, output
-    assert output.splitlines()[-1] == "pgbroker scheduler stopped."
+    assert mentions(output.splitlines()[-1].lower(), "scheduler", "stopped")

@@ -1,6 +1,7 @@
 """What ``pgbroker_schedules`` prints, and what it changes."""
 
 import json
+import re
 from datetime import UTC, datetime, timedelta
 
 import pytest
@@ -8,6 +9,7 @@ import pytest
 from django_pgbroker import create_schedule, disable_schedule
 from django_pgbroker.models import AuditEntry, Job, RunGroup, Schedule, ScheduleRun
 from tests import factories
+from tests.domain.messages import mentions, numbers_in
 from tests.fixtures.schedules import JOB, NOON
 from tests.management.commands import HOSTILE, Typed, has_control_characters, make_user, run
 
@@ -52,7 +54,7 @@ def test_schedules_are_listed_by_name_with_how_they_stand(schedules):
     assert [row[1] for row in command("list", "--standing", "disabled").rows] == ["weekly"]
     assert [row[1] for row in command("list", "--type", JOB).rows] == ["nightly", "weekly"]
     assert [row[1] for row in command("list", "--text", "LY").rows] == ["nightly", "weekly"]
-    assert command("list", "--tenant", "default", "--standing", "late", terminal=True).out == "No schedule matches.\n"
+    assert command("list", "--tenant", "default", "--standing", "late", terminal=True).is_empty_notice
     assert command("list", "--tenant", "defualt").status == 1
     assert [each["standing"] for each in command("list", "--json").json["schedules"]] == [
         "enabled", "enabled", "disabled"
@@ -78,17 +80,23 @@ def test_one_is_shown_with_its_words_instants_and_what_came_of_it(schedules):
 
     out = command("show", "nightly").out
 
-    assert f"schedule\tnightly (#{schedule})\n" in out
-    assert "when\tAt 02:30 every day, in Europe/Berlin\n" in out
-    assert "missed occurrences\twhen more than 5 min late, none runs\n" in out
-    assert "while the one before runs\tthe next one is skipped\n" in out
-    assert "next\t2026-12-05T01:30:00Z, in 23 h\n" in out
-    assert "last made\t2026-12-02T01:30:00Z, 2.0 s late\n" in out
-    assert "occurrences\t1 made, 1 missed, 2 skipped\n" in out
+    for values in (
+        ["nightly", f"#{schedule}"],
+        ["02:30", "Europe/Berlin"],
+        ["5 min"],
+        ["2026-12-05T01:30:00Z", "23 h"],
+        ["2026-12-02T01:30:00Z", "2.0 s", "late"],
+        [1, "missed", 2, "skipped"],
+        [1, "missed", "2026-12-01 01:30:00 UTC"],
+    ):
+        assert any(mentions(line, *values) for line in out.splitlines()), values
+    words = ("--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--misfire", "skip", "--json")
+    policies = command("check", *words, "--definition", '{"overlap": "skip", "grace": 300}').json["policies"]
+    assert policies
+    assert all(f"{label}\t{policy}\n" in out for label, policy in policies.items())
     assert "Sat 2026-12-05 02:30:00 CET\t2026-12-05T01:30:00Z\t\n" in out
     assert f"2026-12-02T01:30:00Z\t2.0 s\tdue\tpending\tjob {job_id}\t\n" in out
     assert "2026-12-03T01:30:00Z\t2.0 s\tdue\tskipped\t\t\n" in out
-    assert "1 occurrence was missed, at 2026-12-01 01:30:00 UTC" in out
     assert "2026-11-30  ·m▪ss\n" in out
     assert "\tada\tcode\tschedule.create\t" in out
     assert f"manage.py pgbroker_schedules disable '#{schedule}' --reason" in out
@@ -121,16 +129,16 @@ def test_what_stands_in_the_way_is_shown_with_what_to_do_next(schedules):
     schedules.set_clock(NOON + 2 * HOUR)
 
     shown = command("show", "late").out
-    assert "standing\tlate\n" in shown
-    assert "next\t2026-11-30T13:00:00Z, due 60 min ago\n" in shown
+    assert "\tlate\n" in shown
+    assert mentions(shown, "2026-11-30T13:00:00Z", "60 min", "CET")
     assert "manage.py pgbroker_scheduler" in shown
     failing = command("show", "broken").out
-    assert "failing\t3 times in a row: gone.job is unknown\n" in failing
-    assert "next instants" not in failing
+    assert any(mentions(line, 3, "gone.job is unknown") for line in failing.splitlines())
+    assert not re.search(r"^\w{3} \d{4}-", failing, re.M), "no upcoming runs are listed"
 
     disable_schedule(late, actor="ada", reason="too loud")
     rests = command("show", "late").out
-    assert "disabled\t2026-11-30T14:00:00Z by ada: too loud\n" in rests
+    assert any(mentions(line, "2026-11-30T14:00:00Z", "ada", "too loud") for line in rests.splitlines())
     assert f"manage.py pgbroker_schedules enable '#{late}'" in rests
 
 
@@ -153,7 +161,7 @@ def test_what_is_due_next_comes_soonest_first(schedules):
         ["2026-11-30T12:05:00Z", "soon", "in 5 min"], ["2026-11-30T19:00:00Z", "evening", "in 7 h"]
     ]  # fmt: skip
     assert [row[3] for row in command("next", "--within", "8d").rows] == ["soon", "evening", "monday"]
-    assert command("next", "--within", "4min", terminal=True).out == "Nothing is due in this time.\n"
+    assert command("next", "--within", "4min", terminal=True).is_empty_notice
     assert [each["name"] for each in command("next", "--json").json["schedules"]] == ["soon", "evening"]
 
 
@@ -162,15 +170,10 @@ def test_a_definition_is_tried_and_nothing_is_stored():
 
     out = command("check", *words).out
 
-    assert out.startswith(
-        "At 02:30 every day, in America/New_York\n  a time that the clock jumps over: runs at the first"
-    )
-    assert (
-        "Sun 2026-03-08 03:00:00 EDT\t2026-03-08T07:00:00Z\t"
-        "02:30 does not exist on 2026-03-08; runs when the clock has jumped to 03:00\n"
-    ) in out
+    assert mentions(out.splitlines()[0], "02:30", "America/New_York")
+    assert re.search(r"Sun 2026-03-08 03:00:00 EDT\t2026-03-08T07:00:00Z\t.*02:30", out)
     skipping = command("check", *words, "--definition", '{"missing": "skip"}').out
-    assert "a time that the clock jumps over: does not run\n" in skipping
+    assert skipping.splitlines()[1] != out.splitlines()[1], "the policy is described"
     assert "2026-03-08T07:00:00Z" not in skipping
     assert command("check", "--every", "6h", "--tz", "UTC", "--json").json["words"] == "Every 6 h"
     assert (
@@ -182,21 +185,21 @@ def test_a_definition_is_tried_and_nothing_is_stored():
 @pytest.mark.parametrize(
     ("words", "told"),
     [
-        (("--cron", "61 2 * * *", "--tz", "UTC"), "minute: 61 is out of bounds"),
-        (("--cron", "1 2 * * *"), "tz: is missing"),
-        (("--cron", "1 2 * * *", "--tz", "UTC", "--every", "2h"), "give exactly one of the three"),
-        (("--cron", "1 2 * * *", "--tz", "UTC", "--misfire", "hope"), "misfire: 'hope' is unknown"),
-        (("--cron", "1 2 * * *", "--tz", "UTC", "--definition", '{"color": 1}'), "color: is no word of a schedule"),
-        (("--cron", "1 2 * * *", "--tz", "UTC", "--definition", "[]"), "must be a JSON object"),
-        (("--cron", "1 2 * * *", "--tz", "UTC", "--definition", "{"), "no JSON"),
-        (("--cron", "1 2 * * *", "--tz", "UTC", "--count", "0"), "from 1 to 1,000"),
-        (("--cron", "1 2 * * *", "--tz", "UTC", "--as-of", "2h"), "is no time"),
-        (("--cron", "1 2 * * *", "--tz", "UTC", "--as-of", "2026-03-07T12:00"), "no time zone"),
+        (("--cron", "61 2 * * *", "--tz", "UTC"), ["minute", 61]),
+        (("--cron", "1 2 * * *"), ["tz", "Europe/Berlin"]),
+        (("--cron", "1 2 * * *", "--tz", "UTC", "--every", "2h"), ["cron, every, at"]),
+        (("--cron", "1 2 * * *", "--tz", "UTC", "--misfire", "hope"), ["misfire", "hope"]),
+        (("--cron", "1 2 * * *", "--tz", "UTC", "--definition", '{"color": 1}'), ["color"]),
+        (("--cron", "1 2 * * *", "--tz", "UTC", "--definition", "[]"), ["--definition", "JSON"]),
+        (("--cron", "1 2 * * *", "--tz", "UTC", "--definition", "{"), ["--definition", "JSON"]),
+        (("--cron", "1 2 * * *", "--tz", "UTC", "--count", "0"), ["--count", "1,000"]),
+        (("--cron", "1 2 * * *", "--tz", "UTC", "--as-of", "2h"), ["--as-of", "2h"]),
+        (("--cron", "1 2 * * *", "--tz", "UTC", "--as-of", "2026-03-07T12:00"), ["--as-of", "+01:00"]),
     ],
 )
 def test_what_cannot_be_is_refused_with_the_word_and_the_reason(words, told):
     ran = command("check", *words)
-    assert (ran.status, told in ran.error) == (1, True), ran.error
+    assert (ran.status, mentions(ran.error, *told)) == (1, True), ran.error
 
 
 def test_one_is_created_and_edited_by_its_words():
@@ -205,7 +208,7 @@ def test_one_is_created_and_edited_by_its_words():
                   terminal=True)  # fmt: skip
 
     made = only()
-    assert (ran.status, ran.out) == (0, f"1 schedule created: report, as {made.pk}.\n")
+    assert (ran.status, mentions(ran.out, "report", made.pk)) == (0, True)
     assert made.next_run_at == NOON + HOUR
     assert AuditEntry.objects.get().reason == "asked for"
 
@@ -225,13 +228,13 @@ def test_one_is_created_and_edited_by_its_words():
 def test_one_that_cannot_be_created_is_refused_and_nothing_is_stored():
     create("taken")
     words = ("--cron", "0 7 * * *", "--tz", "UTC")
-    for ran, told in (
-        (command("create", "taken", "--job", JOB, *words), "has a schedule 'taken' already"),
-        (command("create", "s", "--job", "shop.unknown", *words), "no job type is registered as 'shop.unknown'"),
-        (command("create", "s", *words), "job"),
-        (command("create", "s", "--job", JOB, "--at", "2026-11-01T00:00Z", "--tz", "UTC"), "it would never run"),
+    for ran, code, told in (
+        (command("create", "taken", "--job", JOB, *words), "schedule_exists", "taken"),
+        (command("create", "s", "--job", "shop.unknown", *words), "unknown_job_type", "shop.unknown"),
+        (command("create", "s", *words), "invalid_schedule", "job:"),
+        (command("create", "s", "--job", JOB, "--at", "2026-11-01T00:00Z", "--tz", "UTC"), "invalid_schedule", "at:"),
     ):
-        assert (ran.status, told in ran.error) == (1, True), ran.error
+        assert (ran.status, ran.code, told in ran.error) == (1, code, True), ran.error
     assert only().name == "taken"
     assert command("create", "s", "--job", JOB, *words, "--disabled").status == 0
     assert not Schedule.objects.get(name="s").is_enabled
@@ -243,7 +246,7 @@ def test_one_is_disabled_and_enabled_once():
     assert command("disable", "nightly", "--reason", "too loud").status == 0
     assert (only().is_enabled, only().disabled_reason) == (False, "too loud")
     again = command("disable", "nightly")
-    assert (again.status, "is disabled already: nothing was changed" in again.error) == (5, True)
+    assert (again.status, again.code, "nightly" in again.error) == (5, "verb_refused", True)
     assert command("enable", "nightly", "--json").json["changed"] == 1
     assert command("enable", "nightly").status == 5
     assert list(AuditEntry.objects.order_by("pk").values_list("action", "source"))[1:] == [
@@ -258,7 +261,7 @@ def test_a_run_by_hand_tells_its_job_or_run_group():
     assert command("run-now", "nightly", "--dry-run", "--json").json["created"] == []
     assert not Job.objects.exists()
     ran = command("run-now", "nightly", terminal=True)
-    assert ran.out == f"1 schedule run: nightly, as job {Job.objects.get().pk}.\n"
+    assert mentions(ran.out, "nightly", Job.objects.get().pk)
     group = command("run-now", "group", "--json").json
     assert group["created"] == [RunGroup.objects.get().pk]
     assert command("run-now", "weekly").status == 5
@@ -271,7 +274,8 @@ def test_a_run_by_hand_that_overlaps_is_refused(schedules):
 
     ran = command("run-now", "nightly")
 
-    assert (ran.status, f"job {Job.objects.get().pk} still waits or runs" in ran.error) == (5, True)
+    assert (ran.status, ran.code) == (5, "verb_refused")
+    assert mentions(ran.error, Job.objects.get().pk)
 
 
 def test_a_range_of_the_past_is_made_up_for_once(monkeypatch):
@@ -281,7 +285,7 @@ def test_a_range_of_the_past_is_made_up_for_once(monkeypatch):
     assert command(*words).status == 4, "nobody can be asked"
     trial = command(*words, "--dry-run")
     assert [row[0] for row in trial.rows] == [f"2026-11-29T0{hour}:00:00Z" for hour in range(3)]
-    assert "3 in the range, 0 of them are in the history already" in trial.error
+    assert numbers_in(trial.error)[:2] == [3, 0]
     assert command(*words, "--dry-run", "--json").json["there_already"] == 0
     monkeypatch.setattr("sys.stdin", Typed("n\n"))
     assert command(*words).status == 4
@@ -289,12 +293,13 @@ def test_a_range_of_the_past_is_made_up_for_once(monkeypatch):
 
     monkeypatch.setattr("sys.stdin", Typed("y\n"))
     ran = command(*words, terminal=True)
-    assert (ran.out, Job.objects.count()) == ("3 occurrences backfilled: nightly.\n", 3)
-    assert "3 occurrences would be backfilled" in ran.error
+    assert mentions(ran.out, 3, "nightly")
+    assert mentions(ran.error, 3, "[y/N]")
+    assert Job.objects.count() == 3
     assert command(*words, "--yes").status == 5
     assert command("backfill", "nightly", "--from", "12h", "--to", "10h", "--yes", "--json").json["changed"] == 2
     most = command("backfill", "nightly", "--from", "9h", "--to", "1h", "--most", "3", "--yes")
-    assert (most.status, "more than 3 occurrences" in most.error) == (1, True)
+    assert (most.status, most.code, mentions(most.error, 3)) == (1, "invalid_option", True)
     assert AuditEntry.objects.filter(action="schedule.backfill").count() == 2
 
 
@@ -305,10 +310,10 @@ def test_one_is_deleted_and_one_of_the_code_is_not():
     assert command("delete", "nightly", "--reason", "not needed").status == 0
     ran = command("delete", "declared")
 
-    assert (ran.status, "declared in code: take" in ran.error) == (5, True)
+    assert (ran.status, ran.code) == (5, "verb_refused")
     assert not Schedule.objects.filter(pk=schedule).exists()
     edit = command("edit", "declared", "--cron", "0 9 * * *")
-    assert (edit.status, "edit it there" in edit.error) == (5, True)
+    assert (edit.status, edit.code) == (5, "verb_refused")
 
 
 def test_the_schedules_of_the_code_are_synced_and_each_is_told(settings):
@@ -323,8 +328,8 @@ def test_the_schedules_of_the_code_are_synced_and_each_is_told(settings):
 
     assert first.status == 3
     assert [row[:2] for row in first.rows] == [["created", "a"], ["created", "b"], ["refused", "taken"]]
-    assert "people have made" in first.rows[2][2]
-    assert "1 of the schedules in the code were refused" in first.error
+    assert first.rows[2][2]
+    assert numbers_in(first.error) == [1]
     assert second.json == {
         "created": ["c"], "changed": ["a"], "removed": ["b"], "restored": [], "unchanged": [], "held": [], "refused": {}
     }  # fmt: skip
@@ -347,17 +352,20 @@ def test_permissions_of_the_user_count():
 def test_a_step_of_hours_is_not_said_to_run_in_elapsed_time():
     policies = command("check", "--cron", "0 */2 * * *", "--tz", "Europe/Berlin", "--json").json["policies"]
 
-    assert "one gap is shorter or longer" in policies["when the clock changes"]
+    hourly = command("check", "--cron", "0 * * * *", "--tz", "Europe/Berlin", "--json").json["policies"]
+    assert policies.keys() == hourly.keys()
+    assert policies != hourly
 
 
 def test_a_run_group_that_is_made_by_hand_is_called_one():
     create(**GROUP)
 
-    assert command("run-now", "nightly", terminal=True).out.endswith(f"as run group {RunGroup.objects.get().pk}.\n")
+    assert mentions(command("run-now", "nightly", terminal=True).out, "group", RunGroup.objects.get().pk)
 
 
 def test_one_that_is_gone_from_the_code_has_no_next_instant():
     create()
+    assert "2026-12-01T01:30:00Z" in command("show", "nightly").out
     Schedule.objects.update(owner="code")
     command("sync")
 
@@ -365,14 +373,14 @@ def test_one_that_is_gone_from_the_code_has_no_next_instant():
 
     assert command("list").rows[0][5:7] == ["", "removed"]
     assert command("show", "nightly", "--json").json["next_run_at"] is None
-    assert "none while it is removed" in shown
-    assert "next instants" not in shown
+    assert "\tremoved\n" in shown
+    assert "2026-12-01T01:30:00Z" not in shown
 
 
 def test_migrate_names_the_schedules_that_it_changes_unless_it_is_to_be_quiet(settings):
     settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"hourly": {"job": JOB, "every": 3600, "tz": "UTC"}}}
 
-    assert "  Schedules created: hourly\n" in run("migrate").out
-    assert "Schedules" not in run("migrate").out
+    assert "hourly" in run("migrate").out
+    assert "hourly" not in run("migrate").out
     settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {}}
     assert run("migrate", "--verbosity=0").out == ""

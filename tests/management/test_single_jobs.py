@@ -5,6 +5,7 @@ import pytest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, JobPayload
 from tests import factories
+from tests.domain.messages import mentions
 from tests.management.commands import Typed, jobs, make, make_user
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -89,7 +90,7 @@ def test_a_job_is_enqueued_by_hand_in_the_name_of_who_asked():
     assert (job.payload.arguments["left"], job.payload.created_by) == (1, "ada")
     entry = AuditEntry.objects.get()
     assert (entry.action, entry.actor, entry.source, entry.reason) == ("job.enqueue", "ada", "command", "by hand")
-    assert f"1 job enqueued: tests.forget, as {job.pk + 1}." in jobs("enqueue", "tests.forget", terminal=True).out
+    assert mentions(jobs("enqueue", "tests.forget", terminal=True).out, "tests.forget", job.pk + 1)
 
 
 def test_a_dry_run_enqueues_nothing_and_checks_everything():
@@ -107,7 +108,7 @@ def test_a_dry_run_enqueues_nothing_and_checks_everything():
         (["tests.ad"], "tests.add"),
         (["tests.forget", "--max-attempts", "0"], "max_attempts"),
         (["tests.forget", "--queue", "a b"], "queue"),
-        (["pgbroker.change_jobs"], "of the broker itself"),
+        (["pgbroker.change_jobs"], "pgbroker.change_jobs"),
     ],
 )
 def test_what_cannot_be_enqueued_is_refused(words, told):
@@ -123,4 +124,5 @@ def test_an_unknown_job_changes_nothing(words):
     ran = jobs(*words, "999")
 
     assert ran.status == 5
-    assert "there is no job 999" in ran.error
+    assert ran.code == "job_not_found"
+    assert mentions(ran.error, 999)

@@ -11,6 +11,7 @@ from django.utils import timezone
 
 from django_pgbroker.models import Queue
 from tests import factories
+from tests.domain.messages import mentioning, mentions, numbers_in
 from tests.fixtures.schedules import NOON
 
 pytestmark = pytest.mark.django_db
@@ -36,7 +37,7 @@ def sampled_queue(name: str, **fields: object) -> object:
 def test_an_empty_broker_says_what_to_do_next():
     text = status()
 
-    assert "No queue yet" in text
+    assert "queue" in text.splitlines()[0]
     assert "manage.py pgbroker_worker" in text
     assert json.loads(status("--json")) == {
         "queues": [],
@@ -52,7 +53,7 @@ def test_an_empty_broker_says_what_to_do_next():
             "punctuality": {"count": 0, "median_seconds": None, "p95_seconds": None, "longest_seconds": None},
         },
     }
-    assert "Schedules" not in text
+    assert "pgbroker_schedules" not in text
 
 
 def test_queues_are_printed_with_the_longest_wait_first():
@@ -88,10 +89,10 @@ def test_old_samples_are_marked_and_fresh_ones_are_not():
     factories.QueueFactory(name="new")
     text = status()
 
-    assert re.search(r"^old .*\d+ s ago \* +active$", text, re.M)
-    assert re.search(r"^new .* never \* +active$", text, re.M)
-    assert re.search(r"^fresh .*(just now|s ago) +active$", text, re.M)
-    assert "missing or older than 30 s" in text
+    assert re.search(r"^old .* \* +active$", text, re.M)
+    assert re.search(r"^new .* \* +active$", text, re.M)
+    assert re.search(r"^fresh [^*\n]* active$", text, re.M)
+    assert any(mentions(line, "*", 30, "pgbroker_reaper") for line in text.splitlines())
     assert {q["name"]: q["is_stale"] for q in json.loads(status("--json"))["queues"]} == {
         "fresh": False,
         "old": True,
@@ -102,7 +103,7 @@ def test_old_samples_are_marked_and_fresh_ones_are_not():
 def test_a_pause_is_told_with_its_author_and_reason():
     sampled_queue("mail", paused_at=timezone.now(), paused_by="ada", pause_reason="bank is down")
 
-    assert "paused by ada: bank is down" in status()
+    assert mentions(status(), "paused", "ada", "bank is down")
 
 
 def test_workers_are_alive_draining_or_lost():
@@ -118,7 +119,7 @@ def test_workers_are_alive_draining_or_lost():
 
     assert workers == {"alive": "alive", "silent": "lost", "buried": "lost", "leaving": "draining"}
     assert re.search(r"^\d+ +alive +alive +.*3/10 +default, critical:5 ", status(), re.M)
-    assert "No live worker" not in status()
+    assert "`manage.py pgbroker_worker`" not in status()
 
 
 def test_a_queue_with_pending_jobs_that_no_live_worker_serves_says_so():
@@ -136,7 +137,7 @@ def test_a_queue_with_pending_jobs_that_no_live_worker_serves_says_so():
 def test_lost_workers_alone_are_no_live_worker():
     factories.WorkerFactory(name="silent", heartbeat_at=timezone.now() - timedelta(seconds=61))
 
-    assert "No live worker" in status()
+    assert "`manage.py pgbroker_worker`" in status()
     assert "silent" in status()
 
 
@@ -155,7 +156,7 @@ def test_job_types_that_no_live_worker_knows_are_named():
         {"name": "new.pending", "waiting": 2},
         {"name": "old.parked", "waiting": 1},
     ]
-    assert "No live worker knows these job types" in status()
+    assert mentions(status(), "new.pending", "old.parked")
 
 
 def test_without_any_live_worker_no_type_is_called_unknown():
@@ -174,7 +175,7 @@ def test_names_cannot_steer_the_terminal():
 
 
 def test_an_unknown_database_is_an_error_that_names_it():
-    with pytest.raises(CommandError, match="'replica' is no alias"):
+    with pytest.raises(CommandError, match=mentioning("replica", "DATABASES")):
         status("--database", "replica")
 
 
@@ -197,11 +198,10 @@ def test_schedules_are_told_in_lines_and_figures(schedules):
     schedules.set_clock(NOON + timedelta(seconds=2))
     schedules.tick()
 
-    assert status().splitlines()[-3:] == [
-        "Schedules (pgbroker_schedules): 1 failing, 1 enabled.",
-        "In all 1 made, 0 missed, 0 skipped, 0 there already, 1 failed attempts.",
-        "Of the last hour 1 occurrences: half of them were made within 2.0 s, 95 % within 2.0 s, all within 2.0 s.",
-    ]
+    states, totals, delays = status().splitlines()[-3:]
+    assert mentions(states, "pgbroker_schedules", "failing", "enabled")
+    assert numbers_in(totals) == [1, 0, 0, 0, 1]
+    assert delays.count("2.0") == 3
     found = json.loads(status("--json"))["schedules"]
     assert (found["made"], found["failures"], found["late_seconds"], found["standings"]["failing"]) == (1, 1, 2.0, 1)
     assert found["punctuality"] == {
@@ -209,7 +209,7 @@ def test_schedules_are_told_in_lines_and_figures(schedules):
     }  # fmt: skip
 
     schedules.set_clock(NOON + timedelta(minutes=3))
-    assert "Warning: one has been due for 3 min; see pgbroker_doctor." in status()
+    assert mentions(status(), "3 min", "pgbroker_doctor")
 
 
 def test_the_help_explains_the_json():

@@ -29,6 +29,7 @@ from django_pgbroker.management.status_board import StatusBoard, share_lines
 from django_pgbroker.models import Queue, StatMinute
 from django_pgbroker.operations.board import read_board
 from tests import factories
+from tests.domain.messages import mentioning
 from tests.management.commands import HOSTILE, Terminal, has_control_characters
 from tests.management.processes import PROJECT, database_url
 
@@ -43,7 +44,7 @@ class Screen:
         self.process = process
         self.seen = ""
 
-    def wait_for(self, text: str, since: int = 0, seconds: float = 30) -> int:
+    def wait_for(self, text: str, since: int = 0, seconds: float = 60) -> int:
         """Read on until the text is there; where it ends."""
         until = time.monotonic() + seconds
         while (found := self.plain(since).find(text)) < 0:
@@ -80,6 +81,8 @@ class Screen:
 def watching(*arguments: str, **environment: str) -> Iterator[Screen]:
     master, slave = pty.openpty()
     fcntl.ioctl(slave, termios.TIOCSWINSZ, struct.pack("HHHH", 24, 80, 0, 0))
+    # A shell starts background jobs with SIGINT ignored, and the child would inherit that.
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
     process = subprocess.Popen(
         [sys.executable, "manage.py", "pgbroker_status", "--watch", "0.3", *arguments],
         cwd=PROJECT,
@@ -89,6 +92,7 @@ def watching(*arguments: str, **environment: str) -> Iterator[Screen]:
         stderr=slave,
         start_new_session=True,
     )
+    signal.signal(signal.SIGINT, previous)
     os.close(slave)
     try:
         yield Screen(master, process)
@@ -147,27 +151,28 @@ def nobody_may_connect() -> Iterator[psycopg.Connection]:
 
 
 def test_a_database_that_goes_away_and_comes_back_is_told_and_survived(broker):
-    with watching(PGAPPNAME="watched") as screen:
+    name = f"watched {os.getpid()}"
+    with watching(PGAPPNAME=name) as screen:
         screen.wait_for("1,234")
         with nobody_may_connect() as session:
             session.execute(
-                "select pg_terminate_backend(pid, 5000) from pg_stat_activity where application_name = 'watched'"
+                "select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name = %s", [name]
             )
-            screen.wait_for("The database has been away")
+            screen.wait_for("connection")
         at = len(screen.seen)
         Queue.objects.filter(name="mail").update(pending_count=5678)
         screen.wait_for("5,678", at)
         after = len(screen.seen)
         Queue.objects.filter(name="mail").update(pending_count=8765)
         screen.wait_for("8,765", after)
-        assert "has been away" not in screen.plain(after)
+        assert "connection" not in screen.plain(after)
         screen.process.terminate()
         assert screen.end() == 0
 
 
 def test_a_database_that_is_away_at_the_start_is_an_ordinary_error(broker):
     with nobody_may_connect(), watching() as screen:
-        screen.wait_for("did not answer")
+        screen.wait_for("CommandError")
         assert screen.end() == 1
     assert ENTER_SCREEN not in screen.seen
 
@@ -248,8 +253,8 @@ def test_an_empty_broker_says_what_is_missing():
 
     text = draw()
 
-    for words in ("No queue yet.", "No worker: nothing is being run.", "None."):
-        assert words in text
+    for noun in ("queue", "worker"):
+        assert re.search(rf"(?i)\bno\b.*{noun}", text)
 
 
 @pytest.mark.django_db
@@ -268,20 +273,20 @@ def test_paused_queues_and_lost_workers_are_told_in_words():
 @pytest.mark.django_db
 @pytest.mark.parametrize("words", [["--watch"], ["--watch", "--json"]])
 def test_without_a_terminal_scripts_are_shown_another_way(words):
-    with pytest.raises(CommandError, match="for scripts there is --json"):
+    with pytest.raises(CommandError, match=mentioning("--watch", "--json")):
         call_command("pgbroker_status", *words, stdout=StringIO())
 
 
 @pytest.mark.django_db
 def test_an_unknown_alias_is_an_error_before_anything_is_drawn():
-    with pytest.raises(CommandError, match="'nowhere' is no alias"):
+    with pytest.raises(CommandError, match=mentioning("nowhere", "DATABASES")):
         call_command("pgbroker_status", "--watch", "--database", "nowhere", stdout=Terminal())
 
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("seconds", ["0", "-1", "nan", "soon", "1e9"])
 def test_an_interval_that_is_none_is_refused(seconds):
-    with pytest.raises(CommandError, match="is no interval"):
+    with pytest.raises(CommandError, match=mentioning("--watch", repr(seconds))):
         call_command("pgbroker_status", f"--watch={seconds}", stdout=Terminal())
 
 

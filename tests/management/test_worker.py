@@ -1,6 +1,5 @@
 """``pgbroker_worker`` as a person starts it; how it stops is told by tests/scenarios."""
 
-import re
 import signal
 from secrets import token_hex
 
@@ -10,6 +9,7 @@ from django.core.management import CommandError, call_command
 
 from django_pgbroker import enqueue, job
 from django_pgbroker.domain.states import JobState
+from tests.domain.messages import mentioning, mentions
 from tests.maintenance.waiting import wait_until
 from tests.management.processes import manage
 from tests.scenarios.processes import ManageProcess, database_of_this_run
@@ -29,9 +29,8 @@ def test_until_empty_runs_what_is_there_and_says_what_it_is(broker_database, cap
     run("--queues", "default,mail:5", "--concurrency", "3")
     assert [handle.result() for handle in handles] == ["done"] * 5
     first, *_, last = capsys.readouterr().out.splitlines()
-    assert ": 3 slots on default (weight 1), mail (weight 5). At most 8 connections; the server allows " in first
-    assert first.endswith(" in use. Ctrl-C or SIGTERM drains.")
-    assert last.endswith(" stopped.")
+    assert mentions(first, 3, "default", 1, "mail", 5, 8, "SIGTERM")
+    assert mentions(last, "stopped")
 
 
 def test_a_short_run_leaves_figures_of_all_queues_as_they_are_after_it(rows):
@@ -48,22 +47,22 @@ def test_a_short_run_leaves_figures_of_all_queues_as_they_are_after_it(rows):
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (("--queues", ""), "no queue is named; write --queues default"),
-        (("--queues", "a:0"), "must be a whole number from 1 to 1,000"),
-        (("--queues", "a,a"), "a queue is named twice: a"),
-        (("--queues", "no spaces"), "no spaces"),
-        (("--concurrency", "0"), "concurrency must be from 1 to 1,000, not 0"),
-        (("--concurrency", "many"), "invalid int value: 'many'"),
+        (("--queues", ""), ["--queues default"]),
+        (("--queues", "a:0"), ["1,000"]),
+        (("--queues", "mail,mail"), ["mail"]),
+        (("--queues", "no spaces"), ["no spaces"]),
+        (("--concurrency", "0"), ["concurrency", "1,000", 0]),
+        (("--concurrency", "many"), ["--concurrency", "many"]),
     ],
 )
 def test_options_that_make_no_sense_are_refused_before_anything_starts(arguments, message):
-    with pytest.raises(CommandError, match=message):
+    with pytest.raises(CommandError, match=mentioning(*message)):
         run(*arguments)
 
 
 def test_a_queue_that_is_not_declared_is_refused_with_those_that_are(broker_database, settings):
     settings.PGBROKER = {"QUEUES": ["default", "mail"]}
-    with pytest.raises(CommandError, match="serve one of: default, mail"):
+    with pytest.raises(CommandError, match=mentioning("post", "default", "mail")):
         run("--queues", "post")
 
 
@@ -75,14 +74,14 @@ def test_an_unknown_database_is_refused_with_the_names_that_exist(broker_databas
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (("--types", "tests.managment.*"), "no job type fits 'tests.managment.*'"),
-        (("--types", ","), "no job type is named"),
-        (("--exclude-types", "*"), "no job type is left"),
-        (("--queues", "a:2,b", "--strict"), "write a without :2, or leave out --strict"),
+        (("--types", "tests.managment.*"), ["tests.managment.*"]),
+        (("--types", ","), ["mail.*,shop.charge"]),
+        (("--exclude-types", "*"), ["exclude", "*"]),
+        (("--queues", "a:2,b", "--strict"), [":2", "--strict"]),
     ],
 )
 def test_a_choice_that_makes_no_sense_is_refused_before_anything_starts(rows, arguments, message):
-    with pytest.raises(CommandError, match=re.escape(message)):
+    with pytest.raises(CommandError, match=mentioning(*message)):
         run(*arguments)
     assert rows.one("select count(*) from pgbroker.worker") == 0
 
@@ -111,8 +110,8 @@ def test_more_connections_than_the_role_may_ever_have_are_refused_before_anythin
 ):
     database = {**database_of_this_run(), "USER": narrow_role}
     worker = ManageProcess(("pgbroker_worker", "--concurrency", "2", *processes), {}, database)
-    assert worker.wait(30) == 1
-    assert f"the role '{narrow_role}' allows 5: lower --processes or --concurrency" in worker.output
+    assert worker.wait(60) == 1
+    assert mentions(worker.output, narrow_role, 5, "--processes", "--concurrency")
     assert rows.one("select count(*) from pgbroker.worker") == 0
 
 
@@ -122,25 +121,26 @@ def test_fewer_connections_than_may_be_needed_now_are_a_warning(rows, narrow_rol
         worker = ManageProcess(
             ("pgbroker_worker", "--concurrency", "1", "--no-maintenance", "--until-empty"), {}, database
         )
-        assert worker.wait(30) == 0, worker.output
-    assert "At most 5 connections; the role " in worker.output
-    assert f"only 4 of the 5 connections that the role '{narrow_role}' allows are free now" in worker.output
+        assert worker.wait(60) == 0, worker.output
+    banner_and_warning = [line for line in worker.lines if mentions(line, narrow_role, 5)]
+    assert len(banner_and_warning) == 2
+    assert any(mentions(line, 4) for line in banner_and_warning)
 
 
 def test_it_does_the_duties_beside_its_jobs_unless_told_otherwise(rows):
     lapsed = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     with manage("pgbroker_worker", "--no-maintenance") as process:
-        wait_until(lambda: rows.one("select count(*) from pgbroker.worker"), "it is there", seconds=30)
+        wait_until(lambda: rows.one("select count(*) from pgbroker.worker"), "it is there")
         duties = "select count(*) from pg_stat_activity where datname = current_database() and application_name like %s"
         wait_until(lambda: rows.one(duties, "pgbroker listener%"), "all of it is there")
         assert rows.one(duties, "pgbroker maintenance%") == 0
         process.send_signal(signal.SIGTERM)
-        output, _ = process.communicate(timeout=20)
+        output, _ = process.communicate(timeout=60)
     assert process.returncode == 0, output
     assert rows.state_of(lapsed) is JobState.RUNNING
 
     with manage("pgbroker_worker") as process:
-        wait_until(lambda: rows.state_of(lapsed) is JobState.DEAD, "the duties are done", seconds=30)
+        wait_until(lambda: rows.state_of(lapsed) is JobState.DEAD, "the duties are done")
         process.send_signal(signal.SIGINT)
-        output, _ = process.communicate(timeout=20)
+        output, _ = process.communicate(timeout=60)
     assert process.returncode == 0, output

@@ -6,6 +6,7 @@ import pytest
 from django.utils import timezone
 
 from django_pgbroker.models import AuditEntry, Worker
+from tests.domain.messages import mentions, numbers_in
 from tests.factories import WorkerFactory
 from tests.management.commands import HOSTILE, has_control_characters, make_user, run
 
@@ -34,12 +35,12 @@ def test_the_list_shows_state_size_queues_and_orders(one):
     [shown] = workers("list", "--json").json["workers"]
     assert (shown["id"], shown["presence"], shown["ordered_concurrency"]) == (one.pk, "alive", 20)
     assert (shown["queues"], shown["paused_queues"]) == ({"mail": 1, "bulk": 5}, ["bulk"])
-    assert "leaves" in workers("list", terminal=True).out.splitlines()[0]
+    assert mentions(workers("list", terminal=True).out.splitlines()[1], "w1", "bulk")
 
 
 def test_a_list_without_workers_says_so():
     Worker.objects.all().delete()
-    assert workers("list", terminal=True).out == "No worker runs.\n"
+    assert workers("list", terminal=True).is_empty_notice
     assert workers("list").rows == []
 
 
@@ -84,7 +85,7 @@ def test_an_order_is_tried_given_and_told_when_it_is_there_already(one, words, a
     assert (entry.action, entry.source, entry.reason) == (action, "command", "a deploy")
 
     ran = workers(*words, str(one.pk))
-    assert (ran.status, ran.rows) == (5, [[str(one.pk), "refused", "it has this order already"]])
+    assert (ran.status, [row[:2] for row in ran.rows]) == (5, [[str(one.pk), "refused"]])
     assert AuditEntry.objects.count() == 1
 
 
@@ -113,24 +114,24 @@ def test_several_workers_are_confirmed_and_one_that_has_ended_holds_no_other_up(
     assert (ran.status, ran.json["ids"], ran.json["refused"]) == (3, [one.pk], 1)
     [refusal] = ran.json["refusals"]
     assert refusal["id"] == ended.pk
-    assert "has ended (lost)" in refusal["why"]
+    assert mentions(refusal["why"], "lost")
 
 
 def test_one_that_never_was_is_refused_and_named():
     ran = workers("drain", "4711")
     assert ran.status == 5
     assert ran.rows[0][:2] == ["4711", "refused"]
-    assert "there is no worker 4711" in ran.rows[0][2]
+    assert "4711" in ran.rows[0][2]
 
 
 def test_a_worker_that_does_not_serve_the_queue_is_told_and_holds_no_other_up(one):
     other = WorkerFactory(name="w2", queues={"bulk": 1})
     ran = workers("pause-queue", "mail", str(one.pk), str(other.pk), "--yes", "--json")
     assert (ran.status, ran.json["ids"]) == (3, [one.pk])
-    assert "the worker 'w2' does not serve the queue 'mail', but: bulk" in ran.json["refusals"][0]["why"]
+    assert mentions(ran.json["refusals"][0]["why"], "w2", "mail", "bulk")
     ran = workers("pause-queue", "mial", str(one.pk))
     assert ran.status == 5
-    assert "does not serve the queue 'mial', but: bulk, mail. Did you mean 'mail'?" in ran.rows[0][2]
+    assert mentions(ran.rows[0][2], "mial", "bulk", "'mail'")
 
 
 @pytest.mark.parametrize("words", [["drain", "w1"], ["drain", "0"], ["set", "1", "--concurrency", "0"]])
@@ -140,4 +141,4 @@ def test_what_is_no_id_or_no_size_is_refused(words):
 
 
 def test_a_person_reads_a_sentence(one):
-    assert workers("drain", str(one.pk), terminal=True).out == f"1 worker asked to drain: {one.pk}.\n"
+    assert numbers_in(workers("drain", str(one.pk), terminal=True).out) == [1, one.pk]

@@ -1,0 +1,26 @@
+"""Check which values a message contains without depending on its wording."""
+
+import re
+
+
+def mentioning(*values: object) -> str:
+    """Return a pattern for ``pytest.raises(match=...)`` that requires every value, in any order.
+
+    Values match as whole words: ``3`` is not found in ``30``, nor ``retry_on`` in ``no_retry_on``.
+    """
+    patterns = []
+    for text in map(str, values):
+        before = r"(?<!\w)" if text[0].isalnum() else ""
+        after = r"(?!\w)" if text[-1].isalnum() else ""
+        patterns.append(f"(?=.*{before}{re.escape(text)}{after})")
+    return r"(?s)\A" + "".join(patterns)
+
+
+def mentions(message: object, *values: object) -> bool:
+    """Return whether the message contains every value as a whole word."""
+    return re.search(mentioning(*values), str(message)) is not None
+
+
+def numbers_in(message: object) -> list[int]:
+    """Return the integers in the message, in order."""
+    return [int(number.replace(",", "")) for number in re.findall(r"\d+(?:,\d{3})*", str(message))]
