@@ -6,7 +6,6 @@ from django.db import migrations, models
 import django_pgbroker.models.clock
 import django_pgbroker.models.identifiers
 import django_pgbroker.models.never
-import django_pgbroker.models.querysets
 from django_pgbroker.migrations._schema_change import SchemaChange
 
 

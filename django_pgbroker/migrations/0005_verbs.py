@@ -2,7 +2,6 @@
 
 from django.db import migrations, models
 
-from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.migrations._schema_change import SchemaChange
 
 _BROKER = {"managed": False, "required_db_vendor": "postgresql"}
@@ -26,7 +25,20 @@ class Migration(migrations.Migration):
                     "job",
                     options={
                         **_BROKER,
-                        "permissions": permissions_of("job"),
+                        "permissions": [
+                            ("cancel_job", "Can cancel job"),
+                            ("run_job_now", "Can run job now"),
+                            ("retry_job", "Can retry job"),
+                            ("postpone_job", "Can postpone job"),
+                            ("set_job_priority", "Can set job priority"),
+                            ("move_job", "Can move job"),
+                            ("release_job", "Can release job"),
+                            ("edit_job", "Can edit job"),
+                            ("clone_job", "Can clone job"),
+                            ("enqueue_job", "Can enqueue job"),
+                            ("redrive_job", "Can redrive job"),
+                            ("discard_job", "Can discard job"),
+                        ],
                         "verbose_name": "job",
                         "verbose_name_plural": "jobs",
                     },
@@ -36,7 +48,11 @@ class Migration(migrations.Migration):
                     options={
                         **_BROKER,
                         "ordering": ("name",),
-                        "permissions": permissions_of("queue"),
+                        "permissions": [
+                            ("pause_queue", "Can pause queue"),
+                            ("set_queue", "Can set queue"),
+                            ("purge_queue", "Can purge queue"),
+                        ],
                         "verbose_name": "queue",
                         "verbose_name_plural": "queues",
                     },
@@ -45,7 +61,12 @@ class Migration(migrations.Migration):
                     "worker",
                     options={
                         **_BROKER,
-                        "permissions": permissions_of("worker"),
+                        "permissions": [
+                            ("drain_worker", "Can drain worker"),
+                            ("stop_worker", "Can stop worker"),
+                            ("resize_worker", "Can resize worker"),
+                            ("pause_queue_on_worker", "Can pause queue on worker"),
+                        ],
                         "verbose_name": "worker",
                         "verbose_name_plural": "workers",
                     },

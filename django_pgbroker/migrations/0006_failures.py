@@ -2,7 +2,6 @@
 
 from django.db import migrations, models
 
-from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.identifiers import IdentifierList
@@ -59,7 +58,9 @@ class Migration(migrations.Migration):
                         "verbose_name_plural": "circuit breakers",
                         "db_table": '"pgbroker"."breaker"',
                         "ordering": ("name",),
-                        "permissions": permissions_of("breaker"),
+                        "permissions": [
+                            ("trip_breaker", "Can trip breaker"),
+                        ],
                         **_BROKER,
                     },
                 ),
@@ -125,7 +126,11 @@ class Migration(migrations.Migration):
                         "verbose_name": "error group",
                         "verbose_name_plural": "error groups",
                         "db_table": '"pgbroker"."error_group"',
-                        "permissions": permissions_of("error"),
+                        "permissions": [
+                            ("mute_error", "Can mute error"),
+                            ("note_error", "Can note error"),
+                            ("quarantine_error", "Can quarantine error"),
+                        ],
                         **_BROKER,
                     },
                 ),
@@ -150,7 +155,9 @@ class Migration(migrations.Migration):
                     options={
                         **_BROKER,
                         "ordering": ("name",),
-                        "permissions": permissions_of("job_type"),
+                        "permissions": [
+                            ("quarantine_job_type", "Can quarantine job type"),
+                        ],
                         "verbose_name": "job type",
                         "verbose_name_plural": "job types",
                     },

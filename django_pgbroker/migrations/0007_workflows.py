@@ -2,7 +2,6 @@
 
 from django.db import migrations, models
 
-from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models.clock import Clock
 
@@ -97,7 +96,9 @@ class Migration(migrations.Migration):
                         "verbose_name": "signal",
                         "verbose_name_plural": "signals",
                         "db_table": '"pgbroker"."signal"',
-                        "permissions": permissions_of("signal"),
+                        "permissions": [
+                            ("send_signal", "Can send signal"),
+                        ],
                         **_BROKER,
                     },
                 ),
@@ -105,7 +106,11 @@ class Migration(migrations.Migration):
                     name="rungroup",
                     options={
                         **_BROKER,
-                        "permissions": permissions_of("run_group"),
+                        "permissions": [
+                            ("cancel_run_group", "Can cancel run group"),
+                            ("redrive_run_group", "Can redrive run group"),
+                            ("seal_run_group", "Can seal run group"),
+                        ],
                         "verbose_name": "run group",
                         "verbose_name_plural": "run groups",
                     },

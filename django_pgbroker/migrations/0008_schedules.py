@@ -5,7 +5,6 @@ from typing import Any
 from django.db import migrations, models
 from django.db.models.fields.json import KeyTextTransform
 
-from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models.clock import Clock
 
@@ -82,7 +81,12 @@ class Migration(migrations.Migration):
                     name="schedule",
                     options={
                         **_BROKER,
-                        "permissions": permissions_of("schedule"),
+                        "permissions": [
+                            ("edit_schedule", "Can edit schedule"),
+                            ("toggle_schedule", "Can toggle schedule"),
+                            ("run_schedule_now", "Can run schedule now"),
+                            ("backfill_schedule", "Can backfill schedule"),
+                        ],
                         "verbose_name": "schedule",
                         "verbose_name_plural": "schedules",
                     },
