@@ -8,7 +8,7 @@ import psycopg
 from tests.drills import crash_points
 from tests.drills.history import find_faults, find_silent_refusals
 from tests.maintenance.waiting import wait_until
-from tests.scenarios.processes import ManageProcess
+from tests.scenarios.processes import SHORT_LEASE, ManageProcess
 
 TABLES = """
 create table if not exists effect (
@@ -51,7 +51,7 @@ class Crew:
             database: another way to the same database.
         """
         more = {**_SETTINGS, crash_points.VARIABLE: crash}
-        process = ManageProcess(arguments, self.settings, database or self.database, more)
+        process = ManageProcess(arguments, SHORT_LEASE | self.settings, database or self.database, more)
         self.processes.append(process)
         return process
 

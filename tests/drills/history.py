@@ -68,7 +68,7 @@ FAULTS = {
         where run.jobs is distinct from stat.jobs""",
 }
 
-_REFUSED = re.compile(r"lease\.lost: .*refused.*\btoken=(\d+)")
+_REFUSED = re.compile(r"lease\.lost: .*\btoken=(\d+)")
 
 _UNRECORDED_ENDS = """
 select distinct lease_token

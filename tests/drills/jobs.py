@@ -8,16 +8,18 @@ import time
 
 from django_pgbroker import Constant, current_job, job
 from tests.drills import crash_points
-from tests.scenarios.jobs import tell
+from tests.scenarios.jobs import tell, wait_for_gate
 
 #: No drill may run out of attempts.
 PLENTY = 1000
 
 
 @job("drill.work", retry=Constant(0), max_attempts=PLENTY)
-def work(milliseconds=0):
+def work(milliseconds=0, gate=None):
     tell("begun")
     crash_points.reach(crash_points.HANDLER)
+    if gate:
+        wait_for_gate(gate)
     time.sleep(milliseconds / 1000)
     tell("done")
 

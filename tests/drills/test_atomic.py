@@ -13,9 +13,9 @@ JOBS = 300
 IN_COMMIT = """
 create or replace function wait_in_commit() returns trigger language plpgsql as $$
 begin
-    if exists (select from gate where name = 'slow commits') then
-        perform pg_sleep(0.5);
-    end if;
+    while exists (select from gate where name = 'slow commits') and clock_timestamp() < now() + interval '60 s' loop
+        perform pg_sleep(0.05);
+    end loop;
     return null;
 end $$;
 create constraint trigger effect_waits after insert on effect deferrable initially deferred
@@ -90,10 +90,10 @@ def test_connections_cut_while_the_server_commits_leave_the_outcome_unknown_and_
     handles = [jobs.pay.enqueue() for _ in range(20)]
     wait_until(lambda: crew.one(COMMITTING), "the server commits", 30)
     proxy.cut()
+    crew.run("delete from gate")
     wait_until(lambda: worker.says("job.failed"), "a handler heard nothing of its commit", 30)
     assert worker.lives
 
-    crew.run("delete from gate")
     crew.job_ids += [handle.id for handle in handles]
     crew.finish()
     check_each_once(crew, handles)

@@ -8,6 +8,7 @@ import pytest
 from django_pgbroker.domain.states import Outcome
 from tests.drills import jobs
 from tests.drills.crew import Crew
+from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import ManageProcess
 
 #: Longer than the drain, so that many of them are interrupted.
@@ -37,8 +38,13 @@ def test_rolling_restarts_under_load_cost_no_attempt_and_lose_nothing(crew, rest
     workers = [crew.start_worker("--concurrency", "4") for _ in range(2)]
     for worker in workers:
         worker.wait_until_ready()
-    for _ in range(restarts):
+    crew.job_ids.append(jobs.work.using(priority=100).enqueue(gate="deployed").id)
+    begun = "select 1 from effect where job_id = %s"
+    wait_until(lambda: crew.one(begun, crew.job_ids[-1]), "a job runs that is certain to be interrupted")
+    for number in range(restarts):
         workers = [workers[1], restart(crew, workers[0], lengths)]
+        if number == 1:  # both original workers have stopped
+            crew.run("insert into gate values ('deployed')")
     crew.finish(120)
     crew.check()
     assert crew.one("select count(*) from pgbroker.archived_job where state = 10 and attempt = 1") == len(crew.job_ids)

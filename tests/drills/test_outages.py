@@ -10,10 +10,11 @@ import pytest
 from tests.drills import jobs
 from tests.drills.crew import Crew
 from tests.maintenance.waiting import wait_until
+from tests.scenarios.processes import LONG_LEASE, SHORT_LEASE
 from tests.shell.clones import Clone
 
 _TURNS = """
-select pg_terminate_backend(pid, 5000)
+select pg_terminate_backend(pid, 30000)
 from pg_stat_activity
 where datname = current_database() and application_name like 'pgbroker worker%'
 """
@@ -32,13 +33,13 @@ def stop(server: Clone, number: signal.Signals) -> None:
     postmaster = server.server
     assert postmaster is not None
     os.kill(postmaster, number)
-    wait_until(lambda: server.server is None, "the server is gone", 20)
+    wait_until(lambda: server.server is None, "the server is gone")
 
 
 def start_at_work(crew: Crew, count: int, workers: int) -> list:
     """Producers and workers in the middle of their work."""
-    for _ in range(workers):
-        crew.start_worker("--concurrency", "4")
+    for worker in [crew.start_worker("--concurrency", "4") for _ in range(workers)]:
+        worker.wait_until_ready()
     producers = [crew.start("drill_produce", "--count", str(count), "--milliseconds", "2") for _ in range(2)]
     wait_until(lambda: crew.one("select count(*) from pgbroker.archived_job") > 20, "they work", 30)
     return producers
@@ -54,6 +55,7 @@ def finish(crew: Crew, producers: list, seconds: float = 60) -> None:
 
 
 def test_a_server_that_stops_fast_and_then_at_once_and_comes_back_loses_no_confirmed_job(server_crew, server):
+    server_crew.settings = LONG_LEASE  # a worker exits if an outage outlasts its leases
     producers = start_at_work(server_crew, 200, workers=2)
     workers = [process for process in server_crew.processes if process not in producers]
 
@@ -95,7 +97,7 @@ def test_a_server_that_stops_again_and_again_under_load(server_crew, server):
     for turn in range(8):
         stop(server, signal.SIGQUIT if turn % 2 else signal.SIGINT)
         if turn % 3 == 2:
-            time.sleep(3)  # longer than the leases: an outage, not a wait for something
+            time.sleep(SHORT_LEASE["LEASE_SECONDS"] + 1)  # an outage that outlasts the leases
         server.attach()
         done = server_crew.one("select count(*) from pgbroker.archived_job")
         target = done + draw.randint(20, 400)

@@ -85,7 +85,7 @@ class Bouncer:
         """End it in the middle of whatever its clients do."""
         if self._process is not None:
             self._process.kill()
-            self._process.wait(10)
+            self._process.wait(60)
 
     @property
     def log(self) -> str:
@@ -116,7 +116,7 @@ class Bouncer:
 
     def _connect(self, database: str, user: str) -> psycopg.Connection[tuple[Any, ...]]:
         return psycopg.connect(
-            host="127.0.0.1", port=self.port, dbname=database, user=user, sslmode="disable", connect_timeout=10,
+            host="127.0.0.1", port=self.port, dbname=database, user=user, sslmode="disable", connect_timeout=60,
             autocommit=True, prepare_threshold=None,
         )  # fmt: skip
 

@@ -15,7 +15,7 @@ from tests.maintenance.connections import rows
 from tests.pooler.bouncer import Bouncer
 from tests.scenarios.conftest import Story, story
 from tests.scenarios.history import check_history
-from tests.scenarios.processes import ManageProcess
+from tests.scenarios.processes import LONG_LEASE, ManageProcess
 from tests.worker.handlers import declare
 
 __all__ = ["declare", "operator", "rows", "story"]
@@ -53,7 +53,7 @@ def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
         process = ManageProcess(
             ("pgbroker_worker", *arguments),
             # a heartbeat queues for a server connection like everybody else
-            {**POOLED, "LEASE_SECONDS": 10, **settings},
+            {**POOLED, **LONG_LEASE, **settings},
             bouncer.database,
             {"DJANGO_SETTINGS_MODULE": "tests.pooler.settings", "POOLER_DIRECT": json.dumps(bouncer.direct)},
         )
@@ -77,7 +77,7 @@ def moved_behind(bouncer: Bouncer) -> Iterator[None]:
     try:
         yield
     finally:
-        assert close_announcer(10)
+        assert close_announcer(60)
         connections["default"].close()
         given.clear()
         given.update(before)

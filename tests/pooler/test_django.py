@@ -41,7 +41,7 @@ def test_a_queue_is_announced_through_it_and_heard_on_a_direct_connection(behind
         ear.execute("listen pgbroker_wake")
         announce("default", "mail")
         assert flush_announcements(10)
-        assert [notice.payload for notice in ear.notifies(timeout=10, stop_after=1)] == ["mail"]
+        assert [notice.payload for notice in ear.notifies(timeout=60, stop_after=1)] == ["mail"]
     assert all(traces == CLEAN for traces in read_traces(behind).values())
 
 

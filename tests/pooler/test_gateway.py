@@ -72,7 +72,7 @@ def test_what_another_client_has_set_disturbs_no_transaction(gateway, bouncer):
     with bouncer.connect() as other:
         for name, value in {
             "default_transaction_isolation": "serializable", "enable_seqscan": "on", "enable_sort": "on",
-            "statement_timeout": "100ms", "lock_timeout": "1ms", "timezone": "Asia/Tokyo", "search_path": "nowhere",
+            "statement_timeout": "17s", "lock_timeout": "1ms", "timezone": "Asia/Tokyo", "search_path": "nowhere",
             "idle_in_transaction_session_timeout": "1h", "jit": "on",
         }.items():  # fmt: skip
             other.execute(f"set {name} = '{value}'")
@@ -84,7 +84,7 @@ def test_what_another_client_has_set_disturbs_no_transaction(gateway, bouncer):
         assert {name: answer.fetchone()[0] for name, answer in answers.items()} == OURS
         assert gateway.fetch_one("is_installed") == (True,)
 
-        assert other.execute("show statement_timeout").fetchone() == ("100ms",)
+        assert other.execute("show statement_timeout").fetchone() == ("17s",)
         other.execute("discard all")
 
 
@@ -144,14 +144,15 @@ def test_options_that_the_pooler_would_refuse_are_not_sent(behind, monkeypatch):
 
 
 def test_a_statement_and_the_wait_for_a_server_connection_are_bounded(behind):
-    gateway = open_gateway("default", "test", statement_timeout="200ms")
+    gateway = open_gateway("default", "test", statement_timeout="2s")
     try:
         with pytest.raises(errors.QueryCanceled), gateway.transaction():
             gateway.connection.execute("select pg_sleep(60)")
         with behind.connect() as other, other.transaction():
             other.execute("select 1")
-            with pytest.raises(psycopg.OperationalError, match="said nothing"):
+            with pytest.raises(psycopg.OperationalError):
                 gateway.fetch("is_installed")
+            assert gateway.connection.closed
     finally:
         gateway.connection.close()
 
@@ -182,7 +183,7 @@ def test_a_pooler_that_nobody_told_of_is_why_it_is_asked_for(bouncer):
 
 
 def test_a_transaction_that_stands_still_is_ended_by_the_server_where_it_knows_how(behind):
-    gateway = open_gateway("default", "test", transaction_timeout="300ms")
+    gateway = open_gateway("default", "test", transaction_timeout="3s")
     try:
         if gateway.connection.info.server_version < 170_000:
             assert gateway.fetch_one("is_installed") == (True,), "the setting is not sent"

@@ -65,7 +65,7 @@ def lose_turn(session, rows):
         wait_until(lambda: rows.one(WAITING), "the turn waits")
         with socket.socket(fileno=os.dup(session.gateway.connection.fileno())) as cut:
             cut.shutdown(socket.SHUT_RDWR)
-        threads[-1].join(10)
+        threads[-1].join(60)
         assert errors
 
     return lose

@@ -9,7 +9,7 @@ from django_pgbroker.models import ArchivedJob, Execution
 from tests.maintenance.waiting import wait_until
 from tests.pooler.traces import CLEAN, count_session_locks, read_traces
 from tests.scenarios import jobs
-from tests.scenarios.processes import ManageProcess
+from tests.scenarios.processes import SHORT_LEASE, ManageProcess
 
 FAULTS = ("Traceback", "already exists", "does not exist", "lease.lost", "worker.database_lost", "maintenance.failed")
 
@@ -20,7 +20,7 @@ SPOILED = (
     "search_path = nowhere, public",
     "timezone = 'Asia/Tokyo'",
     "lock_timeout = '1ms'",
-    "statement_timeout = '300ms'",
+    "statement_timeout = '10s'",
 )
 
 
@@ -67,16 +67,16 @@ def test_b055_200_jobs_run_once_and_leave_no_trace(bouncer, start, story, rows):
     assert [worker.wait() for worker in workers] == [0] * 4
 
 
-def test_b055_a_worker_that_listens_directly_hears_of_a_job_although_polls_are_half_a_minute_apart(
+def test_b055_a_worker_that_listens_directly_hears_of_a_job_although_polls_are_a_minute_apart(
     bouncer, start, story, rows
 ):
-    rarely = {"POLL_MIN_SECONDS": 30, "POLL_MAX_SECONDS": 30}
+    rarely = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     worker = start(bouncer, "--concurrency", "1", LISTEN_DATABASE="direct", **rarely)
     listener = "select 1 from pg_stat_activity where application_name like 'pgbroker listener%%'"
     wait_until(lambda: rows.one(listener), "it listens")
     for _ in range(3):
         handle = story.enqueue(jobs.quick)
-        wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "it hears of the job", seconds=10)
+        wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "it hears of the job", seconds=45)
     assert_none_says([worker], *FAULTS, "listener.none")
 
 
@@ -117,7 +117,7 @@ def test_a_second_signal_hands_everything_back_at_once(bouncer, start, story):
 
 
 def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, story):
-    for worker in [start(bouncer, "--concurrency", "1", wait=False, LEASE_SECONDS=2) for _ in range(2)]:
+    for worker in [start(bouncer, "--concurrency", "1", wait=False, **SHORT_LEASE) for _ in range(2)]:
         worker.wait_until_ready()
     handle = story.enqueue(jobs.kill_the_first_time)
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the other one completes it", seconds=30)
@@ -150,7 +150,7 @@ def test_server_connections_that_are_killed_behind_the_pooler_lose_nothing(bounc
     for target in (10, 40, 70):
         wait_until(lambda target=target: story.count("done") > target, "it is at work", seconds=60)
         for pid in read_traces(bouncer).keys() - own:
-            rows.run("select pg_terminate_backend(%s::int, 5000)", pid)
+            rows.run("select pg_terminate_backend(%s::int, 30000)", pid)
     wait_until(lambda: all(each.status() >= JobState.COMPLETED for each in handles), "all have ended", seconds=60)
     completed = Execution.objects.filter(outcome=Outcome.COMPLETED).values_list("job_id", flat=True)
     assert max(Counter(completed).values()) == 1
@@ -191,7 +191,7 @@ def test_a_fresh_database_is_migrated_through_it_and_the_doctor_sees_all_of_it(b
             process = ManageProcess(arguments, {"TRANSACTION_POOLER": True}, database, more)
             assert process.wait(60) == 0 or arguments == ("pgbroker_doctor",), process.output
         assert "partitions" in process.output
-        assert not process.says("Could not be seen"), process.output
+        assert not process.says("\nunseen"), process.output
     finally:
         bouncer.kill()
         rows.run("drop database pgbroker_pooled with (force)")

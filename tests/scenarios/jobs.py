@@ -10,7 +10,8 @@ from django.db import connection, transaction
 
 from django_pgbroker import Constant, current_job, job
 
-LIMIT_SECONDS = 60
+#: Longer than any hang guard, so that a test cannot pass by outwaiting a handler.
+LIMIT_SECONDS = 120
 
 
 def execute(text, *params):

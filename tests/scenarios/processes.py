@@ -18,8 +18,14 @@ PROJECT = Path(__file__).parent.parent.parent
 #: Short leases; every duty comes soon. These processes are killed again and again, which is nobody's fault here.
 QUICK = {
     "LEASE_SECONDS": 2, "HEARTBEAT_SECONDS": 0.5, "RECLAIM_INTERVAL_SECONDS": 0.2, "POLL_MAX_SECONDS": 0.5,
-    "DRAIN_SECONDS": 20, "QUARANTINE_AFTER_DEATHS": None, "QUARANTINE_TYPE_AFTER_DEATHS": None,
+    "DRAIN_SECONDS": 40, "QUARANTINE_AFTER_DEATHS": None, "QUARANTINE_TYPE_AFTER_DEATHS": None,
 }  # fmt: skip
+
+#: For tests that wait for a lease to expire. A live worker keeps it through a stall of a few seconds.
+SHORT_LEASE = {"LEASE_SECONDS": 6}
+
+#: For tests in which no lease may expire.
+LONG_LEASE = {"LEASE_SECONDS": 120}
 
 
 def database_of_this_run() -> dict[str, Any]:
@@ -141,5 +147,5 @@ class ManageProcess:
     def kill(self) -> None:
         if self.lives:
             self.process.kill()
-        self.process.wait(10)
+        self.process.wait(60)
         self._reader.join(5)

@@ -1,8 +1,9 @@
 """Worker processes around one breaker: a worker that dies with the job on trial leaves nothing stuck."""
 
-from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import Breaker, BreakerChange, Job
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.models import Breaker, BreakerChange, Execution, Job
 from tests.maintenance.waiting import wait_until
+from tests.scenarios.processes import SHORT_LEASE
 
 OPEN, HALF_OPEN, CLOSED = 1, 2, 0
 
@@ -15,7 +16,7 @@ def test_a_worker_that_is_killed_with_the_job_on_trial_opens_the_breaker_again_a
     start, story, executor_jobs
 ):
     options = ("--concurrency", "2", "--settings", "tests.scenarios.executor_settings")
-    workers = [start(*options) for _ in range(2)]
+    workers = [start(*options, settings=SHORT_LEASE) for _ in range(2)]
     handles = [story.enqueue(executor_jobs.guarded) for _ in range(6)]
     wait_until(lambda: count_moves(CLOSED, OPEN) == 1, "both fail, and the breaker opens once")
     wait_until(lambda: count_moves(HALF_OPEN, OPEN) >= 1, "a trial has failed: nothing else runs any more", seconds=30)
@@ -23,10 +24,10 @@ def test_a_worker_that_is_killed_with_the_job_on_trial_opens_the_breaker_again_a
     wait_until(lambda: story.count("killed") == 1, "the job on trial kills its worker", seconds=30)
     wait_until(lambda: sum(worker.lives for worker in workers) == 1, "it is dead")
 
+    lost = Execution.objects.filter(outcome=Outcome.LOST)
+    wait_until(lost.exists, "the job is reclaimed")
     failed = count_moves(HALF_OPEN, OPEN)
-    wait_until(
-        lambda: count_moves(HALF_OPEN, OPEN) > failed, "it is taken back, and the breaker opens again", seconds=30
-    )
+    wait_until(lambda: count_moves(HALF_OPEN, OPEN) > failed, "the breaker opens again")
     story.open("healthy")
 
     wait_until(

@@ -19,15 +19,16 @@ def test_each_dead_letter_is_redriven_once_although_it_dies_again_and_the_worker
     rows.run("update pgbroker.archived_job set max_attempts = 1, attempt = 1")
     # those that are redriven die again at once, beside the verb that goes on
     start("--queues", "mail", "--concurrency", "2", wait=False)
-    report = redrive_jobs(JobFilter(queue="mail"), per_second=800, actor="ada")
+    report = redrive_jobs(JobFilter(queue="mail"), per_second=400, actor="ada")
     bulk = JobHandle(report.background_job_id)
     for kill in range(1, KILLS + 1):
         worker = start("--concurrency", "1", "--no-maintenance", wait=False)
-        reached = kill * COUNT // (KILLS + 2)
+        reached = kill * COUNT // (KILLS + 5)
         wait_until(lambda at=reached: audited() >= at, "it has come so far", seconds=60)
         worker.process.kill()
         worker.wait()
         assert bulk.status() is not JobState.COMPLETED
+        rows.run("update pgbroker.job set lease_expires_at = now() where id = %s and state = 1", bulk.id)
     start("--concurrency", "1", "--no-maintenance", wait=False)
     wait_until(lambda: bulk.status() is JobState.COMPLETED, "it is done", seconds=60)
     wait_until(lambda: not Job.objects.exists(), "the redriven ones have died again", seconds=60)

@@ -25,11 +25,11 @@ def backend(rows, role):
 
 def cut(rows, role):
     wait_until(lambda: backend(rows, role), f"the connection for {role} is there")
-    assert rows.one("select pg_terminate_backend(%s::int, 5000)", backend(rows, role))
+    assert rows.one("select pg_terminate_backend(%s::int, 30000)", backend(rows, role))
 
 
 def test_each_of_its_connections_is_cut_in_turn_and_nothing_is_lost_or_done_twice(start, story, rows):
-    worker = start("--concurrency", "2", settings={"POLL_MAX_SECONDS": 30})
+    worker = start("--concurrency", "2", settings={"POLL_MAX_SECONDS": 3600})
     long = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun"), "a long job runs")
     for role in ROLES:
@@ -40,7 +40,7 @@ def test_each_of_its_connections_is_cut_in_turn_and_nothing_is_lost_or_done_twic
         wait_until(lambda role=role: backend(rows, role), f"the connection for {role} is back")
     rows.run("select pg_notify('pgbroker_wake', 'default')")
     last = story.enqueue(jobs.quick)
-    wait_until(lambda: last.status() is JobState.COMPLETED, "it hears of new jobs", seconds=5)
+    wait_until(lambda: last.status() is JobState.COMPLETED, "it hears of new jobs")
     story.open("open")
     wait_until(lambda: long.status() is JobState.COMPLETED, "the long job is done")
 
@@ -85,10 +85,12 @@ def test_where_nobody_can_listen_polling_goes_on_without_a_busy_loop_until_it_ca
         worker.wait_until_ready()
         first = story.enqueue(jobs.quick)
         wait_until(lambda: first.status() is JobState.COMPLETED, "all its connections are open")
+        wait_until(lambda: backend(rows, "listener") and backend(rows, "heartbeat"), "its threads have connected")
         rows.run("alter role pgbroker_scenario connection limit 0")
         cut(rows, "listener")
         wait_until(lambda: worker.says("listener.lost"), "it cannot listen")
 
+        # A busy loop uses a whole core. Load on the machine can only lower the share measured here.
         began, spent = time.monotonic(), cpu_seconds(worker.pid)
         for _ in range(6):
             handle = story.enqueue(jobs.quick)
@@ -98,7 +100,7 @@ def test_where_nobody_can_listen_polling_goes_on_without_a_busy_loop_until_it_ca
         assert worker.output.count("listener.lost") == 1
 
         rows.run("alter role pgbroker_scenario connection limit -1")
-        wait_until(lambda: backend(rows, "listener"), "it listens again", seconds=20)
+        wait_until(lambda: backend(rows, "listener"), "it listens again")
         worker.send(signal.SIGTERM)
         assert worker.wait() == 0
     finally:

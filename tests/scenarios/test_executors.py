@@ -62,11 +62,11 @@ def test_a_child_that_is_killed_costs_the_job_in_it_an_attempt_and_a_hundred_oth
     done = ArchivedJob.objects.get(pk=dying.id)
     assert (done.attempt, done.deaths) == (2, 1)
     lost = Execution.objects.get(job_id=dying.id, outcome=Outcome.LOST)
-    assert lost.reason == "its child process ended by signal 9 (SIGKILL)"
+    assert "SIGKILL" in lost.reason
     for handle in (*before, *after):
         assert outcomes(handle) == [Outcome.COMPLETED]
     assert story.count("done") == 101
-    assert worker.says("child.died"), "and the worker itself lives on"
+    wait_until(lambda: worker.says("child.died"), "the death is logged")
     assert worker.lives
 
 
@@ -88,8 +88,8 @@ def test_a_worker_that_is_killed_leaves_no_child_behind_not_even_a_busy_one(star
     worker = start_worker("children", "--child-processes", "2")
     story.enqueue(executor_jobs.busy.using(queue="children"), how="python")
     wait_until(lambda: story.count("begun") == 1, "it runs")
+    wait_until(lambda: len(children_of(worker)) == 2, "both children have started")
     children = children_of(worker)
-    assert len(children) == 2
 
     worker.send(signal.SIGKILL)
 
@@ -100,7 +100,7 @@ def test_a_worker_that_is_killed_leaves_no_child_behind_not_even_a_busy_one(star
     ("queue", "name"), [("children", "wait_for_word"), ("loop", "wait_for_word_async"), ("threads", "wait_for_word")]
 )
 def test_a_drain_reaches_the_handlers_of_every_executor(start_worker, story, queue, name, executor_jobs):
-    worker = start_worker(queue, DRAIN_SECONDS=20)
+    worker = start_worker(queue)
     handle = story.enqueue(getattr(executor_jobs, name).using(queue=queue))
     wait_until(lambda: story.count("begun") == 1, "it runs")
     worker.send(signal.SIGTERM)
@@ -165,9 +165,8 @@ def test_whatever_a_handler_is_busy_with_it_ends_within_the_grace_and_the_worker
     after.append(story.enqueue(executor_jobs.quick_async.using(queue="loop")))
     wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in after), "work goes on", seconds=30)
     assert worker.lives
-    assert (
-        rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)' and state = 'active'") == 0
-    )
+    sleeping = "select count(*) from pg_stat_activity where query = 'select pg_sleep(120)' and state = 'active'"
+    wait_until(lambda: not rows.one(sleeping), "the statements are cancelled")
 
 
 @pytest.mark.parametrize("ends", ["returns", "raises"])

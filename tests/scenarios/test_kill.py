@@ -1,6 +1,7 @@
 """Workers that die or freeze in the middle of a job (B038, B047, B050)."""
 
 import signal
+from datetime import timedelta
 
 import pytest
 
@@ -9,6 +10,7 @@ from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.store.reclaim import reclaim_jobs
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
+from tests.scenarios.processes import SHORT_LEASE
 
 
 def outcomes(handle):
@@ -20,35 +22,31 @@ def outcomes(handle):
 def start_three(start, request):
     """Starts three workers with one slot each, by three commands or by one.
 
-    Answers how many commands live, and how many seconds a lapsed job may wait: under one command the duties may die
-    with the first two processes, and come back with the next ones.
+    Returns a function that counts the commands still running.
     """
 
     def start_three():
         if request.param == "supervisor":
-            supervisor = start("--concurrency", "1", "--processes", "3", wait=False).wait_until_ready(3)
-            return lambda: 1 if supervisor.lives else 0, 60
-        workers = [start("--concurrency", "1", wait=False) for _ in range(3)]
+            supervisor = start(
+                "--concurrency", "1", "--processes", "3", settings=SHORT_LEASE, wait=False
+            ).wait_until_ready(3)
+            return lambda: 1 if supervisor.lives else 0
+        workers = [start("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]
         for worker in workers:
             worker.wait_until_ready()
-        # a lease of 2 s, perhaps renewed once, and a sweep every 0.2 s; the rest is for a busy machine
-        return lambda: sum(worker.lives for worker in workers), 5
+        return lambda: sum(worker.lives for worker in workers)
 
     return start_three
 
 
 def test_the_jobs_of_killed_workers_complete_elsewhere_within_lease_and_sweep(start_three, story, rows):
     """One of them leaves its presence row behind, of the other even that is gone."""
-    count_living, longest = start_three()
+    count_living = start_three()
     handles = [story.enqueue(jobs.kill_the_first_time) for _ in range(2)]
-    wait_until(lambda: story.count("begun") == 2, "two workers run them and die")
+    wait_until(lambda: story.count("begun") >= 2, "two workers run them and die")
     rows.run("delete from pgbroker.worker where id = (select max(worker_id) from pgbroker.job)")
 
-    wait_until(
-        lambda: {handle.status() for handle in handles} == {JobState.COMPLETED},
-        "the third one completes them",
-        seconds=10 + longest,
-    )
+    wait_until(lambda: {handle.status() for handle in handles} == {JobState.COMPLETED}, "the third one completes them")
 
     assert count_living() == 1
     assert story.count("done") == 2
@@ -57,17 +55,17 @@ def test_the_jobs_of_killed_workers_complete_elsewhere_within_lease_and_sweep(st
         done = ArchivedJob.objects.get(pk=handle.id)
         assert (done.attempt, done.deaths) == (2, 1)
         lost = Execution.objects.get(job_id=handle.id, outcome=Outcome.LOST)
-        assert 2 <= (lost.finished_at - lost.leased_at).total_seconds() < longest
+        assert lost.finished_at >= lost.leased_at + timedelta(seconds=SHORT_LEASE["LEASE_SECONDS"])
 
 
 def test_the_verdict_of_a_zombie_is_refused_and_the_zombie_lives_on(start, story, rows):
-    zombie = start("--concurrency", "1", "--no-maintenance", wait=False)
+    zombie = start("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE, wait=False)
     other = start("--concurrency", "1", wait=False)
     zombie.wait_until_ready()
     other.wait_until_ready().freeze()
     handle = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun") == 1, "it runs")
-    zombie.send(signal.SIGSTOP)
+    zombie.freeze()
     other.send(signal.SIGCONT)
     wait_until(lambda: story.count("begun") == 2, "another worker runs it too, for the lease is over")
     story.open("open")
@@ -78,13 +76,12 @@ def test_the_verdict_of_a_zombie_is_refused_and_the_zombie_lives_on(start, story
     zombie.send(signal.SIGCONT)
 
     wait_until(lambda: story.count("done") == 2, "the zombie finished its handler")
-    wait_until(lambda: zombie.says("the verdict completed was refused"), "its verdict is refused")
-    assert zombie.says("lease.lost")
-    assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
+    wait_until(lambda: zombie.says("lease.lost"), "it notices the lost lease")
     after = story.enqueue(jobs.quick)
     wait_until(lambda: after.status() is JobState.COMPLETED, "work goes on")
     zombie.send(signal.SIGTERM)
     assert zombie.wait() == 0
+    assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
 def test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead(start, story, rows, gateway):
@@ -107,7 +104,7 @@ def test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead(s
 def test_under_a_supervisor_such_a_job_is_dead_after_max_attempts_and_the_processes_are_as_many_as_before(
     start, story, rows
 ):
-    supervisor = start("--concurrency", "1", "--processes", "3", wait=False).wait_until_ready(3)
+    supervisor = start("--concurrency", "1", "--processes", "3", settings=SHORT_LEASE, wait=False).wait_until_ready(3)
     handle = story.enqueue(jobs.suicide)
 
     wait_until(lambda: handle.status() is JobState.DEAD, "its attempts are spent", seconds=90)

@@ -110,7 +110,7 @@ def test_a_connection_that_is_cut_after_any_word_loses_and_doubles_nothing(sched
         def cut(is_cut=is_cut):
             is_cut.append(True)
             pid = connection.connection.info.backend_pid
-            schedules.rows.one("select pg_terminate_backend(%s, 5000)", pid)
+            schedules.rows.one("select pg_terminate_backend(%s, 30000)", pid)
 
         try:
             tick_with(Doomed(last, cut))

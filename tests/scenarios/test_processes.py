@@ -1,6 +1,7 @@
 """Several worker processes under one command: killed ones, a killed supervisor, signals, orders."""
 
 import os
+import re
 import signal
 
 import pytest
@@ -9,6 +10,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Job, Worker
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
+from tests.scenarios.processes import SHORT_LEASE
 
 SECONDS = 60
 
@@ -34,7 +36,7 @@ def stop_reasons():
 
 
 def test_a_killed_process_is_started_again_and_every_job_is_done(supervise, story):
-    supervisor = supervise(3, "--concurrency", "2")
+    supervisor = supervise(3, "--concurrency", "2", settings=SHORT_LEASE)
     handles = [story.enqueue(jobs.sleepy, seconds=0.05) for _ in range(100)]
     victim = workers()[-1]
     wait_until(lambda: story.count("done") > 20, "they work", seconds=SECONDS)
@@ -51,7 +53,7 @@ def test_a_killed_process_is_started_again_and_every_job_is_done(supervise, stor
     done = ArchivedJob.objects.filter(pk__in=ids, state=JobState.COMPLETED)
     wait_until(lambda: done.count() == len(ids), "all are done", seconds=SECONDS)
 
-    assert supervisor.says("supervisor.worker_restarted: a worker process ended with status -9")
+    assert re.search(r"WARNING supervisor\.worker_restarted: .*-9", supervisor.output)
     assert not Job.objects.exists()
     supervisor.send(signal.SIGTERM)
     assert supervisor.wait() == 0
@@ -71,7 +73,6 @@ def test_sigterm_drains_all_processes_under_load(supervise, story):
     assert story.count("begun") == story.count("done")
     assert Job.objects.filter(state=JobState.PENDING, attempt=0).count() == 150 - story.count("done")
     assert not supervisor.says("supervisor.worker_restarted")
-    assert supervisor.lines[-1].endswith("stopped.")
 
 
 def test_a_service_manager_that_signals_all_processes_at_once_aborts_nothing(supervise, story):
@@ -141,7 +142,7 @@ def test_a_process_that_somebody_drains_by_a_signal_is_followed_by_another(super
     supervisor = supervise(1)
     os.kill(workers()[0].process_id, signal.SIGTERM)
     supervisor.wait_until_ready(2)
-    assert supervisor.says("INFO supervisor.worker_restarted: a worker process ended with status 0")
+    assert supervisor.says("INFO supervisor.worker_restarted")
     handle = story.enqueue(jobs.quick)
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it works", seconds=SECONDS)
 

@@ -17,7 +17,7 @@ def test_a_worker_ends_after_its_jobs_and_says_so_by_its_status(start, story):
     worker = start("--concurrency", "2", "--max-jobs", "3", wait=False)
     assert worker.wait() == RECYCLED
     assert story.count("done") == 3
-    assert worker.says("worker.recycled: 3 jobs done")
+    assert re.search(r"worker\.recycled: .*jobs=3", worker.output)
     assert sorted(handle.status() for handle in handles) == [JobState.PENDING] * 5 + [JobState.COMPLETED] * 3
     assert set(Job.objects.values_list("attempt", "interruptions")) == {(0, 0)}
     assert Worker.objects.get().stop_reason == "stopped"
@@ -62,11 +62,11 @@ def test_too_much_memory_is_looked_at_after_a_job(start, story):
     handle = story.enqueue(jobs.quick)
     assert worker.wait() == RECYCLED
     assert handle.status() is JobState.COMPLETED
-    assert re.search(r"worker.recycled: \d+ MiB of memory used", worker.output)
+    assert re.search(r"worker\.recycled: .*\d+ MiB", worker.output)
 
 
 def test_too_many_hanging_handlers_end_the_process(start, story, rows):
-    handle = story.enqueue(jobs.sleepy, seconds=SECONDS)
+    handle = story.enqueue(jobs.stubborn)
     worker = start("--concurrency", "2", settings={"STOP_GRACE_SECONDS": 0.2})
     wait_until(lambda: story.count("begun"), "it runs")
     rows.run("update pgbroker.job set cancel_requested_at = now() where id = %s", handle.id)

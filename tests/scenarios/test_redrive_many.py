@@ -35,7 +35,7 @@ def test_many_dead_letters_are_redriven_at_a_pace_with_flat_memory(start, rows, 
     bulk = JobHandle(report.background_job_id)
     mover = start("--queues", "default", "--concurrency", "1", "--no-maintenance")
     runner = start("--queues", "mail", "--concurrency", "4")
-    limit = 60 + 4 * count / per_second
+    limit = 120 + 4 * count / per_second
 
     wait_until(lambda: ended(rows, JobState.DEAD) <= count * 0.9, "a tenth is redriven", seconds=limit)
     early = {process: resident_mb(process.pid) for process in (mover, runner)}

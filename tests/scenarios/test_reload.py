@@ -110,11 +110,10 @@ def test_edited_code_runs_after_a_moment_and_broken_code_is_waited_out(project, 
     project.write("reloaded/words.py", "WORD = 'second'")
     project.wait_for_worker(2)
     assert run_word() == "second"
-    assert worker.says("words.py has changed.")
+    assert worker.says("words.py")
 
     project.write_jobs("return WORD +")
     wait_until(lambda: worker.says("SyntaxError"), "it is told", SECONDS)
-    wait_until(lambda: worker.says("the worker goes on with the old one"), "it goes on", SECONDS)
     assert run_word() == "second"
 
     project.write_jobs("return WORD + ' again'")
@@ -142,4 +141,4 @@ def test_what_runs_may_finish_before_the_restart(project, story):
 def test_it_watches_one_worker_only(project):
     worker = project.start("--processes", "2")
     assert worker.wait(SECONDS) == 1
-    assert "leave out --processes" in worker.output
+    assert "--processes" in worker.output

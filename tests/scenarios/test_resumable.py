@@ -6,6 +6,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobProgress, JobStep
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
+from tests.scenarios.processes import SHORT_LEASE
 
 STEPS = 20
 DEPLOYS = 10
@@ -44,7 +45,7 @@ def test_a_worker_that_is_killed_in_a_step_has_only_this_step_done_again(start, 
         story.open(f"step {number}")
     story.open("die in 2")
     handle = story.enqueue(jobs.stepwise, steps=4)
-    start("--concurrency", "1", wait=False)
+    start("--concurrency", "1", settings=SHORT_LEASE, wait=False)
     wait_until(lambda: story.count("begun 2"), "it comes to the third step and dies")
     start("--concurrency", "1")
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the other worker completes it")
@@ -56,7 +57,7 @@ def test_a_worker_that_is_killed_in_a_step_has_only_this_step_done_again(start, 
 
 def test_rows_that_are_written_with_the_cursor_are_there_exactly_once(start, story):
     handle = story.enqueue(jobs.import_rows, rows=12, dies_at=7)
-    first = start("--concurrency", "1", wait=False)
+    first = start("--concurrency", "1", settings=SHORT_LEASE, wait=False)
     wait_until(lambda: not first.lives, "it dies in the middle of a row", seconds=60)
     assert [story.count(f"row {number}") for number in range(12)] == [1] * 7 + [0] * 5
     start("--concurrency", "1")
@@ -67,9 +68,9 @@ def test_rows_that_are_written_with_the_cursor_are_there_exactly_once(start, sto
 def test_a_frozen_worker_that_comes_back_stores_nothing_of_what_others_have_taken_over(start, story):
     """Its step ends after another worker has begun the same one."""
     handle = story.enqueue(jobs.stepwise, steps=2)
-    frozen = start("--concurrency", "1")
+    frozen = start("--concurrency", "1", settings=SHORT_LEASE)
     wait_until(lambda: story.count("begun 0"), "it is in the first step")
-    frozen.send(signal.SIGSTOP)
+    frozen.freeze()
     other = start("--concurrency", "1")
     wait_until(lambda: story.count("begun 0") == 2, "the other worker has taken the job over")
     story.open("step 0")

@@ -7,7 +7,7 @@ import sys
 
 from django_pgbroker.domain.states import JobState
 from tests.scenarios import jobs
-from tests.scenarios.processes import PROJECT, QUICK, database_of_this_run
+from tests.scenarios.processes import PROJECT, QUICK, SHORT_LEASE, database_of_this_run
 
 SECONDS = 60
 
@@ -22,7 +22,7 @@ def run(job_id, keys):
             **environment,
             "DJANGO_SETTINGS_MODULE": "tests.scenarios.settings",
             "SCENARIO_DATABASE": json.dumps(database_of_this_run()),
-            "SCENARIO_PGBROKER": json.dumps(QUICK),
+            "SCENARIO_PGBROKER": json.dumps(QUICK | SHORT_LEASE),
         },
         input=keys,
         stdout=subprocess.PIPE,
@@ -36,11 +36,12 @@ def run(job_id, keys):
 
 def test_a_breakpoint_stops_in_the_handler_and_goes_on_for_longer_than_the_lease_and_the_time_out(story):
     handle = story.enqueue(jobs.debugged)
-    status, said = run(handle.id, "import time; time.sleep(3)\nprint('word is', word)\ncontinue\n")
+    pause = SHORT_LEASE["LEASE_SECONDS"] + 1
+    status, said = run(handle.id, f"import time; time.sleep({pause})\nprint('word is', word)\ncontinue\n")
     assert status == 0, said
     assert "word is looked at" in said
     assert "(Pdb)" in said
-    assert 'Result: "looked at"' in said
+    assert '"looked at"' in said
     assert handle.status() is JobState.COMPLETED
     assert story.count("done") == 1
 

@@ -19,12 +19,12 @@ def spin():
         pass
 
 
-#: Ways to be busy for a minute.
+#: Ways to be busy for longer than a test waits.
 BUSY = {
     "sleep": lambda: time.sleep(LIMIT_SECONDS),
     "python": spin,
     "c code": lambda: hashlib.pbkdf2_hmac("sha256", b"x", b"y", 200_000_000),
-    "sql": lambda: execute("select pg_sleep(60)"),
+    "sql": lambda: execute("select pg_sleep(120)"),
 }
 
 
