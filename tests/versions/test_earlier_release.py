@@ -1,96 +1,100 @@
-"""Yesterday's release on today's schema, beside today's: what a rolling deployment is.
+"""A rolling upgrade from the release to the working tree loses no data and interrupts no worker or producer."""
 
-Without a release tag before this commit there is nothing to compare with. EARLIER_RELEASE names another commit.
-"""
-
-import signal
-import subprocess
-from collections.abc import Callable, Iterator
-from pathlib import Path
-from typing import Any
+import re
 
 import pytest
 
-from tests.drills.crew import Crew
-from tests.drills.history import find_faults
+from django_pgbroker import JobState
 from tests.maintenance.waiting import wait_until
-from tests.versions.release import ROOT, VARIABLE, Shop, build_release, find_earlier_release, migration_names
+from tests.versions.release import ROOT
+
+pytestmark = pytest.mark.slow
+
+#: The results of the jobs in shop/steps.py.
+RESULTS = [
+    "a", "atomic", "awaits signal", "b", "c", "callback", "chain of a", "chord of b and c", "completed", "dead",
+    "dead member", "declared schedule", "deferred", "held", "late", "member", "parked", "pending", "retried",
+    "running since attempt 1", "snoozed",
+]  # fmt: skip
+
+TABLES = """
+select array_agg(oid::regclass::text) from pg_class
+where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p') and not relispartition
+"""
+
+LIVE_COMPLETED = """
+select coalesce(array_agg(id order by id), '{}') from pgbroker.archived_job
+where result::text = '"live"' and attempt = 1
+"""
 
 
-@pytest.fixture(scope="module")
-def earlier_package(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    reference = find_earlier_release()
-    if reference is None:
-        pytest.skip(f"no earlier release: no tag v* before this commit; {VARIABLE} may name a commit instead")
-    return build_release(reference, tmp_path_factory.mktemp("release"))
+def read_tables(crew):
+    query = "select jsonb_agg(to_jsonb(each) - 'declared_at') from {} as each"  # every migrate updates declared_at
+    return {table: crew.one(query.format(table)) or [] for table in crew.one(TABLES)}
 
 
-@pytest.fixture
-def shops(earlier_package: Path, owned_database: dict[str, Any], tmp_path: Path) -> dict[str, Shop]:
-    """Two projects on one database: one of the earlier release, one of today."""
-    packages = {"earlier": earlier_package, "today": ROOT}
-    return {age: Shop(tmp_path / age, package, owned_database) for age, package in packages.items()}
+def assert_rows_kept(before, after):
+    """New tables, rows and columns are allowed."""
+    for table, rows in before.items():
+        for row in rows:
+            assert any(row.items() <= other.items() for other in after[table]), f"{table} lost or changed {row}"
 
 
-@pytest.fixture
-def start_worker() -> Iterator[Callable[[Shop], subprocess.Popen[str]]]:
-    """Starts workers; what is left of them is killed at the end."""
-    started: list[subprocess.Popen[str]] = []
-    shops_of_workers: list[Shop] = []
-
-    def start(shop: Shop) -> subprocess.Popen[str]:
-        started.append(shop.start("pgbroker_worker", "--concurrency", "2"))
-        number = shops_of_workers.count(shop) + 1
-        shops_of_workers.append(shop)
-        wait_until(lambda: shop.read("pgbroker_worker").count("worker.started") >= number, "it is ready", 30)
-        return started[-1]
-
-    yield start
-    for process in started:
-        process.kill()
-        process.wait(10)
+def assert_finished(crew):
+    jobs = read_tables(crew)["pgbroker.archived_job"]
+    results = [job["result"] for job in jobs if job["state"] == JobState.COMPLETED]
+    assert "due schedule" in results
+    assert sorted(result for result in results if result not in {"live", "due schedule"}) == RESULTS
+    others = sorted(job["state"] for job in jobs if job["state"] != JobState.COMPLETED)
+    assert others == [JobState.CANCELLED, JobState.CANCELLED, JobState.EXPIRED]
 
 
-def test_workers_and_producers_of_both_releases_share_todays_schema(shops, owned_database, start_worker):
-    shops["today"].run("migrate", "--verbosity", "0")
-    crew = Crew(owned_database)
-    try:
-        for worker_of, others in (("earlier", "today"), ("today", "earlier")):
-            worker = start_worker(shops[worker_of])
-            crew.job_ids += shops[others].produce(60)
-            wait_until(lambda: not crew.one("select count(*) from pgbroker.job"), "its worker has done them", 60)
-            worker.send_signal(signal.SIGTERM)
-            assert worker.wait(30) == 0
+def wait_for_new_jobs(crew, *processes):
+    """Wait until jobs enqueued from now on have completed."""
+    newest = crew.one("select max(id) from (select id from pgbroker.job union select id from pgbroker.archived_job) j")
 
-        both = [start_worker(shop) for shop in shops.values()]
-        doomed = start_worker(shops["earlier"])
-        for shop in shops.values():
-            crew.job_ids += shop.produce(100)
-        doomed.kill()
-        wait_until(lambda: not crew.one("select count(*) from pgbroker.job"), "all is done", 60)
-        for worker in both:
-            worker.send_signal(signal.SIGTERM)
-            assert worker.wait(30) == 0
-        with crew.connect() as connection:
-            assert find_faults(connection, crew.job_ids) == []
-        assert crew.one("select count(*) from pgbroker.archived_job where state = 10") == 320
-        for shop in shops.values():
-            assert "database_lost" not in shop.read("pgbroker_worker")
-    finally:
-        crew.end()
+    def have_completed():
+        for process in processes:
+            assert process.poll() is None, process.output
+        # More than psycopg's threshold for preparing a statement.
+        return sum(job_id > newest for job_id in crew.one(LIVE_COMPLETED)) > 12
+
+    wait_until(have_completed, "new jobs complete")
 
 
-def test_todays_worker_on_the_earlier_schema_says_that_migrations_are_missing(shops, earlier_package):
-    if migration_names(earlier_package) == migration_names(ROOT):
-        pytest.skip("the earlier release has the schema of today")
-    shops["earlier"].run("migrate", "--verbosity", "0")
+def test_an_upgrade_under_load_keeps_all_data_and_the_new_code_finishes_it(shop, release, owner_crew, tmp_path):
+    old, new = shop(release), shop(ROOT)
+    old.run("shop migrate populate crash")
+    before = read_tables(owner_crew)
+    assert {job["state"] for job in before["pgbroker.job"] + before["pgbroker.archived_job"]} == set(JobState)
+    worker = old.start("django pgbroker_worker --queues live --concurrency 2 --no-maintenance")
+    producer = old.start("shop hold produce")
+    wait_for_new_jobs(owner_crew, worker, producer)
 
-    worker = shops["today"].start("pgbroker_worker")
-    try:
-        assert worker.wait(30) == 1
-    finally:
-        worker.kill()
-    said = shops["today"].read("pgbroker_worker")
-    assert "CommandError" in said
-    assert "migrate" in said
-    assert "Traceback" not in said
+    new.run("shop migrate")
+
+    assert_rows_kept(before, read_tables(owner_crew))
+    wait_for_new_jobs(owner_crew, worker, producer)
+    (tmp_path / "stop").touch()
+    assert producer.wait(60) == 0
+    enqueued = [int(job_id) for job_id in re.findall(r"enqueued (\d+)", producer.output)]
+    wait_until(lambda: owner_crew.one(LIVE_COMPLETED) == enqueued, "every job completes on its first attempt")
+    worker.terminate()
+    assert worker.wait(60) == 0
+    assert not re.search("ERROR|database_lost|renewal_failed", worker.output)
+
+    new.run("shop finish")
+    assert_finished(owner_crew)
+
+
+@pytest.mark.parametrize("producer", ["old", "new"])
+def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, owner_crew, producer):
+    old, new = shop(release), shop(ROOT)
+    if producer == "old":
+        new.run("shop migrate")
+        old.run("shop populate crash")
+    else:
+        new.run("shop migrate populate crash")
+
+    old.run("shop finish")
+    assert_finished(owner_crew)

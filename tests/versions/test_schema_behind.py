@@ -2,7 +2,7 @@
 
 import shutil
 
-from tests.versions.release import ROOT, Shop, migration_names
+from tests.versions.release import ROOT
 
 LATER = """
 from django.db import migrations
@@ -13,26 +13,22 @@ class Migration(migrations.Migration):
 """
 
 
-def test_tomorrows_worker_on_todays_schema_ends_and_says_which_migrations_are_missing(owned_database, tmp_path):
+def test_tomorrows_worker_on_todays_schema_ends_and_says_which_migrations_are_missing(shop, tmp_path):
     tomorrow = tmp_path / "tomorrow"
     shutil.copytree(ROOT / "django_pgbroker", tomorrow / "django_pgbroker")
-    later = LATER.format(last=max(migration_names(ROOT)))
+    later = LATER.format(last=max(ROOT.glob("django_pgbroker/migrations/0*.py")).stem)
     (tomorrow / "django_pgbroker/migrations/0999_colour.py").write_text(later)
-    shops = {age: Shop(tmp_path / f"shop {age}", package, owned_database) for age, package in
-             {"today": ROOT, "tomorrow": tomorrow}.items()}  # fmt: skip
-    shops["today"].run("migrate", "--verbosity", "0")
+    shop(ROOT).run("shop migrate")
 
-    worker = shops["tomorrow"].start("pgbroker_worker")
-    try:
-        assert worker.wait(30) == 1
-    finally:
-        worker.kill()
+    worker = shop(tomorrow).start("django pgbroker_worker")
 
-    said = shops["tomorrow"].read("pgbroker_worker")
-    assert "CommandError: the database 'default' cannot be used" in said
-    assert "it lacks 0999_colour of django_pgbroker. Run manage.py migrate" in said
-    assert "worker.started" not in said
+    assert worker.wait(60) == 1
+    assert "CommandError" in worker.output
+    assert "0999_colour" in worker.output
+    assert "manage.py migrate" in worker.output
+    assert "Traceback" not in worker.output
+    assert "worker.started" not in worker.output
 
-    shops["tomorrow"].run("migrate", "--verbosity", "0")
-    shops["tomorrow"].run("pgbroker_worker", "--until-empty")
-    shops["today"].run("pgbroker_worker", "--until-empty")
+    shop(tomorrow).run("django migrate")
+    shop(tomorrow).run("django pgbroker_worker --until-empty")
+    shop(ROOT).run("django pgbroker_worker --until-empty")

@@ -1,0 +1,1 @@
+"""A Django project that runs in subprocesses, on either the released package or the working tree."""
