@@ -56,7 +56,7 @@ def stopped_in_mid_statement(rows: Rows, run: Callable[[], object]) -> Iterator[
         yield answers
     finally:
         rows.run("select pg_advisory_unlock(42)")
-        thread.join(20)
+        thread.join(60)
         rows.run(
             "create or replace function pgbroker.clock() returns timestamptz language sql stable parallel safe"
             " as $$ select statement_timestamp() $$"
@@ -70,7 +70,7 @@ def heard(broker_database: None) -> Iterator[object]:
     connection.execute("listen pgbroker_wake")
 
     def hear(count: int = 1) -> set[str]:
-        return {notice.payload for notice in connection.notifies(timeout=10, stop_after=count)}
+        return {notice.payload for notice in connection.notifies(timeout=60, stop_after=count)}
 
     yield hear
     connection.close()

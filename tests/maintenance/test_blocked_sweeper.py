@@ -7,6 +7,7 @@ import pytest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
 from django_pgbroker.maintenance.blocked_sweeper import BlockedSweeper
+from tests.maintenance.messages import mentions
 from tests.store.workflow_scene import Workflow
 
 
@@ -66,7 +67,8 @@ def test_a_parent_that_is_nowhere_fails_its_edge(gateway, flow):
     flow.rows.run("delete from pgbroker.job where id = %s", parent)
     tick(gateway)
     flow.settle(gateway)
-    assert flow.archived(child)["reason"].startswith(f"job {parent} does not exist")
+    assert flow.state(child) is JobState.CANCELLED
+    assert mentions(flow.archived(child)["reason"], parent)
 
 
 def test_a_group_that_was_decided_or_is_nowhere_is_told_of(gateway, flow):

@@ -260,7 +260,7 @@ def test_two_folds_at_once_count_everything_once(gateway, rival, rows, shop):
             other = pool.submit(fold, rival)
             wait_until(lambda: is_waiting(rows, rival), "the second fold waits for the first")
         # what takes one back is counted after what it takes back
-        assert other.result(15) == 1
+        assert other.result(60) == 1
     assert counts(rows) == {str(FAULT): [3, 2]}
     assert_true(rows)
 

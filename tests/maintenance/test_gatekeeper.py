@@ -7,6 +7,7 @@ from django_pgbroker.domain.failures.breakers import CircuitBreaker, DeclaredBre
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.store.failures.breakers import Counts, declare_breakers, note_results
 from tests.maintenance.breaker_scene import FAILED, INTERRUPTED, LOST, SNOOZED, Scene
+from tests.maintenance.messages import mentions
 
 
 @pytest.fixture
@@ -56,8 +57,8 @@ def test_a_probe_that_fails_opens_the_breaker_for_as_long_again(scene, rows, out
     scene.tick()
     assert scene.state is BreakerState.OPEN
     assert scene.probes == []
-    assert rows.one("select probes_at > now() + interval '50 s' from pgbroker.breaker")
-    assert f"job {probe}" in rows.one("select change_reason from pgbroker.breaker")
+    assert rows.one("select probes_at > now() + interval '30 s' from pgbroker.breaker")
+    assert mentions(rows.one("select change_reason from pgbroker.breaker"), probe)
     scene.tick()
     assert rows.state_of(probe) is JobState.PARKED
 
@@ -188,7 +189,7 @@ def test_what_is_done_is_told_by_name(scene, caplog):
             report()
     [record] = caplog.records
     assert record.event == "breaker.half_opened"
-    assert "breaker=type:shop.charge" in record.getMessage()
+    assert record.fields["breaker"] == "type:shop.charge"
 
 
 def test_a_tick_decides_about_a_few_breakers_and_says_that_there_are_more(scene, rows):

@@ -9,6 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.group_sealer import GroupSealer
 from django_pgbroker.models import ArchivedJob, Job, RunGroup, RunGroupDelta
 from django_pgbroker.registry import registry
+from tests.maintenance.messages import mentions
 
 
 @pytest.fixture(autouse=True)
@@ -40,7 +41,7 @@ def test_a_group_is_sealed_and_says_by_whom_and_its_members_run_on(gateway):
     swept = tick(gateway)
     row = RunGroup.objects.get()
     assert (swept.moved, row.sealed_at is not None) == (1, True)
-    assert row.reason == "sealed by pgbroker: nobody had sealed it by 2026-01-02 03:04:05 UTC"
+    assert mentions(row.reason, "pgbroker", "2026-01-02 03:04:05")
     assert set(Job.objects.values_list("state", flat=True)) == {JobState.PENDING}
     assert list(RunGroupDelta.objects.values_list("run_group_id", "members")) == [(group.id, 0)]
     assert tick(gateway).moved == 0
@@ -56,11 +57,11 @@ def test_the_members_of_a_cancelled_group_that_wait_are_cancelled_in_batches_and
 
     row = RunGroup.objects.get()
     assert row.sealed_at is not None
-    assert row.reason == "cancelled by pgbroker: nobody had sealed it by 2026-01-02 03:04:05 UTC"
+    assert mentions(row.reason, "pgbroker", "2026-01-02 03:04:05")
     assert list(Job.objects.values_list("id", flat=True)) == [running.id]
-    assert set(ArchivedJob.objects.values_list("state", "reason")) == {
-        (JobState.CANCELLED, "cancelled by pgbroker: run group 'stream' was not sealed by 2026-01-02 03:04:05 UTC")
-    }
+    [(state, reason)] = set(ArchivedJob.objects.values_list("state", "reason"))
+    assert state == JobState.CANCELLED
+    assert mentions(reason, "pgbroker", "stream", "2026-01-02 03:04:05")
     assert sum(RunGroupDelta.objects.values_list("cancelled", flat=True)) == 4
 
 
@@ -98,9 +99,8 @@ def test_it_is_told_after_the_commit(gateway, caplog):
     assert not caplog.records
     for report in swept.reports:
         report()
-    assert caplog.messages == [
-        "group.overdue: sealed by pgbroker: nobody had sealed it by 2026-01-02 03:04:05 UTC (run_group=stream)"
-    ]
+    [record] = caplog.records
+    assert (record.event, record.fields) == ("group.overdue", {"run_group": "stream"})
 
 
 def test_the_groups_within_one_that_is_cancelled_are_sealed_and_cancelled_with_it(gateway):

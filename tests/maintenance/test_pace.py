@@ -1,7 +1,16 @@
 """When a duty comes next, without a database."""
 
+from types import SimpleNamespace
+
+import pytest
+
 from django_pgbroker.maintenance.duty import Duty, Swept
 from django_pgbroker.maintenance.pace import Pace
+
+
+@pytest.fixture(autouse=True)
+def frozen_clock(monkeypatch):
+    monkeypatch.setattr("django_pgbroker.maintenance.pace.time", SimpleNamespace(monotonic=lambda: 0.0))
 
 
 class Hourly(Duty):

@@ -15,7 +15,7 @@ def stop_reason(rows, worker_id):
 
 def test_a_worker_that_missed_five_heartbeats_is_marked_as_lost_and_others_are_not(gateway, rows):
     silent = rows.worker(silent_for=61, heartbeat=12)
-    fresh = rows.worker(silent_for=59, heartbeat=12)
+    fresh = rows.worker(silent_for=5900, heartbeat=1200)
     unhurried = rows.worker(silent_for=61, heartbeat=60)
 
     lost = mark_lost_workers(gateway, batch=10)

@@ -1,13 +1,13 @@
 """Jobs of dead workers come back."""
 
 import logging
-import re
 
 from django_pgbroker.domain.failures.fingerprint import fingerprint_absence
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.domain.verdicts import WORKER_LOST
 from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.registry import JobType, registry
+from tests.maintenance.messages import mentions, numbers_in
 
 
 def test_a_job_whose_lease_lapsed_comes_back_and_one_whose_lease_stands_does_not(gateway, rows, caplog):
@@ -62,7 +62,7 @@ def test_a_lost_job_whose_loss_is_quarantined_as_an_error_waits_and_others_do_no
     assert [rows.state_of(job) for job in jobs] == [JobState.PARKED, JobState.SCHEDULED]
     assert rows.one("select parked_on = -fingerprint from pgbroker.job, pgbroker.error_group where state = 4")
     reason = rows.one("select reason from pgbroker.execution where job_id = %s", jobs[0])
-    assert re.fullmatch(r"its error [0-9a-f]{16} is quarantined", reason)
+    assert mentions(reason, f"{fingerprint_absence(WORKER_LOST, 'shop.send_receipt'):016x}")
 
 
 def quarantine(rows, fingerprint):
@@ -102,7 +102,7 @@ def test_a_host_that_dies_with_many_jobs_of_a_type_counts_once_and_too_many_deat
     row = rows.gateway.connection.execute(
         "select quarantined_at is not null, quarantined_by, quarantine_reason from pgbroker.job_type"
     ).fetchone()
-    assert row == (True, "pgbroker", "its handlers died with their process 2 times within 3600 s")
+    assert (*row[:2], numbers_in(row[2])) == (True, "pgbroker", {2, 3600})
     assert rows.one("select action || source from pgbroker.audit_entry") == "job_type.quarantineduty"
     with caplog.at_level(logging.ERROR, "django_pgbroker"):
         for report in swept.reports:

@@ -44,7 +44,8 @@ def test_a_queue_whose_time_has_come_is_resumed_audited_and_announced_and_no_oth
 def test_it_is_told_when_it_is_committed(queues, heard, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         assert run_once(Resumer) == [DutyReport("resumer", 1)]
-    assert "queue.resumed: its pause was to end by now (queue=due)" in caplog.text
+    [record] = [each for each in caplog.records if each.event == "queue.resumed"]
+    assert record.fields == {"queue": "due"}
     assert heard() == {"due"}
 
 

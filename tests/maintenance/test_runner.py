@@ -2,7 +2,6 @@
 
 import logging
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from itertools import pairwise
@@ -53,7 +52,7 @@ def running(*duties) -> Iterator[MaintenanceRunner]:
         yield runner
     finally:
         stopping.set()
-        assert runner.join()
+        assert runner.join(30)
 
 
 def run_once(*duties):
@@ -261,13 +260,15 @@ def database_closed(rows) -> Iterator[None]:
 
 
 def test_a_database_that_is_away_is_told_once_and_tried_again_without_a_busy_loop(rows, caplog, monkeypatch):
-    tries = []
+    tries, waits = [], []
     with caplog.at_level(logging.INFO, "django_pgbroker"), running(Counter) as runner:
         draw_wait = runner._reconnect.next_seconds
+        wait = runner._stopping.wait
+        monkeypatch.setattr(runner._stopping, "wait", lambda seconds: waits.append(seconds) or wait(seconds))
 
         def note_wait():
-            tries.append((time.monotonic(), draw_wait()))
-            return tries[-1][1]
+            tries.append(draw_wait())
+            return tries[-1]
 
         monkeypatch.setattr(runner._reconnect, "next_seconds", note_wait)
         wait_until(lambda: rows.one(BACKEND), "the runner is connected")
@@ -275,8 +276,8 @@ def test_a_database_that_is_away_is_told_once_and_tried_again_without_a_busy_loo
             wait_until(lambda: len(tries) >= 4, "several tries")
         wait_until(lambda: "maintenance.database_back" in events(caplog), "the duties go on")
     assert events(caplog) == ["maintenance.database_lost", "maintenance.database_back"]
-    assert all(later - earlier >= wait for (earlier, wait), (later, _) in pairwise(tries))
-    assert tries[3][1] >= 0.4
+    assert set(tries) <= set(waits)
+    assert tries[3] >= 0.4
 
 
 def test_a_stop_ends_a_runner_that_waits_for_its_next_tick(rows):

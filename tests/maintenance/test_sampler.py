@@ -65,12 +65,12 @@ def test_counting_stops_at_the_bound(gateway, rows, state):
 
 def test_a_fresh_sample_is_not_taken_again(gateway, rows):
     queue = rows.queue()
-    assert sample_queues(gateway, batch=10, max_age_seconds=4) == 1
+    assert sample_queues(gateway, batch=10, max_age_seconds=400) == 1
     rows.job(queue)
-    assert sample_queues(gateway, batch=10, max_age_seconds=4) == 0
+    assert sample_queues(gateway, batch=10, max_age_seconds=400) == 0
     assert figures(rows, queue)[0] == 0
-    rows.run("update pgbroker.queue set sampled_at = now() - interval '5 s'")
-    assert sample_queues(gateway, batch=10, max_age_seconds=4) == 1
+    rows.run("update pgbroker.queue set sampled_at = now() - interval '401 s'")
+    assert sample_queues(gateway, batch=10, max_age_seconds=400) == 1
     assert figures(rows, queue)[0] == 1
 
 

@@ -10,6 +10,7 @@ from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_reads import read_edges
+from tests.maintenance.messages import mentions
 from tests.store.workflow_scene import Workflow
 
 
@@ -108,7 +109,9 @@ def test_a_deadline_that_passed_while_its_job_was_cancelled_counts_when_that_is_
         flow.settle(gateway)
     flow.settle(gateway)
 
-    assert flow.edges(child) == [(False, False, None), (False, True, "no signal 's' by its deadline")]
+    on_parent, on_signal = flow.edges(child)
+    assert (on_parent, on_signal[:2]) == ((False, False, None), (False, True))
+    assert mentions(on_signal[2], "'s'")
 
 
 @pytest.mark.parametrize("kind", ["job", "group"])

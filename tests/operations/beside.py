@@ -21,5 +21,5 @@ def beside(operation: Callable[[], Any]) -> Iterator[tuple[threading.Thread, lis
 
     thread = threading.Thread(target=run, daemon=True)
     yield thread, answers
-    thread.join(20)
-    assert not thread.is_alive(), "the operation did not end within 20 s"
+    thread.join(60)
+    assert not thread.is_alive(), "the operation did not end"

@@ -16,6 +16,16 @@ __all__ = ["gateway", "heard", "rival", "rows"]
 
 
 @pytest.fixture(autouse=True)
+def long_lock_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a stall from ending a lock wait. Tests of a lock timeout set a short one themselves."""
+    for module in ("job_batch", "workflows.group_verbs"):
+        monkeypatch.setattr(f"django_pgbroker.operations.{module}._LOCK_TIMEOUT_MILLISECONDS", 30_000)
+    monkeypatch.setattr("django_pgbroker.operations.workflows.run_group_handle.SEAL_TIMEOUT_MILLISECONDS", 30_000)
+    for module in ("schedule_changes", "schedule_sync"):
+        monkeypatch.setattr(f"django_pgbroker.operations.schedules.{module}.LOCK_TIMEOUT_MILLISECONDS", 30_000)
+
+
+@pytest.fixture(autouse=True)
 def known_job_types() -> Iterator[None]:
     for job_type in jobs.OURS:
         registry.register(job_type)

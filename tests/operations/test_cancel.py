@@ -17,6 +17,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
 from tests.factories import ArchivedJobFactory, JobFactory
+from tests.maintenance.messages import mentions, naming
 
 WAITING = [JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED, JobState.PARKED]
 FINISHED = [JobState.COMPLETED, JobState.CANCELLED, JobState.EXPIRED, JobState.DEAD]
@@ -34,7 +35,7 @@ def test_a_job_that_waits_ends_at_once_with_who_and_why(state):
     assert not JobPayload.objects.exists()
     archived = ArchivedJob.objects.get(pk=job.pk)
     assert (archived.state, archived.attempt) == (JobState.CANCELLED, 1)
-    assert archived.reason == "cancelled by ada: ordered twice"
+    assert mentions(archived.reason, "ada", "ordered twice")
     assert (archived.arguments, archived.correlation_id) == ({"order_id": 7}, "c-1")
     entry = AuditEntry.objects.get()
     assert (entry.actor, entry.source, entry.action, entry.reason) == ("ada", "admin", "job.cancel", "ordered twice")
@@ -44,7 +45,7 @@ def test_a_job_that_waits_ends_at_once_with_who_and_why(state):
         {"state": "cancelled"},
     )
     assert entry.before == {"state": JobState(state).label, "queue": job.queue.name, "priority": job.priority}
-    with pytest.raises(JobFailed, match="is cancelled .cancelled by ada: ordered twice"):
+    with pytest.raises(JobFailed, match=naming("cancelled", "ada", "ordered twice")):
         JobHandle(job.pk).result()
 
 
@@ -53,7 +54,7 @@ def test_a_job_without_its_payload_is_cancelled_too():
     job = JobFactory(state=JobState.PENDING)
     JobPayload.objects.all().delete()
     assert cancel_job(job.pk, actor="ada") is CancelResult.CANCELLED
-    assert ArchivedJob.objects.get().reason == "cancelled by ada"
+    assert mentions(ArchivedJob.objects.get().reason, "ada")
 
 
 @pytest.mark.django_db
@@ -73,7 +74,7 @@ def test_a_running_job_is_marked_once_and_goes_on_until_its_worker_obeys():
 @pytest.mark.parametrize("state", FINISHED)
 def test_a_job_that_has_ended_stays_as_it_is_and_the_caller_hears_so(state):
     job = ArchivedJobFactory(state=state, reason="as it was")
-    with pytest.raises(JobFinished, match=f"is {state.label} already"):
+    with pytest.raises(JobFinished, match=naming(state.label)):
         cancel_job(job.pk, actor="ada")
     assert ArchivedJob.objects.get(pk=job.pk).reason == "as it was"
     assert not AuditEntry.objects.exists()
@@ -81,7 +82,7 @@ def test_a_job_that_has_ended_stays_as_it_is_and_the_caller_hears_so(state):
 
 @pytest.mark.django_db
 def test_an_unknown_job_is_not_found():
-    with pytest.raises(JobNotFound, match="there is no job 4711"):
+    with pytest.raises(JobNotFound, match=naming(4711)):
         cancel_job(4711, actor="ada")
 
 
@@ -119,8 +120,9 @@ def test_a_cancel_in_a_transaction_that_has_failed_says_so(broker_database):
     job = JobFactory(state=JobState.PENDING)
     with transaction.atomic():
         transaction.set_rollback(True)
-        with pytest.raises(BrokerDatabaseError, match="An earlier statement of this transaction failed"):
+        with pytest.raises(BrokerDatabaseError) as raised:
             cancel_job(job.pk, actor="ada")
+        assert isinstance(raised.value.__cause__, transaction.TransactionManagementError)
 
 
 @pytest.mark.django_db(transaction=True)

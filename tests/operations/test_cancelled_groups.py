@@ -23,6 +23,7 @@ from django_pgbroker.models import ArchivedJob, AuditEntry, RunGroup
 from django_pgbroker.operations.workflows import group_verbs
 from django_pgbroker.store.workflows.run_groups import announce_seal
 from tests.fixtures.schedules import JOB
+from tests.maintenance.messages import mentions
 from tests.maintenance.test_group_sealer import make_overdue, tick
 from tests.operations.test_nested_redrive import come_to_rest
 from tests.operations.ties import finish
@@ -56,7 +57,7 @@ def test_an_unsealed_group_fails_although_all_its_members_so_far_are_completed(c
     cancel(group)
 
     assert (group.status(), receipt.status()) == (GroupState.FAILED, JobState.CANCELLED)
-    assert "(payouts) has failed: cancelled by " in ArchivedJob.objects.get(pk=receipt.id).reason
+    assert mentions(ArchivedJob.objects.get(pk=receipt.id).reason, "payouts", RunGroup.objects.get().reason)
 
 
 def test_the_groups_within_it_fail_too_but_for_those_that_were_completed(cancel, gateway):
@@ -78,6 +79,8 @@ def test_a_redrive_runs_the_members_of_an_unsealed_group_but_cannot_make_up_for_
     group = open_group("payouts")
     member = group.enqueue(JOB, {})
     cancel(group)
+    reason = RunGroup.objects.get().reason
+    assert reason
 
     redrive_group("payouts", actor="ada")
     come_to_rest(gateway)
@@ -85,7 +88,7 @@ def test_a_redrive_runs_the_members_of_an_unsealed_group_but_cannot_make_up_for_
     come_to_rest(gateway)
 
     assert group.status() is GroupState.FAILED
-    assert RunGroup.objects.get().reason.startswith("cancelled by ")
+    assert RunGroup.objects.get().reason == reason
 
 
 def test_a_sealed_group_that_takes_any_ending_fails_and_is_completed_after_a_redrive(gateway):
@@ -124,7 +127,7 @@ def test_a_group_that_its_deadline_has_sealed_still_says_so_when_it_is_completed
     come_to_rest(gateway)
 
     assert group.status() is GroupState.COMPLETED
-    assert RunGroup.objects.get().reason.startswith("sealed by pgbroker")
+    assert mentions(RunGroup.objects.get().reason, "pgbroker")
 
 
 @pytest.mark.parametrize("sealer", ["producer", "producer in a transaction", "operator", "producer who dies"])
@@ -151,7 +154,7 @@ def test_a_seal_that_overtakes_a_cancel_does_not_complete_the_group(gateway, riv
     come_to_rest(gateway)
 
     assert (group.status(), receipt.status()) == (GroupState.FAILED, JobState.CANCELLED)
-    assert RunGroup.objects.get().reason == "cancelled by ada: wrong data"
+    assert mentions(RunGroup.objects.get().reason, "ada", "wrong data")
 
 
 def test_a_cancel_that_is_left_to_the_duty_completes_no_sealed_group_and_is_audited(gateway, rival, monkeypatch):

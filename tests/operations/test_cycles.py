@@ -9,6 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.deferred import DeferredResolver
 from django_pgbroker.models import Job, JobDependency
 from operations.jobs import add
+from tests.maintenance.messages import mentions, naming
 from tests.operations.ties import edges_of, finish
 
 pytestmark = pytest.mark.usefixtures("broker_database")
@@ -24,7 +25,7 @@ def job(depends_on=None, **options):
 
 def test_a_member_cannot_wait_for_its_own_group():
     group = open_group("a")
-    with pytest.raises(SelfDependency, match="a member of run group .* cannot wait for this group"):
+    with pytest.raises(SelfDependency, match=naming(group.id)):
         member(group, group)
 
 
@@ -32,7 +33,7 @@ def test_a_member_cannot_wait_for_a_group_around_its_own():
     outer = open_group("outer")
     middle = open_group("middle", parent=outer)
     inner = open_group("inner", parent=middle)
-    with pytest.raises(SelfDependency, match="member of run group 'inner' cannot wait for run group 'outer'"):
+    with pytest.raises(SelfDependency, match=naming("inner", "outer")):
         member(inner, outer)
     assert not Job.objects.exists()
 
@@ -40,7 +41,7 @@ def test_a_member_cannot_wait_for_a_group_around_its_own():
 def test_a_member_cannot_wait_for_a_job_that_waits_for_the_group():
     group = open_group("a")
     waiter = job(group)
-    with pytest.raises(CyclicDependency, match=rf"cannot wait for job {waiter.id} \(tests.add\), which waits for this"):
+    with pytest.raises(CyclicDependency, match=naming(waiter.id, "tests.add")):
         member(group, waiter)
 
 
@@ -54,7 +55,7 @@ def test_a_circle_is_found_through_jobs_and_groups_however_long_it_is():
         member(open_group(f"inside {number}", parent=between), chain)
         chain = job(between)
     member(last, chain)
-    with pytest.raises(CyclicDependency, match="run group 'first' cannot wait for run group 'last'"):
+    with pytest.raises(CyclicDependency, match=naming("'first'", "'last'")):
         member(first, last)
 
 
@@ -100,21 +101,20 @@ def test_a_deferred_dependency_that_closes_a_circle_is_over_with_the_reason(way,
     match way:
         case "itself":
             waiter = job(later("k"), key="k")
-            reason = f"cyclic: job {waiter.id} (tests.add) is the job itself, or a run group that it is in"
+            closing = waiter
         case "direct":
             waiter = job(later("k"))
             closing = job(waiter, key="k")
-            reason = f"cyclic: job {closing.id} (tests.add) waits for this job, or its run group"
         case _:
             group = open_group("a")
             waiter = member(group, later("k"))
             closing = job(job(group), key="k")
-            reason = f"cyclic: job {closing.id} (tests.add) waits for this job, or its run group"
 
     assert resolve(gateway) == 1
 
     [edge] = edges_of(waiter)
-    assert (edge.reason, edge.satisfied, edge.failed_at) == (reason, False, None)
+    assert (edge.satisfied, edge.failed_at) == (False, None)
+    assert mentions(edge.reason, closing.id, "tests.add")
     assert rows.one("select deadline_at <= pgbroker.clock() from pgbroker.job_dependency where id = %s", edge.id)
     assert resolve(gateway) == 0
 

@@ -7,11 +7,13 @@ from django.db import transaction
 
 from django_pgbroker import InvalidArguments, InvalidOption, InvalidPayload, JobState, UnknownJobType, VerbRefused
 from django_pgbroker.domain.errors import NotPermitted
+from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.models import AuditEntry, Job, JobPayload
 from django_pgbroker.operations.bulk_job import BULK_JOB_TYPE
 from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name
 from django_pgbroker.operations.job_verbs import clone_job, edit_job
 from tests.factories import JobFactory, JobTypeFactory
+from tests.maintenance.messages import naming
 
 
 @pytest.fixture
@@ -105,14 +107,15 @@ def test_nobody_writes_the_arguments_of_the_brokers_own_jobs(clerk):
         "verb": "queue.purge", "chosen": {}, "options": {}, "cutoff": {}, "using": "default",
         "actor": {"name": "root", "source": "code", "reason": None, "user": None},
     }  # fmt: skip
-    with pytest.raises(InvalidOption, match="of the broker itself"):
+    with pytest.raises(InvalidOption, match=naming(BULK_JOB_TYPE)):
         enqueue_by_name(BULK_JOB_TYPE, arguments, actor=user)
-    assert edit_job(own.pk, arguments, actor=user).refusals[0].why.startswith("it is a job of the broker itself")
+    [refusal] = edit_job(own.pk, arguments, actor=user).refusals
+    assert (refusal.job_id, refusal.kind) == (own.pk, RefusalKind.WRONG_STATE)
     for forge in (
         lambda: clone_job(own.pk, arguments=arguments, actor=user),
         lambda: clone_job(own.pk, actor=user),
     ):
-        with pytest.raises(VerbRefused, match="of the broker itself"):
+        with pytest.raises(VerbRefused, match=naming(refusal.why)):
             forge()
     assert JobPayload.objects.values().get() == before
     assert not AuditEntry.objects.exists()

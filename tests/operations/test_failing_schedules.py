@@ -88,8 +88,8 @@ def test_a_definition_that_cannot_be_made_any_more_is_told_and_stops_no_other(sc
     ("error", "reason"),
     [
         (ValueError("first line\nsecond line"), "ValueError: first line"),
-        (KeyError(), "KeyError: no message"),
-        (Hostile(), "Hostile: no message"),
+        (KeyError(), "KeyError"),
+        (Hostile(), "Hostile"),
         (Odd(), "Odd: \\udcff is \\x00 odd"),
         (ValueError("x" * 5000), "ValueError: xxx"),
     ],

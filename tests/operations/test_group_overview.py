@@ -18,6 +18,7 @@ from django_pgbroker.operations.workflows.dependency_graph import read_group_gra
 from django_pgbroker.operations.workflows.dependency_overview import read_dependencies
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
 from tests import factories
+from tests.maintenance.messages import mentions, naming, numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -52,26 +53,25 @@ def test_groups_are_listed_newest_first_with_what_is_not_folded_yet():
     first, second = list_groups().rows
 
     assert (first.group.name, second.group.name) == ("new", "old")
-    assert first.sentence == "3 of 6 completed, 1 cancelled, needs all"
-    assert second.sentence == "2 of 5 completed, needs all"
+    assert numbers_in(first.sentence) == {3, 6, 1}
+    assert numbers_in(second.sentence) == {2, 5}
     assert (first.counts.open, first.counts.culprit_id, round(first.counts.percent)) == (2, 9, 67)
 
 
-@pytest.mark.parametrize(
-    ("policy", "threshold", "need"),
-    [
-        (CompletionPolicy.ALL, None, "needs all"),
-        (CompletionPolicy.ANY, None, "needs one"),
-        (CompletionPolicy.AT_LEAST, 3, "needs 3"),
-        (CompletionPolicy.SHARE, 0.8, "needs 80% (4 of 5)"),
-        (CompletionPolicy.SHARE, 1 / 3, "needs 33.3333% (2 of 5)"),
-        (CompletionPolicy.ALL_FINISHED, None, "needs all to end, however"),
-    ],
-)
-def test_the_policy_is_told_in_words(policy, threshold, need):
-    factories.RunGroupFactory(completion_policy=policy, threshold=threshold, member_count=5)
-
-    assert list_groups().rows[0].need == need
+def test_the_policy_is_told_in_words():
+    descriptions = []
+    for policy, threshold, numbers in [
+        (CompletionPolicy.ALL, None, set()),
+        (CompletionPolicy.ANY, None, set()),
+        (CompletionPolicy.AT_LEAST, 3, {3}),
+        (CompletionPolicy.SHARE, 0.8, {80, 4, 5}),
+        (CompletionPolicy.SHARE, 1 / 3, {33.3333, 2, 5}),
+        (CompletionPolicy.ALL_FINISHED, None, set()),
+    ]:
+        factories.RunGroupFactory(completion_policy=policy, threshold=threshold, member_count=5)
+        descriptions.append(list_groups().rows[0].need)
+        assert numbers <= numbers_in(descriptions[-1])
+    assert len(set(descriptions)) == len(descriptions)
 
 
 def test_filters_find_what_needs_somebody():
@@ -114,7 +114,7 @@ def test_a_group_is_found_by_its_id_its_name_or_digits_that_no_name_has():
     assert find_group(str(twenty.pk)).overview.pk == twenty.pk
     assert find_group(str(group.pk)).overview.pk == twenty.pk
     for missing in ("weekly", 99_999_999, "#99999999"):
-        with pytest.raises(GroupNotFound, match="no run group"):
+        with pytest.raises(GroupNotFound, match=naming(str(missing).lstrip("#"))):
             find_group(missing)
 
 
@@ -124,7 +124,7 @@ def test_a_name_that_two_tenants_use_asks_for_the_tenant():
 
     assert find_group("daily", tenant="acme").overview.pk == theirs.pk
     assert find_group("daily", tenant="default").overview.pk == mine.pk
-    with pytest.raises(InvalidOption, match=f"#{theirs.pk} of 'acme'"):
+    with pytest.raises(InvalidOption, match=naming(f"#{theirs.pk}", "acme")):
         find_group("daily")
     with pytest.raises(GroupNotFound):
         find_group(mine.pk, tenant="acme")
@@ -202,14 +202,16 @@ def test_the_graph_of_a_group_reaches_into_other_groups_and_names_every_kind():
 
     graph = read_group_graph("daily")
 
-    assert [(node.kind, node.name, node.state) for node in graph.nodes] == [
+    *nodes, deferred = graph.nodes
+    assert (deferred.kind, deferred.state) == ("deferred", "awaited")
+    assert mentions(deferred.name, "sum", "weekly")
+    assert [(node.kind, node.name, node.state) for node in nodes] == [
         ("job", "extract", "completed"),
         ("job", "", "blocked"),
         ("job", "", "blocked"),
         ("job", "", "blocked"),
         ("group", "daily", "open"),
         ("signal", "go", "awaited"),
-        ("deferred", "job 'sum' of group 'weekly'", "awaited"),
     ]
     assert len(graph.links) == 5
     assert graph.left_out == 0

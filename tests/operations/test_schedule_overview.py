@@ -28,6 +28,7 @@ from django_pgbroker.operations.schedules.schedule_overview import (
 )
 from tests import factories
 from tests.fixtures.schedules import JOB, NOON
+from tests.maintenance.messages import mentions, naming
 
 SECOND = timedelta(seconds=1)
 MINUTE = timedelta(minutes=1)
@@ -98,9 +99,9 @@ def test_a_list_is_narrowed_by_tenant_type_and_a_part_of_the_name(schedules):
     assert names(list_schedules(ScheduleFilter(text="%_"))) == ["nightly 100%_x"]
     assert names(list_schedules(ScheduleFilter(tenant="acme"))) == ["nightly 100%_x"]
     assert names(list_schedules(ScheduleFilter(job_type=JOB, tenant="default"))) == ["Nightly report"]
-    with pytest.raises(InvalidOption, match="no tenant 'acne'.*acme"):
+    with pytest.raises(InvalidOption, match=naming("acne", "acme")):
         list_schedules(ScheduleFilter(tenant="acne"))
-    with pytest.raises(InvalidOption, match="'lazy' is no standing.*'disabled'"):
+    with pytest.raises(InvalidOption, match=naming("lazy", "disabled")):
         ScheduleFilter(standing="lazy")
 
 
@@ -134,7 +135,8 @@ def test_a_definition_that_cannot_be_read_any_more_is_listed_and_shown(schedules
     shown = overview(broken)
     detail = find_schedule("broken")
 
-    assert (shown.words, shown.target, shown.spec) == ("its definition cannot be read any more", "gone", None)
+    assert (shown.target, shown.spec) == ("gone", None)
+    assert shown.words
     assert (detail.preview, detail.runs) == (None, ())
 
 
@@ -143,7 +145,7 @@ def test_one_is_found_by_name_id_or_number(schedules):
     schedules.add("s", cron="0 * * * *")
 
     assert find_schedule("7").overview.pk == find_schedule(f"#{number}").overview.pk == number
-    with pytest.raises(ScheduleNotFound, match="no schedule 'weekly'"):
+    with pytest.raises(ScheduleNotFound, match=naming("weekly")):
         find_schedule("weekly")
 
 
@@ -213,7 +215,7 @@ def test_what_is_due_next_comes_soonest_first_and_without_those_that_rest(schedu
 def test_a_preview_shows_instants_around_the_clock_of_the_database_and_stores_nothing():
     preview = preview_schedule(HOURLY)
 
-    assert preview.words == "At minute 0 of every hour, in Europe/Berlin"
+    assert mentions(preview.words, "hour", "Europe/Berlin")
     assert [each.instant for each in preview.past] == [NOON - number * HOUR for number in range(9, -1, -1)]
     assert [each.instant for each in preview.to_come] == [NOON + number * HOUR for number in range(1, 11)]
     assert not Schedule.objects.exists()
@@ -226,7 +228,7 @@ def test_a_preview_tells_what_the_clock_does():
 
     jumped, following = preview.to_come
     assert (jumped.instant.hour, jumped.local.hour, jumped.local.minute) == (7, 3, 0)
-    assert "02:30 does not exist on 2026-03-08" in jumped.note
+    assert mentions(jumped.note, "02:30", "2026-03-08")
     assert following.note == ""
     assert [each.note for each in preview.past] == ["", ""]
 
@@ -344,7 +346,7 @@ def test_a_rhythm_and_a_stored_schedule_tell_ten_instants_either_way(schedules):
     assert (len(preview.past), len(preview.to_come)) == (10, 10)
     first = preview.to_come[0]
     assert (f"{first.local:%H:%M %Z}", f"{first.instant:%H:%M %Z}") == ("03:00 CEST", "01:00 UTC")
-    assert first.note.startswith("02:30 does not exist")
+    assert mentions(first.note, "02:30")
 
 
 @pytest.mark.parametrize(
@@ -358,5 +360,5 @@ def test_a_rhythm_and_a_stored_schedule_tell_ten_instants_either_way(schedules):
     ],
 )
 def test_a_preview_refuses_a_count_or_a_time_that_cannot_be(word, value):
-    with pytest.raises(InvalidOption, match=f"{word} must be"):
+    with pytest.raises(InvalidOption, match=naming(word)):
         preview_schedule(HOURLY, **{word: value})

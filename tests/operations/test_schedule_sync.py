@@ -25,6 +25,7 @@ from django_pgbroker.models import AuditEntry, JobPayload, Schedule
 from django_pgbroker.operations.installation import prepare_database
 from django_pgbroker.registry import registry
 from tests.fixtures.schedules import JOB, NOON
+from tests.maintenance.messages import naming
 
 HOUR = timedelta(hours=1)
 HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
@@ -157,7 +158,7 @@ def test_one_that_somebody_disabled_comes_back_disabled(declare, schedules):
     disable_schedule("shop.report", actor="olga")
     declare(None)
     sync_schedules()
-    with pytest.raises(VerbRefused, match="not declared any more"):
+    with pytest.raises(VerbRefused, match=naming("shop.report", named("shop.report").owner)):
         enable_schedule("shop.report", actor="olga")
     declare(cron("0 * * * *", tz="UTC"))
 
@@ -235,7 +236,7 @@ def test_a_name_that_people_have_taken_and_a_type_nobody_knows_are_refused_alone
     report = sync_schedules()
 
     assert report.created == ["good"]
-    assert "people have made" in report.refused["mine"]
+    assert set(report.refused) == {"mine", "odd"}
     assert "shop.nobody" in report.refused["odd"]
     assert named("mine").owner is None
     assert named("mine").definition["cron"] == "0 * * * *"
@@ -247,7 +248,7 @@ def test_one_name_twice_is_an_error_that_names_both_places(declare, declare_sett
     declare(cron("0 7 * * *", tz="UTC", name="daily"))
     declare_setting({"daily": HOURLY})
 
-    with pytest.raises(ConfigurationError, match=r"declared twice: @job\('shop.report'.*SCHEDULES"):
+    with pytest.raises(ConfigurationError, match=naming("daily", "shop.report", "SCHEDULES")):
         sync_schedules()
     prepare_database("default")
     assert not Schedule.objects.exists()
@@ -263,13 +264,13 @@ def test_one_name_twice_is_an_error_that_names_both_places(declare, declare_sett
         (lambda: cron("0 7 * * *", tz="UTC", job="shop.x"), InvalidSchedule, "job"),
         (lambda: cron("0 7 * * *", tz="UTC", misfires="skip"), InvalidSchedule, "misfire"),
         (lambda: job("shop.bad", schedule="0 7 * * *"), ConfigurationError, "shop.bad"),
-        (lambda: job("shop.bad", schedule=every(60))(lambda day: day), ConfigurationError, "'day': is missing"),
+        (lambda: job("shop.bad", schedule=every(60))(lambda day: day), ConfigurationError, naming("'day'")),
         (
             lambda: job("shop.bad", schedule=every(60, name="odd", arguments={"colour": "red"}))(lambda day="": day),
             ConfigurationError,
-            "schedule 'odd' of job type 'shop.bad'.*colour",
+            naming("odd", "shop.bad", "colour"),
         ),
-        (lambda: job("shop.bad", schedule=[every(60), every(90)]), ConfigurationError, "one name"),
+        (lambda: job("shop.bad", schedule=[every(60), every(90)]), ConfigurationError, naming("shop.bad", "name=")),
     ],
 )
 def test_what_cannot_be_is_said_where_it_is_written(make, error, told):
@@ -280,11 +281,11 @@ def test_what_cannot_be_is_said_where_it_is_written(make, error, told):
 @pytest.mark.parametrize(
     ("setting", "told"),
     [
-        ([], "must be a dict of name"),
-        ({"a": "0 7 * * *"}, "must be a dict of words"),
-        ({"a": {**HOURLY, "cron": "61 * * * *"}}, r"SCHEDULES'\]\['a'\]: minute"),
+        ([], naming("SCHEDULES", "[]")),
+        ({"a": "0 7 * * *"}, naming("['a']", "0 7 * * *")),
+        ({"a": {**HOURLY, "cron": "61 * * * *"}}, naming("['SCHEDULES']['a']", "minute")),
         ({"a": {**HOURLY, "tenant": ""}}, "tenant"),
-        ({7: HOURLY}, "name of a schedule"),
+        ({7: HOURLY}, naming("name", 7)),
     ],
 )
 def test_a_setting_that_cannot_be_names_the_schedule(declare_setting, setting, told):

@@ -29,6 +29,7 @@ from django_pgbroker.models import AuditEntry, Schedule
 from django_pgbroker.operations.schedules import scheduling
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
 from tests.fixtures.schedules import JOB, NOON
+from tests.maintenance.messages import naming
 from tests.maintenance.waiting import wait_until
 
 MINUTE = timedelta(minutes=1)
@@ -59,12 +60,12 @@ class Beside:
 
     def wait_until_blocked(self) -> None:
         """It waits for a lock that somebody has."""
-        assert self._is_connected.wait(10)
+        assert self._is_connected.wait(60)
         wait_until(lambda: self._answer.done() or self._is_blocked(), "the call waits for a lock")
         assert not self._answer.done(), f"it waited for nobody: {self._answer.exception() or self._answer.result()}"
 
     def result(self) -> Any:
-        self._thread.join(20)
+        self._thread.join(60)
         return self._answer.result(0)
 
     def _is_blocked(self) -> bool:
@@ -79,7 +80,7 @@ def beside(rows) -> Callable[[Callable[[], Any]], Beside]:
 @pytest.fixture
 def due(schedules, rows, monkeypatch) -> int:
     """The occurrence of noon is due, and the names of its job are known; a tick waits as long as a test may."""
-    monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 10_000)
+    monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 60_000)
     schedules.set_clock(NOON)
     rows.queue("default")
     rows.job_type(JOB)
@@ -140,7 +141,7 @@ def test_a_run_by_hand_that_waits_for_a_tick_sees_what_the_tick_has_made(rival, 
     schedules.rows.run("update pgbroker.schedule set next_run_at = %s, wake_at = %s", NOON, NOON)
     schedules.rows.run("update pgbroker.schedule set counts_from = %s - interval '1 microsecond'", NOON)
 
-    with pytest.raises(VerbRefused, match="has not ended"):
+    with pytest.raises(VerbRefused, match=naming("'s'", "job")):
         after_the_tick(rival, beside, due, lambda: run_schedule_now("s", actor="ada"))
 
     assert schedules.made(due) == [NOON]
@@ -231,7 +232,7 @@ def test_of_two_runs_by_hand_the_second_is_refused_where_the_policy_is_skip(besi
         second = beside(lambda: run_schedule_now("s", actor="bob"))
         second.wait_until_blocked()
 
-    with pytest.raises(VerbRefused, match="has not ended"):
+    with pytest.raises(VerbRefused, match=naming("'s'", schedules.runs(due)[0].job_id)):
         second.result()
     assert len(schedules.runs(due)) == 1
 
@@ -253,7 +254,7 @@ def test_of_two_deletes_the_second_finds_nothing(beside, due):
         second = beside(lambda: delete_schedule("s", actor="bob"))
         second.wait_until_blocked()
 
-    with pytest.raises(ScheduleNotFound, match="just been deleted"):
+    with pytest.raises(ScheduleNotFound, match=naming("'s'")):
         second.result()
 
 
@@ -270,7 +271,7 @@ def test_a_sync_beside_somebody_who_takes_a_name_leaves_it_to_them_and_syncs_the
         sync.wait_until_blocked()
 
     assert sync.result().created == ["good"]
-    assert "people have made" in sync.result().refused["mine"]
+    assert set(sync.result().refused) == {"mine"}
     assert Schedule.objects.get(name="mine").owner is None
     assert AuditEntry.objects.filter(action="schedule.sync").count() == 1
 

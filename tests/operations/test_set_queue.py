@@ -17,6 +17,7 @@ from django_pgbroker.operations.queues import set_queue
 from django_pgbroker.runtime.new_names import declare_names
 from operations import jobs
 from tests.factories import JobFactory, QueueFactory
+from tests.maintenance.messages import naming
 from tests.operations.beside import beside
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -112,7 +113,7 @@ def test_a_job_that_was_enqueued_before_the_change_and_committed_after_it_moves_
     with beside(lambda: set_queue("mail", ageing_seconds=10, actor="ada")) as (setter, answers), transaction.atomic():
         jobs.add.using(queue="mail", priority=50).enqueue(1)
         setter.start()
-        assert passed.wait(20), "it is changed, and one pass has not seen the job"
+        assert passed.wait(60), "it is changed, and one pass has not seen the job"
     assert answers == [(True, 1, True)]
     assert astray() == []
 
@@ -141,7 +142,7 @@ def test_a_row_that_somebody_holds_is_come_back_to(queue, observer, passed):
     with setting as (setter, answers), observer.connection.transaction():
         observer.connection.execute("select 1 from pgbroker.job where id = %s for no key update", [job.pk])
         setter.start()
-        assert passed.wait(20)
+        assert passed.wait(60)
         assert astray() == [job.pk]
     assert answers == [(True, 1, True)]
     assert astray() == []
@@ -169,20 +170,20 @@ def test_what_the_settings_declare_is_for_a_new_row_and_undoes_no_change(setting
 
 @pytest.mark.parametrize("seconds", [-1, 1_000_001, 1.5, "10", None, True])
 def test_a_number_that_no_ageing_can_be_is_refused(seconds):
-    with pytest.raises(InvalidOption, match="ageing_seconds must be a whole number from 0 to 1,000,000"):
+    with pytest.raises(InvalidOption, match=naming("ageing_seconds", "1,000,000")):
         set_queue("mail", ageing_seconds=seconds, actor="ada")
     assert Queue.objects.get(name="mail").ageing_seconds == 60
 
 
 def test_a_queue_that_does_not_exist_is_refused_with_the_closest_name():
-    with pytest.raises(UnknownQueue, match="Did you mean 'mail'"):
+    with pytest.raises(UnknownQueue, match=naming("mial", "mail")):
         set_queue("mial", ageing_seconds=10, actor="ada")
     assert audited() == []
 
 
 def test_who_may_not_changes_nothing_and_leaves_no_entry(queue):
     job = JobFactory(queue=queue, priority=10)
-    with pytest.raises(NotPermitted, match=r"'eve' is not permitted to do 'queue.set' in queue 'mail'"):
+    with pytest.raises(NotPermitted, match=naming("eve", "queue.set", "mail")):
         set_queue("mail", ageing_seconds=10, actor=User.objects.create_user("eve"))
     assert Queue.objects.get(name="mail").ageing_seconds == 60
     assert Job.objects.get(pk=job.pk).claim_order == job.claim_order
@@ -192,5 +193,6 @@ def test_who_may_not_changes_nothing_and_leaves_no_entry(queue):
 def test_a_transaction_that_has_failed_says_so():
     with transaction.atomic():
         transaction.set_rollback(True)
-        with pytest.raises(BrokerDatabaseError, match="An earlier statement of this transaction failed"):
+        with pytest.raises(BrokerDatabaseError) as raised:
             set_queue("mail", ageing_seconds=10, actor="ada")
+        assert isinstance(raised.value.__cause__, transaction.TransactionManagementError)

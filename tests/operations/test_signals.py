@@ -13,6 +13,7 @@ from django_pgbroker.maintenance.signals import SignalSweeper
 from django_pgbroker.models import AuditEntry, Signal
 from django_pgbroker.store.workflows.signals import find_signals_of_job
 from operations.jobs import add
+from tests.maintenance.messages import naming
 from tests.operations.ties import edges_of, unmet_of
 
 pytestmark = pytest.mark.usefixtures("broker_database")
@@ -77,12 +78,12 @@ def test_a_payload_is_strict_json_of_limited_size(payload, error):
 
 @pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", None])
 def test_an_impossible_name_is_refused(name):
-    with pytest.raises(InvalidOption, match="the name of a signal must be 1 to 200 printable characters"):
+    with pytest.raises(InvalidOption, match=naming("name", 200)):
         send_signal(name)
 
 
 def test_a_wait_for_a_signal_needs_a_deadline():
-    with pytest.raises(InvalidOption, match="signal 'approved' may never be sent, so it needs a deadline"):
+    with pytest.raises(InvalidOption, match=naming("approved", "deadline")):
         add.using(depends_on={"kind": "signal", "name": "approved"})
 
 
@@ -97,7 +98,7 @@ def test_the_workers_are_told_of_queues_that_have_new_work(gateway, rival):
     add.using(depends_on=approval(), queue="notes").enqueue(1)
     rival.connection.execute("listen pgbroker_wake")
     send_signal("approved")
-    assert any(notice.payload == "notes" for notice in rival.connection.notifies(timeout=10))
+    assert any(notice.payload == "notes" for notice in rival.connection.notifies(timeout=60))
 
 
 def test_jobs_whose_rows_were_busy_are_unblocked_by_the_duty(gateway, rival):

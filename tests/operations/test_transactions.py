@@ -22,6 +22,7 @@ from django_pgbroker.store.enqueue import enqueue_job
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.store.gateway import CallerGateway
 from operations.jobs import add
+from tests.maintenance.messages import naming
 
 
 class Undo(Exception):
@@ -247,7 +248,7 @@ def test_a_lock_that_is_not_to_be_had_is_a_conflict_and_a_django_error(observer)
             Group.objects.create(name="kept")
             with connection.cursor() as cursor:
                 cursor.execute("set local lock_timeout = '50ms'")
-            with pytest.raises(EnqueueConflict, match="run the transaction again") as raised:
+            with pytest.raises(EnqueueConflict) as raised:
                 add.enqueue(1)
 
     assert isinstance(raised.value, OperationalError)
@@ -277,8 +278,9 @@ def test_swallowing_the_error_of_a_broken_transaction_does_not_hide_the_rollback
     with transaction.atomic():
         with connection.cursor() as cursor, pytest.raises(DatabaseError):
             cursor.execute("select 1/0")
-        with pytest.raises(BrokerDatabaseError, match="An earlier statement of this transaction failed"):
+        with pytest.raises(BrokerDatabaseError) as raised:
             add.enqueue(1)
+        assert raised.value.sqlstate == "25P02"
         assert connection.needs_rollback
 
 
@@ -287,7 +289,7 @@ def test_a_raw_transaction_that_is_broken_already_is_told_what_to_do(observer):
         cursor.execute("begin")
         with pytest.raises(DatabaseError):
             cursor.execute("select 1/0")
-        with pytest.raises(BrokerDatabaseError, match="earlier statement of this transaction failed") as raised:
+        with pytest.raises(BrokerDatabaseError, match=naming("atomic")) as raised:
             add.enqueue(1)
         cursor.execute("rollback")
     assert raised.value.sqlstate == "25P02"
@@ -305,7 +307,7 @@ def test_a_server_that_is_gone_is_an_operational_error(observer):
 
 
 def test_a_database_that_is_not_migrated_says_so(unmigrated_alias):
-    with pytest.raises(BrokerDatabaseError, match=r"Run manage\.py migrate"):
+    with pytest.raises(BrokerDatabaseError, match=naming("manage.py migrate")):
         enqueue("tests.add", {"left": 1}, using=unmigrated_alias)
 
 

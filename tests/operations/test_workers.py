@@ -16,6 +16,7 @@ from django_pgbroker.operations.workers import (
 )
 from django_pgbroker.store.workers import beat_worker
 from tests.factories import WorkerFactory
+from tests.maintenance.messages import naming
 from tests.maintenance.waiting import wait_until
 from tests.operations.beside import beside
 
@@ -97,17 +98,17 @@ def test_who_has_the_permission_may(worker, name):
 
 @every_order
 def test_a_worker_that_has_ended_or_never_was_is_not_found(worker, name):
-    with pytest.raises(WorkerNotFound, match="there is no worker 4711; every start is a new one: pgbroker_workers"):
+    with pytest.raises(WorkerNotFound, match=naming(4711, "pgbroker_workers")):
         ORDERS[name](4711, actor="ada")
     Worker.objects.update(stopped_at=worker.started_at, stop_reason="lost")
-    with pytest.raises(WorkerNotFound, match=rf"the worker {worker.pk} \(w1\) has ended \(lost\)"):
+    with pytest.raises(WorkerNotFound, match=naming(worker.pk, "w1", "lost")):
         ORDERS[name](worker.pk, actor="ada")
     assert not AuditEntry.objects.exists()
 
 
 @pytest.mark.parametrize("order", [pause_queue_on_worker, resume_queue_on_worker])
 def test_a_queue_that_the_worker_does_not_serve_is_refused_with_those_it_does(worker, order):
-    with pytest.raises(InvalidOption, match="does not serve the queue 'mial', but: bulk, mail. Did you mean 'mail'"):
+    with pytest.raises(InvalidOption, match=naming("mial", "bulk", "mail")):
         order(worker.pk, "mial", actor="ada")
     with pytest.raises(InvalidName):
         order(worker.pk, "two words", actor="ada")
@@ -116,7 +117,7 @@ def test_a_queue_that_the_worker_does_not_serve_is_refused_with_those_it_does(wo
 
 @pytest.mark.parametrize("size", [0, -1, 10_001, 1.5, "3", None, True])
 def test_a_size_that_no_worker_can_have_is_refused(worker, size):
-    with pytest.raises(InvalidOption, match="concurrency must be a whole number from 1 to 10,000"):
+    with pytest.raises(InvalidOption, match=naming("concurrency", "10,000")):
         resize_worker(worker.pk, size, actor="ada")
     assert standing()[2] is None
 
@@ -145,8 +146,9 @@ def test_a_rollback_takes_the_order_and_its_entry_back(worker):
 def test_a_transaction_that_has_failed_says_so(worker):
     with transaction.atomic():
         transaction.set_rollback(True)
-        with pytest.raises(BrokerDatabaseError, match="An earlier statement of this transaction failed"):
+        with pytest.raises(BrokerDatabaseError) as raised:
             drain_worker(worker.pk, actor="ada")
+        assert isinstance(raised.value.__cause__, transaction.TransactionManagementError)
 
 
 @pytest.mark.django_db(transaction=True)

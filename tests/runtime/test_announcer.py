@@ -5,6 +5,7 @@ import subprocess
 import sys
 import time
 from contextlib import suppress
+from types import SimpleNamespace
 
 import pytest
 from django.core import mail
@@ -42,16 +43,16 @@ class Ear:
         self.own = own
         own.execute(f"listen {CHANNEL}")
 
-    def hear(self, seconds=5.0):
+    def hear(self, seconds=30.0):
         """The next announced queue, or None."""
         return next((notify.payload for notify in self.own.notifies(timeout=seconds, stop_after=1)), None)
 
     def hear_all(self):
         """Everything announced so far: what this process is about to send is sent first."""
-        assert flush_announcements(10)
+        assert flush_announcements(60)
         self.own.execute("select pg_notify(%s, 'end')", [CHANNEL])
         heard = []
-        for notify in self.own.notifies(timeout=10):
+        for notify in self.own.notifies(timeout=60):
             if notify.payload == "end":
                 return heard
             heard.append(notify.payload)
@@ -60,6 +61,8 @@ class Ear:
 
 @pytest.fixture
 def ear(broker_database):
+    # An earlier test may have left announcements for a removed alias, which fail everything sent with them.
+    assert close_announcer(60)
     connection.ensure_connection()
     with open_connection("default", "ear") as own:
         yield Ear(own)
@@ -109,16 +112,19 @@ def announced_again(ear):
     return list(ear.own.notifies(timeout=5, stop_after=1))
 
 
-def test_a_burst_is_few_announcements_and_its_last_job_is_among_them(ear):
-    began = time.monotonic()
-    announce("default", "default")
-    assert ear.hear() == "default"
-    for _ in range(500):
+def test_a_burst_is_few_announcements_and_its_last_job_is_among_them(ear, monkeypatch):
+    now = time.monotonic()
+    with monkeypatch.context() as patch:
+        patch.setattr(
+            "django_pgbroker.runtime.announcer.time", SimpleNamespace(monotonic=lambda: now, sleep=time.sleep)
+        )
         announce("default", "default")
-    heard = ear.hear_all()
-    windows = (time.monotonic() - began) / WINDOW_SECONDS
+        assert ear.hear() == "default"
+        for _ in range(500):
+            announce("default", "default")
+        assert ear.hear(2 * WINDOW_SECONDS) is None
 
-    assert 1 <= len(heard) <= windows + 1
+    assert ear.hear_all() == ["default"]
 
 
 def test_queues_are_announced_each_by_its_name(ear):
@@ -184,7 +190,7 @@ def test_outside_of_a_test_run_the_connection_waits_for_the_next_announcement_un
     assert ear.hear() == "default"
     assert ear.own.execute(f"select pid {ANNOUNCERS}").fetchall() == [first]
 
-    assert close_announcer(10)
+    assert close_announcer(60)
     # the server's process ends a moment after its connection
     wait_until(lambda: ear.own.execute(f"select count(*) {ANNOUNCERS}").fetchone() == (0,), "it is closed")
 
@@ -193,7 +199,7 @@ def test_it_begins_again_after_it_has_ended(ear):
     for _ in range(2):
         announce("default", "default")
         assert ear.hear() == "default"
-        assert close_announcer(10)
+        assert close_announcer(60)
 
 
 def test_a_killed_connection_costs_at_most_an_announcement(ear):
@@ -204,11 +210,11 @@ def test_a_killed_connection_costs_at_most_an_announcement(ear):
     )
 
     announce("default", "lost, perhaps")
-    flush_announcements(10)
+    flush_announcements(60)
     announce("default", "second")
 
-    heard = ear.hear(10)
-    assert (heard if heard == "second" else ear.hear(10)) == "second"
+    heard = ear.hear()
+    assert (heard if heard == "second" else ear.hear()) == "second"
 
 
 def test_an_alias_that_cannot_be_reached_never_harms_the_caller(ear):
@@ -238,7 +244,7 @@ def test_a_forked_child_announces_by_itself_and_leaves_the_parents_connection_al
     if child == 0:
         try:
             announce("default", "child")
-            os._exit(0 if flush_announcements(10) else 1)
+            os._exit(0 if flush_announcements(60) else 1)
         finally:
             os._exit(2)
     assert os.waitpid(child, 0)[1] == 0

@@ -33,7 +33,7 @@ def listening(heard) -> Iterator[Listener]:
         yield listener
     finally:
         listener.stop()
-        listener.join(10)
+        listener.join(60)
         assert not listener.is_alive()
 
 
@@ -47,34 +47,34 @@ def notify(rows, queue):
 
 def test_it_asks_for_a_look_at_everything_when_it_is_connected_and_then_names_queues(rows, heard):
     with listening(heard):
-        assert heard.get(timeout=10) is None
+        assert heard.get(timeout=60) is None
         for queue in ("mail", "default", "mail"):
             notify(rows, queue)
-        assert [heard.get(timeout=10) for _ in range(3)] == ["mail", "default", "mail"]
+        assert [heard.get(timeout=60) for _ in range(3)] == ["mail", "default", "mail"]
 
 
 def test_it_does_not_hear_other_channels(rows, heard):
     with listening(heard):
-        heard.get(timeout=10)
+        heard.get(timeout=60)
         rows.run("select pg_notify('elsewhere', 'x')")
         notify(rows, "mail")
-        assert heard.get(timeout=10) == "mail"
+        assert heard.get(timeout=60) == "mail"
 
 
 def test_a_connection_that_was_cut_comes_back_by_itself_with_a_look_at_what_was_missed(rows, heard, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"), listening(heard):
-        heard.get(timeout=10)
+        heard.get(timeout=60)
         for queue in ("first", "second"):
             rows.run(f"select pg_terminate_backend(pid, 5000) from ({BACKEND}) as victim")
-            assert heard.get(timeout=10) is None
+            assert heard.get(timeout=60) is None
             notify(rows, queue)
-            assert heard.get(timeout=10) == queue
+            assert heard.get(timeout=60) == queue
     assert events(caplog) == ["listener.lost", "listener.back"] * 2
 
 
 def test_while_it_cannot_connect_it_tries_again_ever_more_rarely_and_says_so_once(rows, heard, caplog, monkeypatch):
     with caplog.at_level(logging.INFO, "django_pgbroker"), listening(heard) as listener:
-        heard.get(timeout=10)
+        heard.get(timeout=60)
         waits = []
         next_seconds = listener._backoff.next_seconds
         monkeypatch.setattr(listener._backoff, "next_seconds", lambda: waits.append(next_seconds()) or waits[-1])
@@ -85,7 +85,7 @@ def test_while_it_cannot_connect_it_tries_again_ever_more_rarely_and_says_so_onc
             )
             rows.run(f"select pg_terminate_backend(pid, 5000) from ({BACKEND}) as victim")
             wait_until(lambda: len(waits) >= 5, "several tries")
-        assert heard.get(timeout=10) is None
+        assert heard.get(timeout=60) is None
     assert events(caplog) == ["listener.lost", "listener.back"]
     assert waits[-1] >= 0.8, "no busy loop"
 
@@ -103,14 +103,14 @@ def test_an_error_that_is_none_of_the_driver_does_not_end_it(rows, heard, monkey
 
     monkeypatch.setattr(DatabaseWrapper, "get_connection_params", fail_twice)
     with listening(heard):
-        assert heard.get(timeout=10) is None
+        assert heard.get(timeout=60) is None
     assert len(failures) == 2
     assert "the vault is away" in caplog.text
 
 
 def test_a_stop_ends_it_within_about_a_second_and_closes_its_connection(rows, heard):
     with listening(heard):
-        heard.get(timeout=10)
+        heard.get(timeout=60)
         assert rows.one(BACKEND)
     wait_until(lambda: rows.one(BACKEND) is None, "its backend is gone")
     with pytest.raises(Empty):

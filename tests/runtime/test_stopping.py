@@ -87,7 +87,7 @@ def test_signals_can_only_be_taken_in_the_main_thread():
 
     thread = threading.Thread(target=take)
     thread.start()
-    thread.join(10)
+    thread.join(60)
     assert len(raised) == 1
 
 
@@ -121,6 +121,6 @@ print("interrupted at", steps - 1, "lines")
 
 
 def test_a_second_signal_within_the_handler_of_the_first_does_not_lock_up_the_process():
-    done = subprocess.run([sys.executable, "-c", NESTED], capture_output=True, text=True, timeout=20, check=False)
+    done = subprocess.run([sys.executable, "-c", NESTED], capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     assert int(done.stdout.split()[2]) > 3

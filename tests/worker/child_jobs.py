@@ -13,7 +13,7 @@ from django.db import connection
 
 from django_pgbroker import Constant, current_job, job
 
-LIMIT_SECONDS = 60
+LIMIT_SECONDS = 120
 
 
 def note(path: str, word: str) -> None:
@@ -134,13 +134,11 @@ def polite(path: str) -> str:
 
 
 @job("children.beating", retry=Constant(0), heartbeat_timeout=2)
-def beating(path: str, beats: int) -> None:
-    """Shows progress for so long, then hangs."""
+def beating(path: str) -> None:
+    """Send heartbeats until the job is stopped."""
     note(path, "begun")
-    for _ in range(beats):
-        current_job().heartbeat()
-        time.sleep(0.05)
     while not current_job().should_stop():
+        current_job().heartbeat()
         time.sleep(0.05)
     note(path, "told")
 

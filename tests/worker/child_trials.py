@@ -19,6 +19,7 @@ from tests.maintenance.waiting import wait_until
 from tests.worker import child_jobs
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink
+from tests.worker.timing import ManualClock
 
 CANCELLED = Stop(StopKind.CANCELLED, "cancelled while it ran")
 TIMED_OUT = Stop(StopKind.TIMED_OUT, "longer than its time-out")
@@ -46,7 +47,8 @@ class Trial:
     def __init__(self, path, capacity, **brief):
         self.path = path
         self.stops = {}
-        self.heartbeats = HandlerHeartbeats()
+        self.clock = ManualClock()
+        self.heartbeats = HandlerHeartbeats(self.clock)
         self.delivered = SimpleQueue()
         directory = Directory(
             {IDS[name.removeprefix("children.")]: registry.get(name) for name in NAMES}, {1: "default"}, {1: "acme"}
@@ -75,7 +77,7 @@ class Trial:
         self.pool.give(claims)
 
     def take(self, count=1):
-        return [self.delivered.get(timeout=20) for _ in range(count)]
+        return [self.delivered.get(timeout=45) for _ in range(count)]
 
     def run(self, name, **arguments):
         self.give(name, 1, **arguments)

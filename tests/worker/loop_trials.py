@@ -33,7 +33,7 @@ class Trial:
         self.pool.give([make_claim(number, arguments) for number in numbers])
 
     def take(self, count=1):
-        return [self.delivered.get(timeout=10) for _ in range(count)]
+        return [self.delivered.get(timeout=45) for _ in range(count)]
 
     def run(self, count, **arguments):
         """The verdicts of so many jobs, in the order of their numbers."""

@@ -32,7 +32,7 @@ def main(recipe: str, dsn: str) -> None:
     executor = Executor(directory, 1000, LooseLink(), HandlerHeartbeats())
     for attempt in (2, 3):
         executor.execute(make_claim(4711, attempt=attempt), Interruptible())
-    scope["sentry_sdk"].flush(10)
+    scope["sentry_sdk"].flush(60)
 
 
 if __name__ == "__main__":

@@ -16,6 +16,8 @@ import pytest
 from django.core import mail
 
 from django_pgbroker import Cancel, Discard, Snooze
+from django_pgbroker.models import ArchivedJob
+from tests.maintenance.messages import mentions
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs/how-to/alerting.md").read_text()
@@ -81,8 +83,8 @@ def test_admins_get_one_mail_for_each_dead_letter_and_none_for_what_is_tried_aga
     bodies = {handle.id: [each.body for each in mail.outbox if f"job={handle.id} " in each.body] for handle in handles}
     [charged], [looked], [closed] = bodies.values()
     assert "no money" in charged
-    assert "attempts spent" in charged
-    assert "KeyError is in no_retry_on of the job type" in looked
+    assert ArchivedJob.objects.get(pk=handles[0].id).reason in charged
+    assert mentions(looked, "KeyError", "no_retry_on")
     assert "closed" in closed
     assert "Traceback (most recent call last)" in closed
     assert {tuple(each.to) for each in mail.outbox} == {("ops@example.com",)}
@@ -111,7 +113,7 @@ def sentry():
     thread.start()
     yield server
     server.shutdown()
-    thread.join(10)
+    thread.join(60)
     server.server_close()
 
 
@@ -136,7 +138,7 @@ def test_sentry_gets_one_event_with_the_ids_as_tags_grouped_by_the_fingerprint(s
     assert tags["pgbroker.attempt"] == "3"
     assert event["fingerprint"] == ["django_pgbroker", "shop.charge", tags["pgbroker.fingerprint"]]
     [crumb] = [each for each in event["breadcrumbs"]["values"] if each.get("category") == "django_pgbroker"]
-    assert crumb["message"].startswith("job.failed: ValueError")
+    assert mentions(crumb["message"], "job.failed", "ValueError")
 
 
 def test_a_fault_passes_the_filter_once_and_everything_without_a_fault_passes():

@@ -6,9 +6,11 @@ import pytest
 from django.db import DatabaseError, ProgrammingError, connection, transaction
 
 from django_pgbroker import ConfigurationError, InvalidOption, JobState, Retry, Snooze, job
+from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, StatMinute
 from django_pgbroker.store.reclaim import reclaim_jobs
+from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
 
 LEDGER = """
@@ -180,7 +182,7 @@ def test_a_cancel_before_the_commit_rolls_all_back(declare, start, gate, booked,
     wait_until(lambda: handle.status() is JobState.CANCELLED, "it has ended")
     assert booked() == 0
     assert outcomes(handle) == [Outcome.CANCELLED]
-    assert ArchivedJob.objects.get().reason == "cancelled by ada: wrong account"
+    assert mentions(ArchivedJob.objects.get().reason, "ada", "wrong account")
 
 
 def test_a_result_that_cannot_be_stored_does_not_undo_the_work(declare, run_until_empty, booked):
@@ -192,11 +194,11 @@ def test_a_result_that_cannot_be_stored_does_not_undo_the_work(declare, run_unti
     handle = pay.enqueue()
     run_until_empty()
     assert (booked(), handle.status()) == (1, JobState.COMPLETED)
-    assert ArchivedJob.objects.get().reason.startswith("result not stored")
+    with pytest.raises(ResultNotStored):
+        handle.result()
 
 
-def test_the_time_out_ends_it_and_nothing_is_written(declare, run_until_empty, booked, settings):
-    settings.PGBROKER = {**settings.PGBROKER, "STOP_GRACE_SECONDS": 2}
+def test_the_time_out_ends_it_and_nothing_is_written(declare, run_until_empty, booked, prompt_interrupts):
 
     @declare(atomic=True, timeout=1, max_attempts=1)
     def pay(ctx):
@@ -244,7 +246,7 @@ def test_its_time_out_is_short_unless_it_says_more(declare, broker_database):
     handles = [each.enqueue() for each in (short, long, plain)]
     found = dict(Job.objects.values_list("id", "timeout_seconds"))
     assert [found[handle.id] for handle in handles] == [30, 120, 300]
-    with pytest.raises(InvalidOption, match="timeout must be .* 3,600"):
+    with pytest.raises(InvalidOption, match=naming("timeout", "3,600")):
         short.using(timeout=3601).enqueue()
 
 
@@ -252,11 +254,11 @@ def test_what_cannot_be_transactional_is_refused_at_the_declaration():
     async def handler():
         """No transaction spans an await."""
 
-    with pytest.raises(ConfigurationError, match="atomic=True needs an ordinary function"):
+    with pytest.raises(ConfigurationError, match=naming("atomic", "async")):
         job("tests.bad", atomic=True)(handler)
-    with pytest.raises(ConfigurationError, match="atomic must be True or False"):
+    with pytest.raises(ConfigurationError, match=naming("atomic", 1)):
         job("tests.bad", atomic=1)(book)
-    with pytest.raises(ConfigurationError, match="may take 3,600 s at most"):
+    with pytest.raises(ConfigurationError, match=naming("3,600", "3,601")):
         job("tests.bad", atomic=True, timeout=3601)(book)
 
 
@@ -270,7 +272,7 @@ def test_the_least_role_of_an_application_can_close_its_job_and_nothing_else(bro
         token = rows.one("select lease_token from pgbroker.job where id = %s", running)
         with transaction.atomic(), connection.cursor() as cursor:
             cursor.execute("set local role atomic_least")
-            with pytest.raises(DatabaseError, match="the claim of job .* is over"), transaction.atomic():
+            with pytest.raises(DatabaseError, match=naming(running)), transaction.atomic():
                 cursor.execute("select pgbroker.complete_job(%s, %s, 5, null, null)", [running, token + 1])
             cursor.execute("select pgbroker.complete_job(%s, %s, 5, null, null)", [running, token])
         assert rows.state_of(running) is JobState.COMPLETED

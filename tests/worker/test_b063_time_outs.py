@@ -13,7 +13,7 @@ from django_pgbroker.models import ArchivedJob, Execution
 from tests.maintenance.waiting import wait_until
 
 #: Some of them compute, and each of those slows all others down.
-SLOTS = 12
+SLOTS = 25
 
 
 @pytest.fixture(autouse=True)
@@ -21,50 +21,52 @@ def short_grace(settings):
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 10, "STOP_GRACE_SECONDS": 1}
 
 
-def sleep_in_c(_ctx):
-    threading.Event().wait(20)  # longer than a busy machine needs to notice
+def sleep_in_c(released):
+    released.wait()
 
 
-def swallow(_ctx):
-    until = time.monotonic() + 20
-    while time.monotonic() < until:
+def swallow(released):
+    while not released.is_set():
         try:
             time.sleep(0.01)
         except Exception:
             continue
 
 
-def raise_in_finally(_ctx):
+def raise_in_finally(released):
     try:
-        while True:
+        while not released.is_set():
             time.sleep(0.01)
     finally:
         raise ValueError("raised in finally")
 
 
-def end_at_the_limit(_ctx):
+def end_at_the_limit(_released):
     time.sleep(1.0)
 
 
-def wait_in_sql(_ctx):
+def wait_in_sql(_released):
     with connection.cursor() as cursor:
         cursor.execute("select pg_sleep(20)")
 
 
-def compute(_ctx):
-    while True:
+def compute(released):
+    while not released.is_set():
         hashlib.sha256(b"x" * 1000).digest()
+        time.sleep(0.001)  # several threads that never yield would starve the worker of the GIL
 
 
 KINDS = [sleep_in_c, swallow, raise_in_finally, end_at_the_limit, wait_in_sql, compute]
 
 
-def test_b063_after_a_hundred_time_outs_of_all_kinds_the_pool_has_its_size(declare, start, gate):
+def test_b063_after_a_hundred_time_outs_of_all_kinds_the_pool_has_its_size(declare, start, gate, request):
     """Sleeping in C, swallowing, raising in finally, ending at the limit; then all slots run side by side."""
+    released = threading.Event()
+    request.addfinalizer(released.set)
 
     @declare(timeout=1, max_attempts=1)
-    def awful(kind, ctx):
-        KINDS[kind](ctx)
+    def awful(kind):
+        KINDS[kind](released)
 
     @declare()
     def gated():
@@ -82,4 +84,5 @@ def test_b063_after_a_hundred_time_outs_of_all_kinds_the_pool_has_its_size(decla
     gate.wait_until_arrived(SLOTS)
     gate.open()
     wait_until(lambda: {handle.status() for handle in after} == {JobState.COMPLETED}, "the pool has its size")
+    released.set()
     wait_until(lambda: worker._pools.hung_count == 0, "the hung ones have ended")

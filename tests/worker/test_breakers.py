@@ -11,6 +11,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.gatekeeper import Gatekeeper
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.models import Breaker, BreakerChange, Job, JobType
+from tests.maintenance.messages import numbers_in
 from tests.maintenance.waiting import wait_until
 from tests.worker.workers import QUICK
 
@@ -57,7 +58,7 @@ def test_failures_in_a_row_open_the_breaker_and_what_it_guards_waits_without_a_l
 
     breaker = Breaker.objects.get()
     assert (breaker.name, breaker.state) == ("type:tests.charge", BreakerState.OPEN)
-    assert breaker.change_reason.endswith("calls failed within 60 s")
+    assert 60 in numbers_in(breaker.change_reason)
     assert BreakerChange.objects.count() == 1
     assert 3 <= len(calls) < 500
     assert Job.objects.count() == 500 - len(calls)
@@ -110,7 +111,7 @@ def test_failures_while_another_holds_the_breaker_are_all_counted_afterwards(dec
         job = charge.enqueue()
         wait_until(lambda: job.status() is JobState.DEAD, "the worker does not wait for the row")
     wait_until(BreakerChange.objects.exists, "it opens")
-    assert Breaker.objects.get().change_reason.startswith("3 of 3 calls failed")
+    assert numbers_in(Breaker.objects.get().change_reason) == {3, 3600}
 
 
 def test_snoozes_and_cancels_count_as_neither_and_retries_as_failures(declare, start):

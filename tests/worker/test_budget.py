@@ -8,6 +8,7 @@ from django_pgbroker.store.connection_limits import ConnectionLimit, find_connec
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.worker.budget import Budget, count_connections, make_budget
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
+from tests.maintenance.messages import mentions, naming, numbers_in
 
 SERVER = ConnectionLimit("server", "", allowed=97, used=10)
 ROLE = ConnectionLimit("role", "shop", allowed=20, used=3)
@@ -78,12 +79,14 @@ def test_executors_that_no_job_type_needs_are_not_counted(broker_database, decla
             child_processes=4,
             types=tuple(f"tests.{each}" for each in names),
         )
-        return make_budget(options, with_maintenance=False, asks_limits=False).needed - 4, options.describe_capacity()
+        return make_budget(options, with_maintenance=False, asks_limits=False).needed - 4, numbers_in(
+            options.describe_capacity()
+        )
 
-    assert needed("in_a_thread") == (10, "10 slots")
-    assert needed("on_a_loop") == (3, "100 tasks")
-    assert needed("in_a_child") == (4, "4 child processes")
-    assert needed("in_a_thread", "on_a_loop", "in_a_child") == (17, "10 slots, 100 tasks, 4 child processes")
+    assert needed("in_a_thread") == (10, {10})
+    assert needed("on_a_loop") == (3, {100})
+    assert needed("in_a_child") == (4, {4})
+    assert needed("in_a_thread", "on_a_loop", "in_a_child") == (17, {10, 100, 4})
 
 
 def test_what_no_limit_could_grant_is_refused_with_the_narrowest_one_and_the_way_out():
@@ -91,18 +94,16 @@ def test_what_no_limit_could_grant_is_refused_with_the_narrowest_one_and_the_way
     with pytest.raises(ConfigurationError) as refusal:
         Budget(21, [SERVER, ROLE, DATABASE]).check()
     text = str(refusal.value)
-    assert "up to 21 connections, and the role 'shop' allows 20" in text
-    assert "lower --processes or --concurrency" in text
-    assert "raise the connection limit of the role 'shop'" in text
+    assert mentions(text, 21, "shop", 20, "--processes", "--concurrency")
     assert "OPTIONS['pool']" in text
-    with pytest.raises(ConfigurationError, match="the server allows 97: .* raise max_connections of the server"):
+    with pytest.raises(ConfigurationError, match=naming(98, 97, "max_connections")):
         Budget(98, [SERVER]).check()
 
 
 def test_less_that_is_free_than_may_be_needed_is_a_warning_only():
     budget = Budget(6, [SERVER, ROLE, DATABASE])
     budget.check()
-    assert "only 5 of the 50 connections that the database 'shop_db' allows are free now" in budget.warning()
+    assert mentions(budget.warning(), 5, 50, "shop_db")
     assert Budget(5, [SERVER, ROLE, DATABASE]).warning() == ""
 
 
@@ -110,7 +111,7 @@ def test_where_the_limits_are_not_known_nothing_is_refused():
     budget = Budget(1_000_000)
     budget.check()
     assert budget.warning() == ""
-    assert str(budget) == "At most 1,000,000 connections"
+    assert numbers_in(str(budget)) == {1_000_000}
 
 
 def test_the_server_tells_its_limit_and_what_others_use(broker_database, rows):

@@ -1,6 +1,7 @@
 """A verb on very many jobs is done by a job of the broker: with progress, at a pace, cancellable, by permission."""
 
 import time
+from types import SimpleNamespace
 
 import pytest
 from django.contrib.auth import get_user_model
@@ -10,9 +11,12 @@ from django_pgbroker import JobHandle, cancel_job
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobProgress
+from django_pgbroker.operations import bulk_changes, bulk_job
 from django_pgbroker.operations.job_verbs import purge_queue, redrive_jobs, set_job_priorities
+from tests.maintenance.messages import mentions
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters, add_waiting_jobs
+from tests.worker.timing import ManualClock
 
 #: Where the dead letters are; nobody takes them from there unless a test says so.
 MAIL = "mail"
@@ -47,32 +51,49 @@ def test_many_dead_letters_are_redriven_while_workers_run_them(declare, start, r
     }
 
 
-def test_it_keeps_its_pace_and_ends_where_it_is_cancelled(start, rows):
+@pytest.fixture
+def pauses(monkeypatch):
+    """Record the pauses between batches. The second lasts until the job is stopped; the others are skipped."""
+    requested = []
+
+    def make_pace(per_second, wait):
+        def pause(seconds):
+            requested.append(seconds)
+            if len(requested) == 2:
+                wait(120)
+
+        return bulk_changes.Pace(per_second, wait=pause)
+
+    monkeypatch.setattr(bulk_changes, "time", SimpleNamespace(monotonic=ManualClock()))
+    monkeypatch.setattr(bulk_job, "Pace", make_pace)
+    return requested
+
+
+def test_it_keeps_its_pace_and_ends_where_it_is_cancelled(start, rows, pauses):
     add_dead_letters(rows, 5_000, queue=MAIL)
     bulk = JobHandle(redrive_jobs(JobFilter(queue=MAIL), per_second=100, actor="ada").background_job_id)
-    began = time.monotonic()
     start(concurrency=1)
-    wait_until(lambda: Job.objects.filter(queue__name=MAIL).count() >= 200, "some are redriven", seconds=20)
-    assert time.monotonic() - began >= 1, "200 at 100 a second, of which the first hundred come at once"
+    wait_until(lambda: len(pauses) == 2, "two batches are redriven")
+    assert pauses == [1, 1]
     wait_until(JobProgress.objects.filter(job_id=bulk.id).exists, "its progress is written, once a second")
     assert JobProgress.objects.get(job_id=bulk.id).total == 5_000
 
     cancel_job(bulk.id, actor="grace", reason="too many")
     wait_until(lambda: bulk.status() is JobState.CANCELLED, "it has stopped")
     redriven = Job.objects.filter(queue__name=MAIL).count()
-    assert 200 <= redriven < 5_000
+    assert redriven == 200
     assert audited(bulk.id) == redriven
     assert ArchivedJob.objects.filter(state=JobState.DEAD).count() == 5_000 - redriven
 
 
 @pytest.mark.parametrize("chosen", [JobFilter(queue=MAIL), JobFilter(fingerprint=42)], ids=["a queue", "an error"])
-def test_it_goes_on_where_an_interrupted_attempt_was(start, rows, chosen):
+def test_it_goes_on_where_an_interrupted_attempt_was(start, rows, chosen, pauses):
     add_dead_letters(rows, 300, queue="away")
     rows.run("update pgbroker.archived_job set fingerprint = 43")
     add_dead_letters(rows, 400, queue=MAIL)
     bulk = JobHandle(redrive_jobs(chosen, per_second=100, actor="ada").background_job_id)
     first = start(concurrency=1)
-    wait_until(lambda: Job.objects.filter(queue__name=MAIL).count() >= 100, "some are redriven", seconds=20)
+    wait_until(lambda: len(pauses) == 2, "two batches are redriven")
     first.worker.stopping.request_abort()
     first.join()
     assert bulk.status() in (JobState.PENDING, JobState.SCHEDULED)
@@ -93,7 +114,7 @@ def test_the_permission_of_the_user_counts_when_it_runs(start, rows):
     start(concurrency=1)
     wait_until(lambda: bulk.status().is_finished, "it has ended")
     assert bulk.status() is JobState.CANCELLED
-    assert "may not do this any more" in ArchivedJob.objects.get(pk=bulk.id).reason
+    assert mentions(ArchivedJob.objects.get(pk=bulk.id).reason, "grace")
     assert not Job.objects.filter(priority=9).exists()
 
 

@@ -12,14 +12,14 @@ from django_pgbroker import CancelResult, JobFinished, JobState, JobStopped, Sno
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.worker.pools import statements
+from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
-
-GRACE_SECONDS = 0.6
+from tests.worker.timing import LONG_GRACE_SECONDS
 
 
 @pytest.fixture(autouse=True)
-def short_grace(settings):
-    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 10, "STOP_GRACE_SECONDS": GRACE_SECONDS}
+def long_grace(settings):
+    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 10, "STOP_GRACE_SECONDS": LONG_GRACE_SECONDS}
 
 
 def end_of(handle):
@@ -49,19 +49,18 @@ def test_a_handler_that_asks_ends_as_it_likes_and_its_job_is_cancelled_with_who_
     assert handle.cancel(actor="ada", reason="wrong customer") is CancelResult.REQUESTED
     assert end_of(handle) == CANCELLED
     assert asked == [handle.id]
-    assert ArchivedJob.objects.get().reason == "cancelled by ada: wrong customer"
+    assert mentions(ArchivedJob.objects.get().reason, "ada", "wrong customer")
 
 
 def test_it_is_heard_at_once_not_with_the_next_heartbeat(declare, start, gate, settings, rows):
-    settings.PGBROKER = {**settings.PGBROKER, "LEASE_SECONDS": 600, "HEARTBEAT_SECONDS": 120}
-    told_after = []
+    settings.PGBROKER = {**settings.PGBROKER, "LEASE_SECONDS": 600, "HEARTBEAT_SECONDS": 300}
+    stopped = threading.Event()
 
     @declare()
     def patient(ctx):
         gate.wait()
-        began = time.monotonic()
-        wait_until(ctx.should_stop, "it is told", seconds=20)
-        told_after.append(time.monotonic() - began)
+        wait_until(ctx.should_stop, "it is told")
+        stopped.set()
 
     handle = patient.enqueue()
     start()
@@ -70,8 +69,7 @@ def test_it_is_heard_at_once_not_with_the_next_heartbeat(declare, start, gate, s
     wait_until(lambda: rows.one(listening), "it listens")
     gate.open()
     handle.cancel(actor="ada")
-    wait_until(lambda: told_after, "it was told")
-    assert told_after[0] < 10
+    wait_until(stopped.is_set, "the handler is notified before the next heartbeat")
 
 
 def loop_in_python():
@@ -149,7 +147,7 @@ LOOPS = [loop_in_python, loop_over_sleeps, wait_in_sql, wait_in_sql_and_swallow,
 
 @pytest.mark.parametrize("loop", LOOPS, ids=lambda loop: loop.__name__)
 def test_a_handler_that_never_asks_is_stopped_and_its_slot_and_connections_are_fit_for_the_next(
-    declare, start, gate, loop, rows
+    declare, start, gate, loop, rows, *, prompt_interrupts
 ):
     @declare()
     def stubborn():
@@ -176,13 +174,16 @@ def test_a_handler_that_never_asks_is_stopped_and_its_slot_and_connections_are_f
     assert rows.one("select count(*) from pg_class where relname = 'pgbroker_never_committed'") == 0
 
 
-def test_a_handler_in_c_code_is_given_up_and_its_slot_replaced_and_its_late_end_changes_nothing(declare, start, caplog):
+def test_a_handler_in_c_code_is_given_up_and_its_slot_replaced_and_its_late_end_changes_nothing(
+    declare, start, caplog, settings
+):
     begun, may_end = threading.Event(), threading.Event()
+    settings.PGBROKER = {**settings.PGBROKER, "STOP_GRACE_SECONDS": 0.6}
 
     @declare()
     def deaf():
         begun.set()
-        may_end.wait(20)  # waits in C: no exception is raised in it before it returns
+        may_end.wait(60)  # waits in C: no exception is raised in it before it returns
         hashlib.pbkdf2_hmac("sha256", b"word", b"salt", 1)
         return "too late"
 
@@ -192,7 +193,7 @@ def test_a_handler_in_c_code_is_given_up_and_its_slot_replaced_and_its_late_end_
 
     handle = deaf.enqueue()
     worker = start(concurrency=1, max_hung=2).worker
-    assert begun.wait(10)
+    assert begun.wait(60)
     handle.cancel(actor="ada")
     assert end_of(handle) == CANCELLED
     following = next_one.enqueue()
@@ -231,7 +232,7 @@ def test_b094_whatever_the_handler_comes_to_after_the_cancel_the_job_is_cancelle
     expected = {"succeeds": Outcome.COMPLETED, "fails": Outcome.FAILED, "snoozes": Outcome.SNOOZED}[ending]
     assert end_of(handle) == (JobState.CANCELLED, expected)
     assert not Job.objects.exists()
-    with pytest.raises(JobFinished, match="is cancelled already"):
+    with pytest.raises(JobFinished, match=naming("cancelled")):
         cancel_job(handle.id, actor="ada")
 
 
@@ -292,4 +293,5 @@ def test_a_handler_that_a_cancel_makes_raise_is_logged_as_cancelled_not_as_tried
     assert end_of(handle) == CANCELLED
     worker.drain()
     assert "job.failed" not in caplog.text
-    assert "job.cancelled: ConnectionError" in caplog.text
+    [record] = [each for each in caplog.records if getattr(each, "event", "") == "job.cancelled"]
+    assert "ConnectionError" in record.getMessage()

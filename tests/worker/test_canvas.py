@@ -13,6 +13,7 @@ from django_pgbroker.operations.workflows.canvas import chain, chord, group
 from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import open_group
+from tests.maintenance.messages import naming
 
 pytestmark = pytest.mark.django_db
 
@@ -292,7 +293,7 @@ def test_async_code_asks_a_group_too(add):
 
 @pytest.mark.parametrize("ask", ["status", "progress", "results"])
 def test_a_group_that_does_not_exist_is_said(broker_database, ask):
-    with pytest.raises(GroupNotFound, match="no run group 77"):
+    with pytest.raises(GroupNotFound, match=naming(77)):
         getattr(RunGroupHandle(77, "gone"), ask)()
 
 
@@ -317,26 +318,26 @@ def test_it_is_stored_with_the_callers_transaction(add, broker_database):
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda _: chain(), "at least one step"),
+        (lambda _: chain(), naming("chain()")),
         (chain, r"handler\.s\("),
-        (lambda add: group(add.s(1), "add"), r"a step of group\(\)"),
-        (lambda add: chord(add.s(1), add.s(2)), "the header"),
-        (lambda add: chord([add.s(1)], add), "the body"),
-        (lambda add: chord("add", add.s(1)), "the header"),
-        (group, r"not the job type '[\w.]+' itself; write add\.s\(\.\.\.\)$"),
-        (lambda add: group([add.using(priority=7)]), r"write add\.using\(\.\.\.\)\.s\(\.\.\.\)$"),
-        (lambda add: chord([add.s(1)], chain(add.s(1))), "the body .* not a chain$"),
-        (lambda add: chain(add.s(1), on_failure="ignore"), "on_failure must be one of"),
-        (lambda add: group(add.s(1), on_failure="ignore"), "on_failure must be one of"),
-        (lambda add: chord([add.s(1)], add.s(1), on_failure="ignore"), "on_failure must be one of"),
-        (lambda add: group(add.s(1), completion="most"), "completion must be"),
-        (lambda add: group(add.s(1), on_failed=add), r"on_failed .* itself; write add\.s"),
-        (lambda add: group(add.s(1), parent="month"), "parent must be the handle"),
-        (lambda add: group(add.s(1), name=""), "the name of a run group"),
+        (lambda add: group(add.s(1), "add"), naming("group()", "'add'")),
+        (lambda add: chord(add.s(1), add.s(2)), naming("header")),
+        (lambda add: chord([add.s(1)], add), naming("body")),
+        (lambda add: chord("add", add.s(1)), naming("header", "'add'")),
+        (group, naming("tests.add", "add.s(...)")),
+        (lambda add: group([add.using(priority=7)]), naming("add.using(...).s(...)")),
+        (lambda add: chord([add.s(1)], chain(add.s(1))), naming("body", "chain")),
+        (lambda add: chain(add.s(1), on_failure="ignore"), naming("on_failure", "ignore")),
+        (lambda add: group(add.s(1), on_failure="ignore"), naming("on_failure", "ignore")),
+        (lambda add: chord([add.s(1)], add.s(1), on_failure="ignore"), naming("on_failure", "ignore")),
+        (lambda add: group(add.s(1), completion="most"), naming("completion", "most")),
+        (lambda add: group(add.s(1), on_failed=add), naming("on_failed", "add.s")),
+        (lambda add: group(add.s(1), parent="month"), naming("parent", "month")),
+        (lambda add: group(add.s(1), name=""), naming("name", "''")),
         (lambda add: group(add.s(1), using="other"), r"enqueue\(using=\.\.\.\)"),
-        (lambda add: group(add.s(1), complete="any"), "'complete' is no option. Did you mean .*'completion'"),
-        (lambda add: add.s(1) | add, "a step of chain"),
-        (lambda add: RunGroupHandle(7, "g").add(chain(add.s(1))), "not a chain. Larger steps"),
+        (lambda add: group(add.s(1), complete="any"), naming("complete", "completion")),
+        (lambda add: add.s(1) | add, naming("chain()", "tests.add")),
+        (lambda add: RunGroupHandle(7, "g").add(chain(add.s(1))), naming("add()", "chain")),
     ],
 )
 def test_what_cannot_be_is_refused_before_anything_is_stored(add, make, message):
@@ -345,5 +346,5 @@ def test_what_cannot_be_is_refused_before_anything_is_stored(add, make, message)
 
 
 def test_a_group_within_a_group_has_no_other_parent(add):
-    with pytest.raises(InvalidOption, match="leave parent= out"):
+    with pytest.raises(InvalidOption, match=naming("parent")):
         group(group(add.s(1), parent=open_group("month"))).enqueue()

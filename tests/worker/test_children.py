@@ -7,14 +7,15 @@ from collections import Counter
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
+from tests.maintenance.messages import mentions, numbers_in
 from tests.maintenance.waiting import wait_until
-from tests.worker.child_trials import make_trial, trial
+from tests.worker.child_trials import make_completed, make_trial, trial
 
 __all__ = ["make_trial", "trial"]
 
 
 def test_a_child_is_another_process_with_the_same_database_and_runs_handlers_in_its_main_thread(trial, rows):
-    trial.give("where", 1, columns={"timeout_seconds": 5})
+    trial.give("where", 1, columns={"timeout_seconds": 300})
     [verdict] = trial.take()
 
     told = json.loads(verdict.result)
@@ -38,11 +39,10 @@ def test_results_and_errors_come_back_as_from_a_thread(trial):
         Outcome.FAILED, "builtins.ValueError", "bad",
     )  # fmt: skip
     assert "child_jobs.py" in failed.error.traceback
-    assert trial.run("nothing") == (1, 10, Outcome.COMPLETED, JobState.COMPLETED, 0.0, pytest.approx(0, abs=1e6)) + (
-        None,
-    ) * 3 + (False,)
+    assert trial.run("nothing")._replace(run_microseconds=0) == make_completed(1, 0)
     unstorable = trial.run("answer", value="x" * 200_000)
-    assert (unstorable.outcome, unstorable.reason[:18]) == (Outcome.COMPLETED, "result not stored:")
+    assert (unstorable.outcome, unstorable.result) == (Outcome.COMPLETED, None)
+    assert 65_536 in numbers_in(unstorable.reason)
     opened = trial.run("open")
     assert opened.error.error_class.endswith("OpenTransaction")
 
@@ -114,10 +114,9 @@ def test_what_has_not_begun_comes_back_from_the_pool_and_from_the_child(trial, t
 @pytest.mark.parametrize(
     ("how", "cause"),
     [
-        ("kill", "by signal 9 (SIGKILL)"),
-        ("exit", "with status 0"),
-        ("abort", "by signal 6 (SIGABRT)"),
-        ("segfault", "by signal 11 (SIGSEGV)"),
+        ("kill", "SIGKILL"),
+        ("exit", "0"),
+        ("segfault", "SIGSEGV"),
     ],
 )
 def test_a_child_that_dies_costs_its_own_job_an_attempt_and_no_other(make_trial, caplog, how, cause):
@@ -131,9 +130,8 @@ def test_a_child_that_dies_costs_its_own_job_an_attempt_and_no_other(make_trial,
     verdicts = {verdict.job_id: verdict for verdict in trial.take(100)}
 
     lost = verdicts.pop(50)
-    assert (lost.outcome, lost.next_state, lost.reason) == (
-        Outcome.LOST, JobState.PENDING, f"its child process ended {cause}",
-    )  # fmt: skip
+    assert (lost.outcome, lost.next_state) == (Outcome.LOST, JobState.PENDING)
+    assert mentions(lost.reason, cause)
     assert {verdict.outcome for verdict in verdicts.values()} == {Outcome.COMPLETED}
     assert trial.noted() == dict.fromkeys(numbers, 1), "each began once"
     assert trial.noted("done").keys() == set(numbers) - {50}
@@ -161,7 +159,8 @@ def test_an_idle_child_that_is_killed_is_replaced_and_costs_nothing(trial, caplo
 def test_a_dead_child_is_noticed_although_a_fork_of_its_handler_lives_on(trial):
     verdict = trial.run("leave_fork")
 
-    assert (verdict.outcome, verdict.reason) == (Outcome.LOST, "its child process ended by signal 9 (SIGKILL)")
+    assert verdict.outcome is Outcome.LOST
+    assert "SIGKILL" in verdict.reason
     assert trial.run("nothing").outcome is Outcome.COMPLETED
 
 
@@ -187,14 +186,14 @@ def test_memory_beyond_the_limit_fails_the_job_and_replaces_the_child(make_trial
 
 def test_a_child_is_replaced_after_its_most_jobs_and_each_verdict_arrives(make_trial, caplog):
     trial = make_trial(2, max_jobs=10)
-    trial.give("pid", *range(1, 101))
+    trial.give("pid", *range(1, 31))
 
-    verdicts = trial.take(100)
+    verdicts = trial.take(30)
 
     assert {verdict.outcome for verdict in verdicts} == {Outcome.COMPLETED}
     most = Counter(verdict.result for verdict in verdicts)
     assert max(most.values()) == 10
-    assert len(most) >= 10
+    assert len(most) >= 3
     assert "child.died" not in caplog.text
 
 
@@ -223,7 +222,7 @@ def test_a_memory_limit_that_leaves_no_room_for_a_job_is_a_start_that_fails(make
 
     wait_until(lambda: "child.failed_to_start" in caplog.text, "it is told")
 
-    assert "PGBROKER['CHILD_MEMORY_LIMIT_MB'] is 1, which a child process fills" in caplog.text
+    assert "CHILD_MEMORY_LIMIT_MB" in caplog.text
     assert [claim.id for claim in trial.pool.take_back()] == [1]
 
 

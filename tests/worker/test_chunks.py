@@ -11,6 +11,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.operations.job_types import job
+from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
 
 
@@ -132,8 +133,7 @@ def test_a_transaction_that_is_left_open_fails_them_all_for_their_writes_are_gon
     assert [handle.status() for handle in handles] == [JobState.DEAD] * 2
 
 
-def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push, start, settings):
-    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "STOP_GRACE_SECONDS": 1.0}
+def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push, start, prompt_interrupts):
     began = threading.Event()
     calls = []
 
@@ -147,7 +147,7 @@ def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push
     job_type = push(decide)
     first, second, third = [job_type.enqueue(number) for number in range(3)]
     worker = start(concurrency=1, until_empty=True)
-    assert began.wait(20)
+    assert began.wait(60)
     cancel_job(second.id, actor="test")
     worker.join()
 
@@ -156,11 +156,11 @@ def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push
     assert sorted(each for call in calls[1:] for each in call) == [(first.id, 1), (third.id, 1)]
     assert [first.status(), third.status()] == [JobState.COMPLETED] * 2
     reasons = Execution.objects.filter(outcome=Outcome.INTERRUPTED).values_list("reason", flat=True)
-    assert set(reasons) == {"its chunk was stopped for another job: cancelled while it ran"}
+    [reason] = set(reasons)
+    assert mentions(reason, "chunk")
 
 
-def test_a_call_that_takes_too_long_times_out_for_each_of_its_jobs(push, run_until_empty, settings):
-    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "STOP_GRACE_SECONDS": 1.0}
+def test_a_call_that_takes_too_long_times_out_for_each_of_its_jobs(push, run_until_empty, prompt_interrupts):
 
     def decide(jobs):
         while True:
@@ -224,7 +224,7 @@ def test_the_arguments_of_one_job_are_checked_where_it_is_enqueued(push):
     job_type = push(lambda jobs: None)
     with pytest.raises(InvalidArguments, match="contact_id"):
         job_type.enqueue(note="x")
-    with pytest.raises(InvalidArguments, match="'nota' is unknown|argument 'nota'"):
+    with pytest.raises(InvalidArguments, match=naming("nota")):
         job_type.enqueue(1, nota="x")
 
 
@@ -289,10 +289,10 @@ def test_a_job_is_decided_once_and_by_an_exception(push, run_until_empty):
 
     def decide(jobs):
         [only] = jobs
-        with pytest.raises(TypeError, match="takes an exception"):
+        with pytest.raises(TypeError, match=naming("fail()", "'wrong'")):
             only.fail("wrong")
         only.complete()
-        with pytest.raises(RuntimeError, match="decided already"):
+        with pytest.raises(RuntimeError, match=naming(only.id)):
             only.fail(ValueError())
         raised.append(only.ctx.attempt)
         assert isinstance(only, ChunkJob)
@@ -305,10 +305,10 @@ def test_a_job_is_decided_once_and_by_an_exception(push, run_until_empty):
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"chunk": 1, "arguments": dict}, "from 2 to 1,000"),
-        ({"chunk": True, "arguments": dict}, "from 2 to 1,000"),
+        ({"chunk": 1, "arguments": dict}, naming("chunk", 2, "1,000")),
+        ({"chunk": True, "arguments": dict}, naming("chunk", 2, "1,000")),
         ({"chunk": 10}, "arguments="),
-        ({"arguments": dict}, "add chunk="),
+        ({"arguments": dict}, naming("chunk=")),
         ({"chunk": 10, "arguments": dict, "atomic": True}, "atomic=True"),
         ({"chunk": 10, "arguments": dict, "executor": "process"}, "executor=process"),
         ({"chunk": 10, "arguments": dict, "heartbeat_timeout": 5}, "heartbeat_timeout"),

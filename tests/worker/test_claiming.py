@@ -73,12 +73,12 @@ def test_until_empty_waits_for_jobs_that_are_due_later_and_for_what_other_worker
 
 
 def test_a_job_starts_soon_after_its_commit_although_polls_are_rare(declare, start, settings):
-    settings.PGBROKER = {"POLL_MAX_SECONDS": 60}
+    settings.PGBROKER = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     noop = declare("tests.noop")(lambda: 1)
     start()
     for _ in range(3):
         handle = noop.enqueue()
-        wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "a notification woke the worker", 10)
+        wait_until(lambda handle=handle: handle.status() is JobState.COMPLETED, "a notification woke the worker", 30)
 
 
 def test_without_notifications_polling_finds_the_job(declare, start, settings, rows):
@@ -160,7 +160,7 @@ def test_other_queues_are_left_alone(declare, run_until_empty):
 
 
 def test_a_paused_queue_is_not_claimed_and_a_resume_wakes_its_workers(declare, start, settings):
-    settings.PGBROKER = {"POLL_MAX_SECONDS": 60}
+    settings.PGBROKER = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     noop = declare("tests.noop")(lambda: 1)
     start("default,mail")
     first = noop.enqueue()
@@ -173,7 +173,7 @@ def test_a_paused_queue_is_not_claimed_and_a_resume_wakes_its_workers(declare, s
     assert held.status() is JobState.PENDING
 
     resume_queue("default", actor="test")
-    wait_until(lambda: held.status() is JobState.COMPLETED, "the resumed queue is served", seconds=5)
+    wait_until(lambda: held.status() is JobState.COMPLETED, "the resumed queue is served", seconds=30)
 
 
 def test_jobs_that_run_when_their_queue_is_paused_finish(declare, start, gate):

@@ -10,6 +10,7 @@ from django_pgbroker.worker.doubt import settle_doubt
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.session import open_session
 from django_pgbroker.worker.turn import acknowledge_apart, take_turn
+from tests.maintenance.messages import mentions
 
 
 @pytest.fixture
@@ -83,5 +84,5 @@ def test_one_verdict_that_cannot_be_stored_is_recorded_bare_and_its_neighbours_w
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
     results = {handle.id: handle for handle in handles}
     assert [results[each.id].result() for each in (*claims[:2], *claims[3:])] == ["fine"] * 4
-    assert Execution.objects.get(job_id=claims[2].id).reason == "result or error not stored: SQLSTATE 22P02"
+    assert mentions(Execution.objects.get(job_id=claims[2].id).reason, "22P02")
     assert "verdict.not_stored" in caplog.text

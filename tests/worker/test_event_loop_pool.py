@@ -17,12 +17,15 @@ __all__ = ["make_trial"]
 
 def test_hundreds_of_handlers_wait_at_once_and_all_are_completed(make_trial):
     at_once = most = 0
+    full = asyncio.Event()
 
     async def handler():
         nonlocal at_once, most
         at_once += 1
         most = max(most, at_once)
-        await asyncio.sleep(0.2)
+        if at_once == 300:
+            asyncio.get_running_loop().call_later(0.05, full.set)  # leave time to exceed the capacity
+        await full.wait()
         at_once -= 1
 
     trial = make_trial(handler, capacity=300)
@@ -139,7 +142,7 @@ def test_the_orm_of_many_jobs_runs_in_as_many_threads_as_the_setting_says_each_w
 
 
 def test_three_slow_statements_of_three_jobs_run_at_once(broker_database, make_trial):
-    barrier = threading.Barrier(3, timeout=10)
+    barrier = threading.Barrier(3, timeout=60)
 
     def wait_for_others():
         statement("select 1")

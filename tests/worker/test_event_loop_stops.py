@@ -3,7 +3,6 @@
 import asyncio
 import hashlib
 import threading
-import time
 
 import pytest
 from asgiref.sync import sync_to_async
@@ -15,6 +14,9 @@ from tests.worker.loop_trials import CANCELLED, TIMED_OUT, make_trial, statement
 
 __all__ = ["make_trial"]
 
+#: Ends the blocking call that a stop cannot interrupt.
+RELEASED = threading.Event()
+
 
 async def wait_by_await():
     await asyncio.sleep(60)
@@ -25,7 +27,7 @@ async def wait_by_sql():
 
 
 async def wait_by_sleep_in_a_thread():
-    await sync_to_async(time.sleep)(3)
+    await sync_to_async(RELEASED.wait)(60)
 
 
 async def loop_in_a_thread():
@@ -54,20 +56,20 @@ def test_a_handler_that_awaits_ends_at_the_first_call_and_its_thread_is_free_aga
         return await sync_to_async(statement)("select 1")
 
     trial = make_trial(handler, sync_threads=1)
+    RELEASED.clear()
     trial.give(1)
     wait_until(trial.pool.running_ids, "it runs")
     if "sql" in way.__name__ or "to_thread" in way.__name__:
         wait_until(
             lambda: rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'"), "it waits"
         )
-    began = time.monotonic()
 
     trial.stop(1, stop)
 
     [verdict] = trial.take()
     assert verdict.outcome is (Outcome.CANCELLED if stop is CANCELLED else Outcome.TIMED_OUT)
     assert verdict.reason == stop.reason
-    assert time.monotonic() - began < 2
+    RELEASED.set()
     trial.give(2)
     assert trial.take()[0].outcome is Outcome.COMPLETED
     wait_until(lambda: trial.pool.hung_count == 0, "no thread is left")
@@ -75,7 +77,7 @@ def test_a_handler_that_awaits_ends_at_the_first_call_and_its_thread_is_free_aga
     wait_until(
         lambda: rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'") == 0,
         "it ended",
-        seconds=20,
+        seconds=30,
     )
 
 
@@ -105,17 +107,20 @@ def test_a_stop_of_one_job_leaves_the_statement_of_another_in_the_same_thread_al
         if ctx.id == 1:
             await sync_to_async(statement)("select 1")
             await asyncio.sleep(60)
-        return await sync_to_async(statement)("select 7 from pg_sleep(1)")
+        return await sync_to_async(statement)("select 7 from pg_advisory_xact_lock(64)")
 
     trial = make_trial(handler, sync_threads=1)
+    rows.run("select pg_advisory_lock(64)")
     trial.give(1, 2)
     wait_until(lambda: rows.one("select count(*) from pg_stat_activity where query like 'select 7%%'"), "2 waits")
 
     trial.stop(1)
 
-    by_id = {verdict.job_id: verdict for verdict in trial.take(2)}
-    assert by_id[1].outcome is Outcome.CANCELLED
-    assert (by_id[2].outcome, by_id[2].result) == (Outcome.COMPLETED, "7")
+    [stopped] = trial.take()
+    rows.run("select pg_advisory_unlock(64) from pg_sleep(0.2)")  # leave time for a stray cancel request to arrive
+    [other] = trial.take()
+    assert (stopped.job_id, stopped.outcome) == (1, Outcome.CANCELLED)
+    assert (other.outcome, other.result) == (Outcome.COMPLETED, "7")
 
 
 def test_a_handler_that_swallows_the_first_call_can_be_given_up_and_the_pool_goes_on(make_trial):
@@ -150,7 +155,8 @@ def test_a_handler_that_holds_up_the_loop_is_told_of_and_given_up_and_others_go_
             while not is_over.is_set():
                 hashlib.pbkdf2_hmac("sha256", b"", b"", 1000)
         elif ctx.id == 2:
-            await asyncio.sleep(0.3)
+            while not is_over.is_set():
+                await asyncio.sleep(0.01)
             resumed.append(ctx.id)
 
     trial = make_trial(handler, capacity=3)
@@ -190,7 +196,7 @@ def test_a_closed_pool_has_cancelled_what_ran_and_left_no_thread(broker_database
     trial = make_trial(handler)
     trial.give(1, 2)
     wait_until(lambda: len(asleep) == 2, "both run")
-    trial.pool.close(5.0)
+    trial.pool.close(30.0)
 
     assert sorted(cleaned) == [1, 2]
     assert not {thread for thread in set(threading.enumerate()) - before if thread.name.startswith("pgbroker")}

@@ -23,11 +23,13 @@ from django_pgbroker import (
     redrive_jobs,
 )
 from django_pgbroker.conf import read_settings
+from django_pgbroker.domain.failures.retry_preview import describe_policy
 from django_pgbroker.domain.own_headers import RETRY_HEADER
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload
 from tests.domain.errors import CardRefused
+from tests.maintenance.messages import mentions, naming, numbers_in
 from tests.maintenance.waiting import wait_until
 from tests.worker.workers import QUICK
 
@@ -41,7 +43,7 @@ def test_an_error_that_is_not_retried_is_a_dead_letter_after_one_attempt(declare
     run_until_empty()
     dead = ArchivedJob.objects.get(pk=handle.id)
     assert (dead.state, dead.attempt, dead.error_message) == (JobState.DEAD, 1, "no money")
-    assert dead.reason == "not retried: CardRefused is a Refused, which is in no_retry_on of the job type"
+    assert mentions(dead.reason, "CardRefused", "Refused", "no_retry_on")
 
 
 def test_the_words_of_the_settings_hold_for_all_and_those_of_the_job_type_win(declare, run_until_empty, settings):
@@ -62,30 +64,30 @@ def test_the_words_of_the_settings_hold_for_all_and_those_of_the_job_type_win(de
     handles = [each.enqueue() for each in (plain, stubborn, sleepy)]
     run_until_empty()
     dead = [ArchivedJob.objects.get(pk=handle.id) for handle in handles]
-    assert [each.reason for each in dead] == [
-        "not retried: ValueError is in no_retry_on of the settings", "attempts spent", "snoozed 2 times, 1 allowed",
-    ]  # fmt: skip
+    assert [(each.state, each.attempt) for each in dead[:2]] == [(JobState.DEAD, 1), (JobState.DEAD, 2)]
+    assert mentions(dead[0].reason.lower(), "valueerror", "no_retry_on")
+    assert (dead[2].state, numbers_in(dead[2].reason)) == (JobState.DEAD, {2, 1})
 
 
 @pytest.mark.parametrize(
     ("options", "words"),
     [
-        ({"retry_on": ValueError, "no_retry_on": [ValueError]}, "both in retry_on and in no_retry_on"),
-        ({"retry_on": "ValueError"}, "must name exception classes"),
-        ({"retry": 30}, "retry must be a policy"),
-        ({"retry": lambda: 5}, "must take"),
-        ({"max_snoozes": 0}, "max_snoozes must be"),
+        ({"retry_on": ValueError, "no_retry_on": [ValueError]}, ["ValueError", "retry_on", "no_retry_on"]),
+        ({"retry_on": "ValueError"}, ["retry_on", "'ValueError'"]),
+        ({"retry": 30}, ["retry", "Exponential"]),
+        ({"retry": lambda: 5}, ["retry", "<lambda>"]),
+        ({"max_snoozes": 0}, ["max_snoozes"]),
     ],
 )
 def test_options_that_make_no_sense_are_refused_with_the_name_of_the_job_type(options, words):
-    with pytest.raises(ConfigurationError, match=rf"job type 'tests\.wrong': .*{words}"):
+    with pytest.raises(ConfigurationError, match=naming("tests.wrong", *words)):
         job("tests.wrong", **options)(lambda: None)
 
 
 def test_settings_that_make_no_sense_are_refused():
-    with pytest.raises(ConfigurationError, match=r"PGBROKER: builtins\.ValueError is both"):
+    with pytest.raises(ConfigurationError, match=naming("PGBROKER", "builtins.ValueError")):
         read_settings({"RETRY_ON": [ValueError], "NO_RETRY_ON": ["builtins.ValueError"]}, ["default"])
-    with pytest.raises(ConfigurationError, match=r"PGBROKER\['NO_RETRY_ON'\] must name exception classes"):
+    with pytest.raises(ConfigurationError, match=naming("NO_RETRY_ON", "'ValueError'")):
         read_settings({"NO_RETRY_ON": ["ValueError"]}, ["default"])
 
 
@@ -168,8 +170,8 @@ def test_it_is_kept_with_the_job_and_shown_to_operators_but_not_to_its_handler(d
     assert JobPayload.objects.get(pk=handle.id).headers[RETRY_HEADER]["kind"] == "linear"
     out = StringIO()
     call_command("pgbroker_jobs", "show", str(handle.id), stdout=out)
-    assert "10 s more each time, 4 min 16 s at most, up to 20% more" in out.getvalue()
-    assert "attempt 1: 10 s to 12 s, attempt 2: 20 s to 24 s" in out.getvalue()
+    assert describe_policy(Linear(10)) in out.getvalue()
+    assert any({10, 12, 20, 24} <= numbers_in(line) for line in out.getvalue().splitlines())
     run_until_empty()
     assert seen == [{}]
 
@@ -195,7 +197,7 @@ def test_one_that_cannot_be_read_any_more_is_replaced_by_that_of_the_type_and_th
     start()
     assert 500 < wait_of(handle) <= 600
     failed = Execution.objects.get(job_id=handle.id)
-    assert failed.reason == "a stored retry policy cannot be read: KeyError; waits as by its job type"
+    assert mentions(failed.reason, "KeyError")
 
 
 class TakesTheHeader:
@@ -218,7 +220,7 @@ def test_middleware_cannot_take_the_name_of_the_header(declare, broker_database,
         """Nothing."""
 
     settings.PGBROKER = {"MIDDLEWARE": [f"{__name__}.TakesTheHeader"]}
-    with pytest.raises(InvalidPayload, match="the broker's own"):
+    with pytest.raises(InvalidPayload, match=naming(RETRY_HEADER)):
         noop.enqueue()
 
 
@@ -246,7 +248,7 @@ def test_the_json_of_a_job_has_its_policy_and_its_next_waits(declare, broker_dat
     out = StringIO()
     call_command("pgbroker_jobs", "show", str(noop.enqueue().id), "--json", stdout=out)
     assert json.loads(out.getvalue())["retry"] == {
-        "policy": "5.0 s, 30 s, then the last again",
+        "policy": describe_policy(Delays([5, 30], jitter=0)),
         "waits": [
             {"attempt": 1, "least_seconds": 5.0, "most_seconds": 5.0},
             {"attempt": 2, "least_seconds": 30.0, "most_seconds": 30.0},
@@ -264,7 +266,5 @@ def test_the_next_waits_are_told_for_each_class_of_errors(declare, broker_databa
 
     out = StringIO()
     call_command("pgbroker_jobs", "show", str(noop.enqueue().id), stdout=out)
-    assert (
-        "after builtins.OSError, attempt 1: 30 s; after builtins.KeyError, as its function says; "
-        "after any other failure, attempt 1: up to 1.0 s"
-    ) in out.getvalue()
+    lines = [line for line in out.getvalue().splitlines() if mentions(line, "builtins.OSError", "builtins.KeyError")]
+    assert {1, 30} in [numbers_in(line) for line in lines]

@@ -8,6 +8,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.failures.breakers import Counts
 from django_pgbroker.worker.breaker_counts import BreakerCounts
 from django_pgbroker.worker.gates import KnownGates
+from tests.maintenance.messages import mentions
 from tests.worker.claims import make_claim
 
 BREAKER = StoredBreaker(3, "type:a", 60.0, None, (1,))
@@ -69,7 +70,7 @@ def test_a_job_that_would_be_tried_again_after_a_quarantined_error_is_parked_and
     known = adopted(Gates(quarantined=frozenset({5})))
     [parked] = known.divert([failed()])
     assert (parked.next_state, parked.delay_seconds) == (JobState.PARKED, 0)
-    assert parked.reason == "its error 0000000000000005 is quarantined"
+    assert mentions(parked.reason, "0000000000000005")
     others = [
         failed(JobState.DEAD), failed(fingerprint=6), failed(JobState.COMPLETED, Outcome.COMPLETED),
         failed(JobState.SCHEDULED, Outcome.SNOOZED), failed()._replace(error=None),

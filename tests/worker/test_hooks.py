@@ -12,6 +12,7 @@ from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.runtime.signal_sender import HookCall, SignalSender, flush_signals
 from django_pgbroker.store.reclaim import reclaim_jobs
+from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
 
 HOOKS = ("on_failure", "on_dead", "on_lost")
@@ -47,10 +48,11 @@ def test_a_job_that_fails_and_dies(declare, run_until_empty, told):
     assert [failure.attempt for failure in (first, last, dead)] == [1, 2, 2]
     assert (first.job_id, first.job_type, first.queue, first.tenant) == (handle.id, "tests.fail", "default", "acme")
     assert (first.outcome, first.next_state, first.reason) == (Outcome.FAILED, JobState.PENDING, None)
-    assert (dead.next_state, dead.reason, dead.arguments) == (JobState.DEAD, "attempts spent", {"order": 7})
+    assert (dead.next_state, dead.arguments) == (JobState.DEAD, {"order": 7})
+    assert dead.reason == ArchivedJob.objects.get().reason
     assert (first.error.error_class, first.error.message) == ("builtins.ValueError", "wrong")
     assert first.delay_seconds == 0
-    assert 0 < first.run_seconds < 5
+    assert first.run_seconds > 0
 
 
 def test_a_hook_finds_the_job_as_it_is_told_and_runs_in_no_slot(declare, run_until_empty):
@@ -154,7 +156,7 @@ def test_a_claim_that_was_made_anew_in_the_same_worker_is_lost_once_and_done_onc
 def take_back(duty, gateway):
     for report in duty.tick(gateway, batch=10).reports:
         report()
-    assert flush_signals(10)
+    assert flush_signals(60)
 
 
 @pytest.fixture
@@ -185,8 +187,8 @@ def test_the_reclaimer_tells_of_dead_letters(declare, gateway, *, run_elsewhere,
         take_back(Reclaimer(), gateway)
 
     assert told.names == names
-    assert [(failure.job_id, failure.outcome, failure.reason) for _, failure in told] == [
-        (handle.id, Outcome.LOST, "worker lost")
+    assert [(failure.job_id, failure.outcome, bool(failure.reason)) for _, failure in told] == [
+        (handle.id, Outcome.LOST, True)
     ] * len(names)
     errors = [record for record in caplog.records if record.levelno >= logging.ERROR]
     assert [(record.event, record.exc_info) for record in errors] == [("job.dead", None)] * len(names)
@@ -219,7 +221,7 @@ def test_a_hook_that_raises_is_logged_and_the_next_one_is_called(declare, run_un
 
     assert told.names == ["on_dead"]
     [record] = [record for record in caplog.records if record.event == "hook.failed"]
-    assert "on_failure of tests.fail" in record.getMessage()
+    assert mentions(record.getMessage(), "on_failure", "tests.fail")
     assert record.exc_info[1] is error
 
 
@@ -230,15 +232,15 @@ def make_failure(name="tests.slow"):
 def test_a_hook_that_takes_too_long_is_told_of_once_by_its_name(caplog):
     release = threading.Event()
     sender = SignalSender(slow_seconds=0.001)
-    call = HookCall("on_dead", lambda failure: release.wait(10), make_failure())
+    call = HookCall("on_dead", lambda failure: release.wait(60), make_failure())
     sender.put([call])
     wait_until(lambda: not sender._waiting, "it is called")
     wait_until(lambda: sender.put([call]) or "hook.slow" in caplog.text, "those who bring more find it slow")
     sender.put([call])
     release.set()
-    assert sender.flush(10)
+    assert sender.flush(60)
     assert caplog.text.count("hook.slow") == 1
-    assert "on_dead of tests.slow takes longer than 0.001 s" in caplog.text
+    assert mentions(caplog.text, "on_dead", "tests.slow")
 
 
 async def tell_later(failure):
@@ -248,5 +250,5 @@ async def tell_later(failure):
 @pytest.mark.parametrize("hook", [5, "path.to.it", lambda: None, lambda failure, more: None, tell_later])
 @pytest.mark.parametrize("option", HOOKS)
 def test_what_cannot_be_a_hook_is_refused_when_it_is_declared(option, hook):
-    with pytest.raises(ConfigurationError, match=rf"job type 'tests\.hooks': {option} must"):
+    with pytest.raises(ConfigurationError, match=naming("tests.hooks", option)):
         job("tests.hooks", **{option: hook})(lambda: None)

@@ -13,6 +13,7 @@ from django.db import DatabaseError, connection, connections, transaction
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob
+from tests.maintenance.messages import mentions
 from tests.maintenance.waiting import wait_until
 
 TABLE = "create table note (text text, constraint note_once unique (text) deferrable initially deferred)"
@@ -103,7 +104,7 @@ def run_two(declare, run_until_empty, notes):
 def test_a_transaction_left_open_is_rolled_back_fails_its_job_and_spares_the_next_one(run_two, notes, handler):
     first = run_two(handler)
     assert (first.state, first.error_class) == (JobState.DEAD, OPEN_TRANSACTION)
-    assert "open transaction on default; it was rolled back" in first.error_message
+    assert mentions(first.error_message, "default")
     assert notes() == {"second"}
 
 

@@ -10,9 +10,10 @@ from django_pgbroker import pause_queue
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.store.reclaim import reclaim_jobs
+from tests.maintenance.messages import mentions
 from tests.maintenance.waiting import wait_until
 
-QUICK_LEASES = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 2, "HEARTBEAT_SECONDS": 0.5, "DRAIN_SECONDS": 10}
+QUICK_LEASES = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 120, "HEARTBEAT_SECONDS": 0.5, "DRAIN_SECONDS": 10}
 
 BACKENDS = "select pid from pg_stat_activity where datname = current_database() and application_name like "
 HEARTBEAT = f"{BACKENDS} 'pgbroker heartbeat%%'"
@@ -20,7 +21,7 @@ TURNS = f"{BACKENDS} 'pgbroker worker%%'"
 
 
 @pytest.fixture(autouse=True)
-def quick_leases(settings):
+def quick_leases(settings, tolerate_late_heartbeats):
     settings.PGBROKER = QUICK_LEASES
 
 
@@ -55,9 +56,10 @@ def test_a_job_that_outlives_several_leases_runs_once(declare, start, gate, rows
     handle = slow.enqueue()
     start()
     gate.wait_until_arrived()
-    first = rows.one("select lease_expires_at from pgbroker.job")
-    renewed = "select lease_expires_at >= %s::timestamptz + interval '2.5 s' from pgbroker.job"
-    wait_until(lambda: rows.one(renewed, first), "more than one lease has passed")
+    renewed = "select lease_expires_at > now() + interval '60 s' from pgbroker.job"
+    for _ in range(3):
+        rows.run("update pgbroker.job set lease_expires_at = now() + interval '30 s'")
+        wait_until(lambda: rows.one(renewed), "the lease is renewed")
     assert reclaim_jobs(rows.gateway, batch=10) == []
     assert rows.one("select started_at is not null from pgbroker.job")
     gate.open()
@@ -149,7 +151,7 @@ def test_a_lost_lease_is_told_to_the_handler_whose_verdict_then_changes_nothing(
     assert outcomes(handle) == [Outcome.LOST]
     lost = [record for record in caplog.records if getattr(record, "event", None) == "lease.lost"]
     assert {record.fields["job"] for record in lost} == {handle.id}
-    assert "completed was refused" in lost[-1].getMessage()
+    assert mentions(lost[-1].getMessage(), Outcome.COMPLETED.label)
 
 
 def test_a_failure_of_a_lost_claim_burns_no_attempt_of_the_next_one(declare, start, gate, lose):
@@ -176,7 +178,7 @@ def test_a_verdict_that_comes_while_another_worker_runs_the_job_leaves_that_clai
     def slow():
         number = len(runs)
         runs.append(number)
-        assert let_go[number].wait(20)
+        assert let_go[number].wait(60)
         return f"run {number}"
 
     handle = slow.enqueue()
@@ -187,7 +189,10 @@ def test_a_verdict_that_comes_while_another_worker_runs_the_job_leaves_that_clai
     wait_until(lambda: runs == [0, 1], "another worker runs it")
     token = Job.objects.get(pk=handle.id).lease_token
     let_go[0].set()
-    wait_until(lambda: "completed was refused" in caplog.text, "the verdict of the first run is refused")
+    wait_until(
+        lambda: any(mentions(line, "lease.lost", Outcome.COMPLETED.label) for line in caplog.messages),
+        "the result of the first run is rejected",
+    )
     job = Job.objects.get(pk=handle.id)
     assert (job.state, job.lease_token) == (JobState.RUNNING, token)
     let_go[1].set()
@@ -200,7 +205,7 @@ def test_a_worker_that_claims_a_job_again_which_it_lost_itself_takes_the_verdict
     declare, start, lose, caplog, settings
 ):
     # The next heartbeat is far away: only the second claim tells the worker that the first one is lost.
-    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1}
+    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 600, "HEARTBEAT_SECONDS": 300}
     runs, let_go = [], [threading.Event(), threading.Event()]
     stops = {}
 
@@ -208,7 +213,7 @@ def test_a_worker_that_claims_a_job_again_which_it_lost_itself_takes_the_verdict
     def slow(ctx):
         number = len(runs)
         runs.append(ctx.lease_token)
-        assert let_go[number].wait(20)
+        assert let_go[number].wait(60)
         stops[number] = ctx.should_stop()
         return f"run {number}"
 
@@ -217,7 +222,7 @@ def test_a_worker_that_claims_a_job_again_which_it_lost_itself_takes_the_verdict
         worker = start(concurrency=2)
         wait_until(lambda: len(runs) == 1, "it runs")
         lose(handle)
-        wait_until(lambda: len(runs) == 2, "the same worker runs it again", seconds=20)
+        wait_until(lambda: len(runs) == 2, "the same worker runs it again", seconds=30)
         let_go[0].set()
         wait_until(lambda: 0 in stops, "the first run ended")
         wait_until(lambda: events(caplog, "lease.lost"), "its verdict is refused")
@@ -270,9 +275,10 @@ def test_a_verdict_whose_row_somebody_holds_is_recorded_when_the_row_is_free(dec
 
 
 def test_a_job_that_ends_while_its_interruption_waits_for_its_row_costs_nobody_anything(
-    declare, start, gate, rival, settings
+    declare, start, gate, rival, *, settings, monkeypatch
 ):
     settings.PGBROKER = {**QUICK_LEASES, "DRAIN_SECONDS": 0.1}
+    monkeypatch.setattr("django_pgbroker.worker.drain._LAST_SECONDS", 60)
 
     @declare()
     def slow():

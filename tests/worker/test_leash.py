@@ -25,17 +25,17 @@ def test_nothing_is_asked_at_first_then_drain_then_abort(leash):
     writer, stopping = leash
     assert not stopping.drain.wait(0.05)
     os.write(writer, DRAIN)
-    assert stopping.drain.wait(10)
+    assert stopping.drain.wait(60)
     assert not stopping.abort.is_set()
     os.write(writer, ABORT)
-    assert stopping.abort.wait(10)
+    assert stopping.abort.wait(60)
     os.close(writer)
 
 
 def test_a_supervisor_that_is_gone_lets_it_drain(leash):
     writer, stopping = leash
     os.close(writer)
-    assert stopping.drain.wait(10)
+    assert stopping.drain.wait(60)
     assert not stopping.abort.is_set()
 
 

@@ -12,13 +12,14 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Worker
 from django_pgbroker.operations.workers import pause_queue_on_worker, resize_worker, resume_queue_on_worker
 from django_pgbroker.worker.options import MOST_PLACES
+from tests.maintenance.messages import mentions
 from tests.maintenance.waiting import wait_until
 from tests.worker.test_orders import worker_id
 
 
 @pytest.fixture(autouse=True)
-def quick_beats(settings):
-    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 2, "HEARTBEAT_SECONDS": 0.5, "DRAIN_SECONDS": 10}
+def quick_beats(settings, tolerate_late_heartbeats):
+    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 120, "HEARTBEAT_SECONDS": 0.5, "DRAIN_SECONDS": 10}
 
 
 @pytest.fixture
@@ -42,7 +43,7 @@ class Arrivals:
                 self.began.append(number)
                 self.most = max(self.most, len(self.running))
             try:
-                assert self._passes.acquire(timeout=20), "the test never let it go"
+                assert self._passes.acquire(timeout=60), "the test never let it go"
             finally:
                 with self._lock:
                     self.running.discard(number)
@@ -137,7 +138,10 @@ def test_what_a_worker_can_not_run_at_once_is_cut_and_told(arrivals, start, capl
         arrivals.wait_for(1)
         resize_worker(worker_id(), 400, actor="ada")
         wait_until(lambda: Worker.objects.get().concurrency == 3, "it runs what it can")
-    assert "to run 400 handlers at once, which is more than it can (concurrency=3)" in caplog.text
+    wait_until(lambda: "worker.ordered" in caplog.text, "the limit is logged")
+    [record] = [each for each in caplog.records if getattr(each, "event", "") == "worker.ordered"]
+    assert (record.levelname, record.fields["concurrency"]) == ("WARNING", 3)
+    assert mentions(record.getMessage(), 400)
     arrivals.let_go(5)
 
 

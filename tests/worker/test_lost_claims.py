@@ -16,14 +16,18 @@ from django_pgbroker.worker.lease_keeper import LeaseKeeper
 from tests.maintenance.waiting import wait_until
 
 QUICK_LEASES = {
-    "POLL_MIN_SECONDS": 0.001, "POLL_MAX_SECONDS": 0.01, "LEASE_SECONDS": 4, "HEARTBEAT_SECONDS": 1, "DRAIN_SECONDS": 1,
-}  # fmt: skip
+    "POLL_MIN_SECONDS": 0.001,
+    "POLL_MAX_SECONDS": 0.01,
+    "LEASE_SECONDS": 120,
+    "HEARTBEAT_SECONDS": 1,
+    "DRAIN_SECONDS": 1,
+}
 
 TURN = "datname = current_database() and application_name like 'pgbroker worker%%'"
 
 
 @pytest.fixture(autouse=True)
-def quick_leases(settings):
+def quick_leases(settings, tolerate_late_heartbeats):
     settings.PGBROKER = QUICK_LEASES
 
 
@@ -84,7 +88,7 @@ def test_the_keeper_tells_which_claim_is_lost_not_only_which_job(declare, gatewa
     keeper.start()
     wait_until(lambda: told, "the keeper has renewed")
     keeper.stop()
-    keeper.join(10)
+    keeper.join(60)
     assert told == [(handle.id, old.lease_token)]
     assert new.lease_token > old.lease_token
 

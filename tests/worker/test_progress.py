@@ -1,7 +1,7 @@
 """How the progress of running jobs gets to the database: the newest, seldom, fenced, the last with the verdict."""
 
 import logging
-import time
+import threading
 
 import pytest
 
@@ -82,22 +82,29 @@ def test_the_last_progress_of_a_job_that_has_just_ended_is_kept(declare, run_unt
         assert archived(handle.id)["done"] == to
 
 
-def test_however_often_it_is_told_progress_is_written_once_a_second(declare, run_until_empty, count_writes):
-    seconds = 2.5
+def test_however_often_it_is_told_progress_is_written_once_a_second(declare, start, count_writes, clock, monkeypatch):
+    monkeypatch.setattr(ProgressBoard.__init__, "__defaults__", (clock,))
+    finish = threading.Event()
+    noop = declare("tests.noop")(lambda: 1)
 
     @declare()
     def chatter(ctx):
-        calls, until = 0, time.monotonic() + seconds
-        while time.monotonic() < until:
+        calls = 0
+        while not finish.wait(0.001) or not calls:
             calls += 1
             ctx.progress(calls)
         return calls
 
     handles = [chatter.enqueue() for _ in range(2)]
-    run_until_empty()
-    assert sum(handle.result() for handle in handles) > 1000
-    # both jobs in one statement a second, and once more with the verdict of each
-    assert 2 <= count_writes() <= seconds / INTERVAL_SECONDS + 1 + len(handles)
+    worker = start(concurrency=3)
+    for writes in (1, 2, 3):
+        wait_until(lambda writes=writes: count_writes() >= writes, "progress is written")
+        other = noop.enqueue()
+        wait_until(lambda other=other: other.status().is_finished, "more poll cycles have passed")
+        assert count_writes() == writes
+        clock.now += INTERVAL_SECONDS
+    finish.set()
+    worker.drain()
     assert [archived(handle.id)["done"] for handle in handles] == [handle.result() for handle in handles]
 
 

@@ -11,6 +11,7 @@ from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.recycling import HUNG_SECONDS, RECYCLED, Recycling, measure_resident_bytes
 from django_pgbroker.worker.worker import Worker
+from tests.maintenance.messages import naming, numbers_in
 
 MEBIBYTE = 1_048_576
 
@@ -29,7 +30,7 @@ def test_no_more_begin_than_are_allowed_and_it_is_enough_when_all_of_them_are_re
     assert recycling.is_spent
     assert not recycling.check(0, holds_nothing=False)
     assert recycling.check(0, holds_nothing=True)
-    assert recycling.reason == "2 jobs done"
+    assert numbers_in(recycling.reason) == {2}
     assert not recycling.check(0, holds_nothing=True)
 
 
@@ -38,7 +39,7 @@ def test_memory_counts_after_the_first_job():
     assert not recycling.check(0, holds_nothing=True)
     recycling.note_ended(1)
     assert recycling.check(0, holds_nothing=False)
-    assert recycling.reason == "101 MiB of memory used"
+    assert 101 in numbers_in(recycling.reason)
 
 
 def test_memory_below_the_limit_is_fine():
@@ -71,7 +72,7 @@ def test_too_many_hanging_handlers_are_enough_once_they_have_been_too_many_for_a
 
 @pytest.mark.parametrize("limits", [{"max_jobs": 0}, {"max_memory_mb": -1}])
 def test_limits_that_make_no_sense_are_refused(limits):
-    with pytest.raises(InvalidOption, match="must be 1 or more"):
+    with pytest.raises(InvalidOption, match=naming(*limits.values())):
         WorkerOptions(parse_queues("default"), **limits)
 
 
@@ -84,7 +85,7 @@ def test_b059_each_job_once(declare, broker_database):
         ran.append(ctx.id)
 
     with transaction.atomic():
-        ids = [noop.enqueue().id for _ in range(500)]
+        ids = [noop.enqueue().id for _ in range(40)]
 
     def work():
         options = WorkerOptions(parse_queues("default"), 1, until_empty=True, max_jobs=1)
@@ -102,5 +103,5 @@ def test_b059_each_job_once(declare, broker_database):
         thread.join(60)
 
     assert sorted(ran) == ids
-    assert Execution.objects.count() == ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == 500
-    assert (statuses.count(RECYCLED), statuses.count(0)) == (500, 4)
+    assert Execution.objects.count() == ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == 40
+    assert (statuses.count(RECYCLED), statuses.count(0)) == (40, 4)

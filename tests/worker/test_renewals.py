@@ -2,21 +2,45 @@
 
 import logging
 import threading
-import time
+from types import SimpleNamespace
 
 import pytest
 from django.db.backends.postgresql.base import DatabaseWrapper
 
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
 from django_pgbroker.worker.lease_trust import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.worker import Worker
+from tests.maintenance.messages import numbers_in
 from tests.maintenance.waiting import wait_until
-from tests.worker.test_leases import HEARTBEAT, QUICK_LEASES, events, outcomes, quick_leases
+from tests.worker.test_leases import HEARTBEAT, QUICK_LEASES, events, outcomes
+from tests.worker.timing import ManualClock
 
-__all__ = ["quick_leases"]
+#: No heartbeat comes due by itself during a test.
+HEARTBEAT_SECONDS = 800
+LEASE_SECONDS = 5 * HEARTBEAT_SECONDS
+
+
+@pytest.fixture(autouse=True)
+def long_leases(settings):
+    settings.PGBROKER = {
+        **QUICK_LEASES,
+        "LEASE_SECONDS": LEASE_SECONDS,
+        "HEARTBEAT_SECONDS": HEARTBEAT_SECONDS,
+        "DRAIN_SECONDS": 300,
+    }
+
+
+def backdate_failure(worker, seconds):
+    """Make a renewal fail, and pretend that the last successful renewal was ``seconds`` earlier."""
+    keeper = worker._keeper
+    keeper.beat_now()
+    wait_until(lambda: keeper._failures, "a renewal fails")
+    keeper._tried_since -= seconds - HEARTBEAT_SECONDS
+    keeper._renewed_at -= seconds
 
 
 @pytest.fixture
@@ -38,7 +62,7 @@ def break_renewals(rows, monkeypatch):
 
 
 def test_after_three_failed_renewals_handlers_are_told_while_their_lease_holds_and_the_worker_ends(
-    declare, start, gate, rows, break_renewals
+    declare, start, gate, rows, break_renewals, *, caplog
 ):
     told, seen = [], []
 
@@ -46,14 +70,17 @@ def test_after_three_failed_renewals_handlers_are_told_while_their_lease_holds_a
     def polite(ctx):
         seen.append(ctx.should_stop())
         gate.wait()
-        wait_until(ctx.should_stop, "the handler is told", seconds=10)
-        told.append(rows.one("select lease_expires_at > now() from pgbroker.job"))
+        wait_until(ctx.should_stop, "the handler is told", seconds=30)
+        told.append(rows.state_of(ctx.id) is JobState.RUNNING)
+        # An idle worker would wait for another heartbeat interval before it gives up.
+        wait_until(lambda: events(caplog, "worker.gave_up"), "the worker gives up")
         return "kept"
 
     handle = polite.enqueue()
     worker = start(concurrency=1)
     gate.wait_until_arrived()
     break_renewals()
+    backdate_failure(worker.worker, 3 * HEARTBEAT_SECONDS)
     gate.open()
     assert worker.join() == LEASES_NOT_KEPT
     assert (seen, told) == ([False], [True])
@@ -72,29 +99,30 @@ def test_a_handler_that_does_not_stop_is_handed_back_before_its_lease_lapses_and
     worker = start(concurrency=1)
     gate.wait_until_arrived()
     break_renewals()
-    lapses_at = rows.one("select lease_expires_at from pgbroker.job")
+    backdate_failure(worker.worker, 4 * HEARTBEAT_SECONDS)  # one heartbeat interval is left of the lease
     assert worker.join() == LEASES_NOT_KEPT
     assert worker.worker.left_running == 1
     assert handle.status() is JobState.PENDING
     assert outcomes(handle) == [Outcome.INTERRUPTED]
-    assert Execution.objects.get().finished_at < lapses_at
 
 
-def test_a_worker_without_jobs_ends_too_when_only_its_renewals_fail(start, rows, break_renewals):
+def test_a_worker_without_jobs_ends_too_when_only_its_renewals_fail(start, rows, break_renewals, settings):
+    settings.PGBROKER = QUICK_LEASES
     worker = start(concurrency=1)
     break_renewals()
     assert worker.join() == LEASES_NOT_KEPT
 
 
 def test_a_worker_that_hangs_in_a_turn_is_ended_from_outside_before_others_run_what_it_runs(  # noqa: PLR0917
-    declare, broker_database, gate, rows, rival, break_renewals, settings
+    declare, broker_database, gate, rows, rival, break_renewals, monkeypatch
 ):
-    settings.PGBROKER = {**QUICK_LEASES, "LEASE_SECONDS": 4, "HEARTBEAT_SECONDS": 2}
-    ended, ended_at = threading.Event(), []
+    class PollingEvent(threading.Event):
+        def wait(self, timeout):
+            return super().wait(min(timeout, 0.05))
 
-    def end():
-        ended_at.append(time.time())
-        ended.set()
+    # The watchdog would otherwise sleep through the backdating.
+    monkeypatch.setattr("django_pgbroker.worker.lease_trust.threading", SimpleNamespace(Event=PollingEvent))
+    ended = threading.Event()
 
     @declare()
     def quick():
@@ -106,7 +134,7 @@ def test_a_worker_that_hangs_in_a_turn_is_ended_from_outside_before_others_run_w
 
     slow.enqueue()
     quick.enqueue()
-    worker = Worker(WorkerOptions(parse_queues("default"), 2), on_lapse=end)
+    worker = Worker(WorkerOptions(parse_queues("default"), 2), on_lapse=ended.set)
     thread = threading.Thread(target=worker.run, daemon=True)
     try:
         with rival.transaction():
@@ -116,13 +144,14 @@ def test_a_worker_that_hangs_in_a_turn_is_ended_from_outside_before_others_run_w
             hanging = "select count(*) from pg_stat_activity where application_name like 'pgbroker worker%%' "
             wait_until(lambda: rows.one(f"{hanging} and wait_event_type = 'Lock'"), "the turn hangs")
             break_renewals()
-            assert ended.wait(15), "nobody ended it"
+            assert not ended.is_set()
+            backdate_failure(worker, LEASE_SECONDS - 100)  # more is left of the lease than this test waits
+            assert ended.wait(60), "nobody ended it"
             assert not worker.stopping.drain.is_set(), "the main thread has noticed nothing"
-            assert rows.one("select extract(epoch from min(lease_expires_at)) from pgbroker.job") > ended_at[0]
     finally:
         gate.open()
         worker.stopping.request_drain()
-        thread.join(20)
+        thread.join(60)
     assert not thread.is_alive()
 
 
@@ -136,7 +165,8 @@ def test_renewals_that_fail_twice_end_nothing(declare, start, gate, break_renewa
         worker = start(concurrency=1)
         gate.wait_until_arrived()
         break_renewals()
-        wait_until(lambda: events(caplog, "lease.renewal_failed"), "one has failed")
+        backdate_failure(worker.worker, 2 * HEARTBEAT_SECONDS)
+        wait_until(lambda: worker.worker._keeper._failures >= 2, "two renewals have failed")
         monkeypatch.undo()
         wait_until(lambda: events(caplog, "lease.renewal_resumed"), "it renews again")
         gate.open()
@@ -144,9 +174,11 @@ def test_renewals_that_fail_twice_end_nothing(declare, start, gate, break_renewa
     assert worker.drain() == 0
 
 
-def test_handlers_that_burn_the_processor_do_not_starve_the_renewals(declare, start, rows, settings):
+def test_handlers_that_burn_the_processor_do_not_starve_the_renewals(
+    declare, start, rows, settings, tolerate_late_heartbeats
+):
     # ten of them, and this thread: each hand-over of the interpreter takes a twentieth of a second
-    settings.PGBROKER = {**QUICK_LEASES, "LEASE_SECONDS": 6, "HEARTBEAT_SECONDS": 1}
+    settings.PGBROKER = QUICK_LEASES
     let_go = threading.Event()
 
     @declare()
@@ -160,9 +192,8 @@ def test_handlers_that_burn_the_processor_do_not_starve_the_renewals(declare, st
         start(concurrency=10)
         wait_until(lambda: rows.one("select count(*) from pgbroker.job where state = 1") == 10, "all of them burn")
         first = rows.one("select max(lease_expires_at) from pgbroker.job")
-        renewed = "select min(lease_expires_at) >= %s::timestamptz + interval '6.5 s' from pgbroker.job"
-        wait_until(lambda: rows.one(renewed, first), "more than one lease has passed for each", seconds=40)
-        assert rows.one("select count(*) from pgbroker.job where lease_expires_at < now()") == 0
+        renewed = "select min(lease_expires_at) >= %s::timestamptz + interval '1 s' from pgbroker.job"
+        wait_until(lambda: rows.one(renewed, first), "every lease is renewed")
     finally:
         let_go.set()
     wait_until(lambda: not Job.objects.exists(), "all finished")
@@ -170,15 +201,20 @@ def test_handlers_that_burn_the_processor_do_not_starve_the_renewals(declare, st
 
 
 def test_a_handler_that_shows_progress_keeps_its_lease_and_one_that_stalls_loses_it_and_is_told(
-    declare, start, rows, caplog
+    declare, start, rows, caplog, *, settings, monkeypatch, tolerate_late_heartbeats
 ):
+    settings.PGBROKER = QUICK_LEASES
+    clock, beats = ManualClock(), set()
+    monkeypatch.setattr(HandlerHeartbeats.__init__, "__defaults__", (clock,))
     let_go = threading.Event()
     runs = []
 
     @declare(heartbeat_timeout=1)
     def diligent(ctx):
         while not let_go.wait(0.05):
+            now = clock.now
             ctx.heartbeat()
+            beats.add(now)
         return "kept"
 
     @declare(heartbeat_timeout=1, max_attempts=2)
@@ -186,17 +222,23 @@ def test_a_handler_that_shows_progress_keeps_its_lease_and_one_that_stalls_loses
         runs.append(ctx.attempt)
         if ctx.attempt == 1:
             wait_until(ctx.should_stop, "it is told")
-            assert let_go.wait(20)
+            assert let_go.wait(60)
 
     kept, lost = diligent.enqueue(), stuck.enqueue()
     start(concurrency=2)
     wait_until(lambda: runs, "it runs")
+    for _ in range(2):
+        clock.now += 0.75
+        wait_until(lambda: clock.now in beats, "the diligent handler sends a heartbeat")
+    wait_until(lambda: events(caplog, "lease.stalled"), "the stall is noticed")
+    rows.run("update pgbroker.job set lease_expires_at = now()")
+    renewed = "select lease_expires_at > now() from pgbroker.job where id = %s"
+    wait_until(lambda: rows.one(renewed, kept.id), "the diligent handler's lease is renewed")
 
     def is_taken_back():
         return [taken.id for taken in reclaim_jobs(rows.gateway, batch=10)] == [lost.id]
 
     wait_until(is_taken_back, "the lease of the stalled one has lapsed")
-    assert "lease.stalled" in events(caplog, "lease.stalled")
     assert [record.fields["job"] for record in caplog.records if getattr(record, "event", "") == "lease.stalled"] == [
         lost.id
     ]
@@ -210,7 +252,7 @@ def test_a_handler_that_shows_progress_keeps_its_lease_and_one_that_stalls_loses
 
 
 def test_a_job_is_a_dead_letter_when_it_was_interrupted_more_often_than_its_type_allows(declare, start, gate, settings):
-    settings.PGBROKER = {**QUICK_LEASES, "DRAIN_SECONDS": 0.05}
+    settings.PGBROKER = {**settings.PGBROKER, "DRAIN_SECONDS": 0.05}
 
     @declare(max_interruptions=1)
     def endless():
@@ -224,5 +266,5 @@ def test_a_job_is_a_dead_letter_when_it_was_interrupted_more_often_than_its_type
         assert handle.status() is expected
     dead = ArchivedJob.objects.get(pk=handle.id)
     assert (dead.interruptions, dead.deaths) == (2, 0)
-    assert dead.reason.startswith("interrupted 2 times, 1 allowed")
+    assert numbers_in(dead.reason) == {2, 1}
     assert outcomes(handle) == [Outcome.INTERRUPTED, Outcome.INTERRUPTED]

@@ -10,6 +10,7 @@ from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.session import open_session
+from tests.maintenance.messages import mentions, naming
 
 NAMES = ("statement_timeout", "lock_timeout")
 
@@ -79,10 +80,8 @@ def test_a_statement_that_takes_too_long_is_a_time_out(declare, run_in_turn):
 
     [handle] = run_in_turn(slow)
     assert outcome_of(handle) is Outcome.TIMED_OUT
-    assert (handle.status(), ArchivedJob.objects.get().reason) == (
-        JobState.DEAD,
-        "longer than its statement_timeout of 0.1 s",
-    )
+    assert handle.status() is JobState.DEAD
+    assert mentions(ArchivedJob.objects.get().reason, "statement_timeout")
 
 
 def test_a_lock_that_is_waited_for_too_long_is_a_time_out(declare, run_in_turn, rival):
@@ -95,7 +94,7 @@ def test_a_lock_that_is_waited_for_too_long_is_a_time_out(declare, run_in_turn, 
         rival.connection.execute("lock table pgbroker.audit_entry in access exclusive mode")
         [handle] = run_in_turn(waits)
     assert outcome_of(handle) is Outcome.TIMED_OUT
-    assert ArchivedJob.objects.get().reason == "longer than its lock_timeout of 0.1 s"
+    assert mentions(ArchivedJob.objects.get().reason, "lock_timeout")
 
 
 def test_a_handler_that_catches_the_error_decides_for_itself(declare, run_in_turn):
@@ -142,14 +141,14 @@ def test_a_handler_on_the_event_loop_cannot_have_one(name):
     async def handler():
         """Shares its connections."""
 
-    with pytest.raises(ConfigurationError, match=f"{name} needs a connection that no other job uses"):
+    with pytest.raises(ConfigurationError, match=naming("tests.bad", name)):
         job("tests.bad", **{name: 5})(handler)
 
 
 def test_behind_a_pooler_a_worker_with_such_a_type_does_not_start(declare, settings):
     settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": True}
     declare(statement_timeout=5)(read_limits)
-    with pytest.raises(ConfigurationError, match="'tests.read_limits' has a statement_timeout"):
+    with pytest.raises(ConfigurationError, match=naming("tests.read_limits", "statement_timeout")):
         open_session(WorkerOptions((QueueShare("default"),)))
 
 

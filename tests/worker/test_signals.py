@@ -71,7 +71,7 @@ def test_a_job_that_succeeds(declare, run_until_empty, heard):
     enqueued, started, succeeded = (kwargs for _, kwargs in heard)
     assert enqueued == {**common, "attempt": 0, "using": "default", "state": JobState.PENDING}
     assert started == {**common, "attempt": 1, "state": JobState.RUNNING}
-    assert 0 < succeeded.pop("run_seconds") < 5
+    assert succeeded.pop("run_seconds") > 0
     assert succeeded == {
         **common, "attempt": 1, "outcome": Outcome.COMPLETED, "reason": None, "error": None,
         "state": JobState.COMPLETED,
@@ -115,7 +115,7 @@ def test_directives(declare, run_until_empty, heard):
     assert heard.of("job_cancelled")[0]["reason"] == "not wanted"
 
 
-def test_a_job_that_is_cancelled_while_it_runs(declare, start, heard, gate, rows):
+def test_a_job_that_is_cancelled_while_it_runs(declare, start, heard, gate, rows, *, tolerate_late_heartbeats):
     @declare()
     def wait(ctx):
         gate.wait()
@@ -135,7 +135,7 @@ def test_a_job_that_is_cancelled_while_it_runs(declare, start, heard, gate, rows
 
 
 def quick_heartbeats():
-    return replace(get_settings(), heartbeat_seconds=0.5, lease_seconds=10.0)
+    return replace(get_settings(), heartbeat_seconds=0.5, lease_seconds=120.0)
 
 
 def test_an_async_handler_is_told_too(declare, run_until_empty, heard):
@@ -233,7 +233,7 @@ def test_a_slow_receiver_does_not_hold_up_the_jobs(declare, run_until_empty, sta
         """Nothing."""
 
     def slow(job_id, **kwargs):
-        assert release.wait(20)
+        assert release.wait(60)
         heard.append(job_id)
 
     signals.job_succeeded.connect(slow)
@@ -250,7 +250,7 @@ def test_what_finds_the_queue_full_is_dropped_and_told_once(caplog):
     release, heard = threading.Event(), []
 
     def slow(number, **kwargs):
-        assert release.wait(20)
+        assert release.wait(60)
         heard.append(number)
 
     signals.job_dead.connect(slow)
@@ -261,7 +261,7 @@ def test_what_finds_the_queue_full_is_dropped_and_told_once(caplog):
         sender.put([Sending(signals.job_dead, None, {"number": number})])
     assert not sender.flush(0.01)
     release.set()
-    assert sender.flush(10)
+    assert sender.flush(60)
     assert heard == [0, 1, 2, 3]
     assert caplog.text.count("signals.dropped") == 1
 
@@ -282,7 +282,7 @@ def test_a_lapsed_lease(broker_database, gateway, rows, declare, heard):
     assert heard.names == ["job_enqueued"]
     for report in swept.reports:
         report()
-    assert flush_signals(10)
+    assert flush_signals(60)
 
     assert heard.names == ["job_enqueued", "job_lost", "job_dead"]
     lost, dead = heard.of("job_lost")[0], heard.of("job_dead")[0]

@@ -12,6 +12,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobStep
 from django_pgbroker.worker.handlers.steps import JobMemory, Step
+from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
 from tests.worker.links import LooseLink
 
@@ -341,7 +342,7 @@ def test_what_cannot_be_remembered_fails_the_job_with_its_path_and_the_worker_go
     assert (failed.status(), after.status()) == (JobState.DEAD, JobState.COMPLETED)
     dead = ArchivedJob.objects.get(pk=failed.id)
     assert dead.error_class.rpartition(".")[2] in {"InvalidPayload", "PayloadTooLarge"}
-    assert dead.error_message.startswith("step('bad').result" if remember == "step" else "cursor")
+    assert mentions(dead.error_message, "step('bad').result" if remember == "step" else "cursor")
 
 
 def test_a_step_entered_twice_in_one_attempt_is_an_error(declare, run_until_empty, log):
@@ -353,7 +354,7 @@ def test_a_step_entered_twice_in_one_attempt_is_an_error(declare, run_until_empt
     handle = load.enqueue()
     run_until_empty()
     dead = ArchivedJob.objects.get(pk=handle.id)
-    assert "give each step a name of its own" in dead.error_message
+    assert mentions(dead.error_message, "'same'")
     assert log.entries == [1]
 
 
@@ -375,13 +376,13 @@ def test_the_result_of_a_step_that_is_done_cannot_be_set(declare, run_until_empt
     run_until_empty()
     assert handle.result() == 1
     [message] = seen
-    assert "if step.is_new" in message
+    assert "step.is_new" in message
 
 
 @pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", "a\x00b", "\ud800", 7, None])
 def test_a_step_needs_a_printable_name(name):
     memory = JobMemory(7, 70, LooseLink(), "default", 1000)
-    with pytest.raises(InvalidName, match="1 to 200 printable"):
+    with pytest.raises(InvalidName, match=naming("step", 200)):
         Step(memory, name)
 
 

@@ -1,8 +1,8 @@
 """The threads that run handlers, and the claims that wait for one."""
 
 import threading
-import time
 from queue import SimpleQueue
+from types import SimpleNamespace
 
 import pytest
 
@@ -11,6 +11,7 @@ from django_pgbroker.domain.verdicts import Verdict
 from django_pgbroker.worker.pools.threads import ThreadPool
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
+from tests.worker.timing import ManualClock
 
 
 def done(claim):
@@ -36,7 +37,7 @@ class Trial:
         return done(claim)
 
     def take(self, count):
-        return [self.delivered.get(timeout=10).job_id for _ in range(count)]
+        return [self.delivered.get(timeout=60).job_id for _ in range(count)]
 
     def alive(self):
         return [thread for thread in self.slots._threads.values() if thread.is_alive()]
@@ -121,13 +122,22 @@ def test_a_closed_set_of_idle_slots_has_no_thread_left(make_trial):
     assert trial.alive() == []
 
 
-def test_closing_gives_up_on_handlers_that_do_not_end_after_the_time_of_one_wait(make_trial, gate):
+def test_closing_gives_up_on_handlers_that_do_not_end_after_the_time_of_one_wait(make_trial, gate, monkeypatch):
     trial = make_trial(6, gate)
     trial.slots.give([make_claim(number) for number in range(6)])
     gate.wait_until_arrived(6)
-    began = time.monotonic()
-    trial.slots.close(0.2)
-    assert time.monotonic() - began < 0.9, "six stuck handlers must not hold up the end six times"
+    clock, waits = ManualClock(), []
+
+    def join(timeout):
+        waits.append(timeout)
+        clock.now += timeout
+
+    with monkeypatch.context() as patch:
+        patch.setattr(f"{ThreadPool.__module__}.time", SimpleNamespace(monotonic=clock))
+        for thread in trial.alive():
+            patch.setattr(thread, "join", join)
+        trial.slots.close(5)
+    assert sum(waits) == 5, "all handlers share one timeout"
     assert len(trial.alive()) == 6
 
 

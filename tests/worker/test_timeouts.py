@@ -1,20 +1,22 @@
 """Time-outs: told apart from all else, retried by policy, and never before their time."""
 
 import time
+from datetime import timedelta
 
 import pytest
 
 from django_pgbroker import JobState, StopKind
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution
+from django_pgbroker.runtime.database_clock import DatabaseClock
+from tests.maintenance.messages import mentions, numbers_in
 from tests.maintenance.waiting import wait_until
-
-GRACE_SECONDS = 1.0
+from tests.worker.timing import LONG_GRACE_SECONDS
 
 
 @pytest.fixture(autouse=True)
-def short_grace(settings):
-    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 10, "STOP_GRACE_SECONDS": GRACE_SECONDS}
+def long_grace(settings):
+    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 10, "STOP_GRACE_SECONDS": LONG_GRACE_SECONDS}
 
 
 def outcomes(handle):
@@ -22,7 +24,9 @@ def outcomes(handle):
     return [Outcome(execution.outcome) for execution in found]
 
 
-def test_an_attempt_that_takes_too_long_is_tried_again_and_then_dead_with_the_reason(declare, run_until_empty):
+def test_an_attempt_that_takes_too_long_is_tried_again_and_then_dead_with_the_reason(
+    declare, run_until_empty, prompt_interrupts
+):
     attempts = []
 
     @declare(timeout=1, max_attempts=2)
@@ -36,7 +40,7 @@ def test_an_attempt_that_takes_too_long_is_tried_again_and_then_dead_with_the_re
     assert attempts == [1, 2]
     assert handle.status() is JobState.DEAD
     assert outcomes(handle) == [Outcome.TIMED_OUT] * 2
-    assert ArchivedJob.objects.get().reason == "longer than its time-out of 1 s"
+    assert numbers_in(ArchivedJob.objects.get().reason) == {1}
 
 
 def test_the_context_says_when_the_time_is_over_and_the_kind_of_the_stop(declare, run_until_empty):
@@ -44,14 +48,16 @@ def test_the_context_says_when_the_time_is_over_and_the_kind_of_the_stop(declare
 
     @declare(timeout=1, max_attempts=1)
     def slow(ctx):
-        left = ctx.deadline.timestamp() - time.time()  # the server's clock is this machine's
+        deadline = ctx.deadline
         wait_until(ctx.should_stop, "it is told")
-        seen.append((round(left), ctx._link.find_stop(ctx.lease_token).kind))
+        seen.append((deadline, ctx._link.find_stop(ctx.lease_token).kind))
         ctx.raise_if_stopped()
 
     handle = slow.enqueue()
     run_until_empty()
-    assert seen == [(1, StopKind.TIMED_OUT)]
+    [(deadline, kind)] = seen
+    assert kind is StopKind.TIMED_OUT
+    assert abs(deadline - Execution.objects.get().finished_at) < timedelta(minutes=1)
     assert outcomes(handle) == [Outcome.TIMED_OUT]
 
 
@@ -78,20 +84,27 @@ def test_an_error_after_the_time_is_kept_with_the_time_out(declare, run_until_em
     assert ArchivedJob.objects.get().error_message == "broken by the stop"
 
 
-def test_a_deadline_ends_a_running_job_too(declare, start):
+def test_a_deadline_ends_a_running_job_too(declare, start, gate, monkeypatch):
     @declare(max_attempts=1)
     def slow(ctx):
+        gate.wait()
         wait_until(ctx.should_stop, "it is told")
         ctx.raise_if_stopped()
 
-    # a job whose deadline passes while its worker starts would never begin
-    first = declare("tests.noop")(lambda: 1).enqueue()
+    handle = slow.using(deadline=3600).enqueue()
     start()
-    wait_until(lambda: first.status() is JobState.COMPLETED, "the worker is at work")
-    handle = slow.using(deadline=3).enqueue()
+    gate.wait_until_arrived()
+    seconds_until = DatabaseClock.seconds_until
+
+    def an_hour_later(clock, deadline):
+        left = seconds_until(clock, deadline)
+        return None if left is None else left - 3600
+
+    monkeypatch.setattr(DatabaseClock, "seconds_until", an_hour_later)
+    gate.open()
     wait_until(lambda: handle.status().is_finished, "it is ended")
     assert outcomes(handle) == [Outcome.TIMED_OUT]
-    assert ArchivedJob.objects.get(pk=handle.id).reason == "its deadline has passed"
+    assert mentions(ArchivedJob.objects.get(pk=handle.id).reason, "deadline")
 
 
 def test_time_that_a_claim_waits_for_a_slot_does_not_count(declare, start, gate):
@@ -107,16 +120,15 @@ def test_time_that_a_claim_waits_for_a_slot_does_not_count(declare, start, gate)
     start(concurrency=1)
     gate.wait_until_arrived()
     handle = quick.enqueue()
-    begun = time.monotonic()
-    wait_until(lambda: time.monotonic() - begun > 1.5, "longer than the time-out")
+    time.sleep(1.5)  # longer than the timeout; a stall only makes the test stricter
     gate.open()
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it runs")
 
 
 def test_a_handler_that_obeys_when_it_has_stalled_has_timed_out_and_spent_an_attempt(
-    declare, run_until_empty, settings
+    declare, run_until_empty, settings, tolerate_late_heartbeats
 ):
-    settings.PGBROKER = {**settings.PGBROKER, "HEARTBEAT_SECONDS": 0.5, "LEASE_SECONDS": 5}
+    settings.PGBROKER = {**settings.PGBROKER, "HEARTBEAT_SECONDS": 0.5, "LEASE_SECONDS": 120}
 
     @declare(heartbeat_timeout=1, max_attempts=1)
     def stalls(ctx):
@@ -127,4 +139,4 @@ def test_a_handler_that_obeys_when_it_has_stalled_has_timed_out_and_spent_an_att
     run_until_empty()
     assert handle.status() is JobState.DEAD
     assert outcomes(handle) == [Outcome.TIMED_OUT]
-    assert ArchivedJob.objects.get().reason == "no heartbeat() came in time"
+    assert mentions(ArchivedJob.objects.get().reason, "heartbeat")

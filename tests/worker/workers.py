@@ -10,7 +10,7 @@ from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.worker import Worker
 from tests.worker.handlers import Gate
 
-LIMIT_SECONDS = 30
+LIMIT_SECONDS = 60
 
 #: Every look comes soon, so that no test depends on a notification unless it says so.
 QUICK = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 10}

@@ -24,6 +24,7 @@ from django_pgbroker.operations.job_verbs import (
     set_job_priorities,
 )
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory, JobStepFactory, QueueFactory
+from tests.maintenance.messages import mentions, naming
 
 pytestmark = pytest.mark.django_db
 
@@ -59,9 +60,7 @@ def test_a_postponed_job_starts_after_its_time(state):
 def test_a_job_that_would_expire_before_it_could_start_is_not_postponed():
     job = JobFactory(expires_at=timezone.now() + HOUR / 2)
     report = postpone_jobs(job.pk, delay=HOUR, actor="ada")
-    assert [(refusal.kind, refusal.why) for refusal in report.refusals] == [
-        (RefusalKind.UNCHANGED, "it would expire before it could start")
-    ]
+    assert [refusal.kind for refusal in report.refusals] == [RefusalKind.UNCHANGED]
     assert reread(job.pk).state == JobState.PENDING
 
 
@@ -71,7 +70,7 @@ def test_a_priority_moves_a_job_within_its_queue_and_the_same_one_again_is_no_ch
     job = reread(job.pk)
     assert (job.priority, job.claim_order) == (50, order_of(job))
     report = set_job_priorities(job.pk, 50, actor="ada")
-    assert (report.changed, report.refusals[0].why) == (0, "its priority is 50 already")
+    assert (report.changed, report.refusals[0].kind) == (0, RefusalKind.UNCHANGED)
     assert AuditEntry.objects.count() == 1
 
 
@@ -81,7 +80,7 @@ def test_a_moved_job_waits_by_the_ageing_of_its_new_queue():
     move_jobs(job.pk, "slow", actor="ada")
     job = reread(job.pk)
     assert (job.queue.name, job.claim_order) == ("slow", order_of(job))
-    with pytest.raises(UnknownQueue, match="Did you mean 'slow'"):
+    with pytest.raises(UnknownQueue, match=naming("slov", "slow")):
         move_jobs(job.pk, "slov", actor="ada")
 
 
@@ -137,7 +136,8 @@ def test_a_discarded_dead_letter_is_cancelled_and_keeps_its_error():
     JobStepFactory(job_id=dead.pk)
     discard_jobs(dead.pk, actor="ada", reason="customer left")
     job = ArchivedJob.objects.get(pk=dead.pk)
-    assert (job.state, job.reason) == (JobState.CANCELLED, "discarded by ada: customer left")
+    assert job.state == JobState.CANCELLED
+    assert mentions(job.reason, "ada", "customer left")
     assert job.finished_at > dead.finished_at
     kept = ("error_class", "error_message", "fingerprint", "arguments", "created_at", "attempt", "result")
     assert [getattr(job, name) for name in kept] == [getattr(dead, name) for name in kept]
@@ -152,9 +152,9 @@ def test_edited_arguments_are_checked_stored_and_audited_with_those_before(is_de
         if is_dead
         else JobFactory(payload__arguments={"left": 1}, **more)
     )
-    with pytest.raises(InvalidArguments, match="is unknown to the handler"):
+    with pytest.raises(InvalidArguments, match=naming("wrong")):
         edit_job(job.pk, {"left": 1, "wrong": 2}, actor="ada")
-    with pytest.raises(InvalidArguments, match="declared as int"):
+    with pytest.raises(InvalidArguments, match=naming("left", "int")):
         edit_job(job.pk, {"left": "1"}, actor="ada")
     assert not AuditEntry.objects.exists()
 

@@ -25,6 +25,7 @@ from django_pgbroker.operations.job_verbs import (
 )
 from tests.factories import ArchivedJobFactory, JobFactory, WorkerFactory
 from tests.maintenance.connections import rows
+from tests.maintenance.messages import mentions, naming
 from tests.operations.verbs.crowd import add_dead_letters, add_waiting_jobs
 
 __all__ = ["rows"]
@@ -105,33 +106,36 @@ def test_chosen_states_narrow_it():
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda: cancel_jobs(JobFilter(states=("dead",)), actor="a"), "cannot take jobs that are dead"),
+        (lambda: cancel_jobs(JobFilter(states=("dead",)), actor="a"), naming("job.cancel", "dead")),
         (
             lambda: retry_jobs(JobFilter(states=("dead",)), actor="a"),
-            "job.retry by a filter cannot take jobs that are dead",
+            naming("job.retry", "dead"),
         ),
-        (lambda: redrive_jobs(JobFilter(), actor="a"), r"an empty filter would mean every job.*states=\('dead',\)"),
-        (lambda: cancel_jobs(JobFilter(), actor="a"), "an empty filter would mean every job"),
-        (lambda: cancel_jobs(JobFilter(tried="yes"), actor="a"), "tried must be True, False or None"),
-        (lambda: cancel_jobs(7), "needs actor="),
-        (lambda: cancel_jobs(JobFilter(error="x"), actor="a"), "are for finished jobs"),
-        (lambda: cancel_jobs(JobFilter(states=("pendign",)), actor="a"), "Did you mean 'pending'"),
-        (lambda: JobFilter(created_after=timezone.now().replace(tzinfo=None)), "has no time zone"),
-        (lambda: JobFilter(error="a\x00"), "error must be"),
-        (lambda: JobFilter(fingerprint="xyz"), "16 hexadecimal digits"),
-        (lambda: JobFilter(fingerprint=77, states=("cancelled",)), "finds dead letters only"),
-        (lambda: cancel_jobs(JobFilter(fingerprint=77), actor="a"), "are for finished jobs"),
-        (lambda: retry_jobs(JobFilter(fingerprint=77), actor="a"), "are for finished jobs"),
-        (lambda: JobFilter(created_after=timezone.now(), created_before=timezone.now() - HOUR), "no job could match"),
-        (lambda: JobFilter.from_json({"queu": "x"}), "Did you mean 'queue'"),
-        (lambda: cancel_jobs("7", actor="a"), "named by an id"),
-        (lambda: cancel_jobs([1, "2"], actor="a"), "job_id must be"),
-        (lambda: cancel_jobs(range(1, 20_000), actor="a"), "use a JobFilter"),
-        (lambda: cancel_jobs([1], actor="a", in_background=True), "in_background is for a filter"),
-        (lambda: cancel_jobs(JobFilter(queue="default"), actor=7), "actor must be a user"),
+        (lambda: redrive_jobs(JobFilter(), actor="a"), naming("states=('dead',)")),
+        (lambda: cancel_jobs(JobFilter(), actor="a"), naming("states=", "pending")),
+        (lambda: cancel_jobs(JobFilter(tried="yes"), actor="a"), naming("tried")),
+        (lambda: cancel_jobs(7), naming("actor")),
+        (lambda: cancel_jobs(JobFilter(error="x"), actor="a"), naming("error", "states")),
+        (lambda: cancel_jobs(JobFilter(states=("pendign",)), actor="a"), naming("pendign", "pending")),
+        (lambda: JobFilter(created_after=timezone.now().replace(tzinfo=None)), naming("created_after", "make_aware")),
+        (lambda: JobFilter(error="a\x00"), naming("error")),
+        (lambda: JobFilter(fingerprint="xyz"), naming("fingerprint", "xyz")),
+        (lambda: JobFilter(fingerprint=77, states=("cancelled",)), naming("fingerprint", "dead")),
+        (lambda: cancel_jobs(JobFilter(fingerprint=77), actor="a"), naming("fingerprint", "states")),
+        (lambda: retry_jobs(JobFilter(fingerprint=77), actor="a"), naming("fingerprint", "states")),
+        (
+            lambda: JobFilter(created_after=timezone.now(), created_before=timezone.now() - HOUR),
+            naming("created_after", "created_before"),
+        ),
+        (lambda: JobFilter.from_json({"queu": "x"}), naming("queu", "queue")),
+        (lambda: cancel_jobs("7", actor="a"), naming("'7'", "JobFilter")),
+        (lambda: cancel_jobs([1, "2"], actor="a"), naming("job_id", "'2'")),
+        (lambda: cancel_jobs(range(1, 20_000), actor="a"), naming("10,000", "JobFilter")),
+        (lambda: cancel_jobs([1], actor="a", in_background=True), naming("in_background")),
+        (lambda: cancel_jobs(JobFilter(queue="default"), actor=7), naming("actor", 7)),
         (lambda: redrive_jobs(JobFilter(queue="default"), per_second=0, actor="a"), "per_second"),
-        (lambda: postpone_jobs(1, actor="a"), "either delay or run_at"),
-        (lambda: postpone_jobs(1, run_at=timezone.now() - HOUR, actor="a"), "has passed"),
+        (lambda: postpone_jobs(1, actor="a"), naming("delay", "run_at")),
+        (lambda: postpone_jobs(1, run_at=timezone.now() - HOUR, actor="a"), naming("run_at", "run_jobs_now")),
         (lambda: edit_job(JobFilter(), {}, actor="a"), "job_id"),
     ],
 )
@@ -146,7 +150,7 @@ def test_what_is_impossible_is_refused_before_anything_is_changed(call, message)
 @pytest.mark.django_db
 def test_a_queue_that_does_not_exist_is_named_with_the_one_that_was_meant():
     JobFactory(queue__name="mail")
-    with pytest.raises(UnknownQueue, match="no queue 'mial'. Did you mean 'mail'"):
+    with pytest.raises(UnknownQueue, match=naming("mial", "mail")):
         cancel_jobs(JobFilter(queue="mial"), actor="ada")
     with pytest.raises(UnknownQueue):
         purge_queue("mial", actor="ada")
@@ -157,11 +161,11 @@ def test_who_leaves_a_verb_to_a_job_hears_why_nobody_would_carry_it_out(broker_d
         return redrive_jobs(JobFilter(queue="default"), in_background=True, actor="ada").obstacle
 
     rows.queue("default")
-    assert ask() == "no live worker serves its queue 'default'"
+    assert mentions(ask(), "worker", "default")
     WorkerFactory(queues={"default": 1})
     assert ask() == ""
     pause_queue("default", actor="ada")
-    assert ask() == "its queue 'default' is paused"
+    assert mentions(ask(), "paused", "default")
 
 
 @pytest.mark.django_db

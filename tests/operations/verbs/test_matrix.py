@@ -6,6 +6,7 @@ from django_pgbroker.domain.states import JobState, is_legal
 from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
+from tests.maintenance.messages import mentions
 from tests.operations.verbs.acts import ACTS, make_job, state_of
 
 pytestmark = pytest.mark.django_db
@@ -37,7 +38,7 @@ def test_a_verb_changes_a_job_in_a_state_that_it_applies_to_and_refuses_any_othe
         assert (report.changed, report.refused) == (0, 1)
         [refusal] = report.refusals
         assert refusal.kind is (RefusalKind.FINISHED if state.is_finished else RefusalKind.WRONG_STATE)
-        assert f"it is {state.label}" in refusal.why
+        assert mentions(refusal.why, state.label)
         assert everything() == before
         assert not AuditEntry.objects.exists()
         return

@@ -1,6 +1,5 @@
 """A verb beside a worker, a duty or another verb on one job, on two connections: one comes first, the other sees it."""
 
-import time
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
@@ -98,12 +97,15 @@ AFTER = {
     "redrive_jobs": JobState.PENDING,
 }
 
-EVERY_RACER = pytest.mark.parametrize(
-    ("state", "racer"),
+#: Races in which the action applies to the job before or after the racer. test_matrix.py covers the other refusals.
+EVERY_RACE = pytest.mark.parametrize(
+    ("act", "state", "racer"),
     [
-        pytest.param(state, racer, id=f"{state.label}-{racer.__name__}")
+        pytest.param(act, state, racer, id=f"{state.label}-{racer.__name__}-{act.verb.name}")
         for state, racers in RACERS.items()
         for racer in racers
+        for act in ACTS
+        if act.verb.applies_to(state) or act.verb.applies_to(AFTER[racer.__name__])
     ],
 )
 
@@ -120,8 +122,7 @@ def check(report, act, job_id, met):
     assert list(entries) == [met.label] * report.changed
 
 
-@EVERY_ACT
-@EVERY_RACER
+@EVERY_RACE
 def test_a_verb_that_comes_second_waits_and_goes_by_what_it_finds_then(  # noqa: PLR0917
     act, state, racer, broker_database, rival, rows
 ):
@@ -140,7 +141,7 @@ def test_a_verb_that_comes_second_waits_and_goes_by_what_it_finds_then(  # noqa:
             answer = pool.submit(call)
             wait_until(lambda: answer.done() or rows.one(waiting), "the verb waits")
             assert not answer.done(), "the verb did not wait for the one who was first"
-        report = answer.result(timeout=15)
+        report = answer.result(timeout=60)
     check(report, act, job_id, AFTER[racer.__name__])
 
 
@@ -167,24 +168,25 @@ def test_nobody_waits_for_a_verb_that_holds_a_job_and_nothing_is_lost(act, state
     assert AuditEntry.objects.count() == report.changed
 
 
-def test_a_row_that_somebody_holds_for_long_is_left_to_them_and_said_so(broker_database, rival):
+def test_a_row_that_somebody_holds_for_long_is_left_to_them_and_said_so(broker_database, rival, monkeypatch):
+    monkeypatch.setattr("django_pgbroker.operations.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
     job_id = make_job(JobState.PENDING)
     with rival.transaction():
         rival.connection.execute("select from pgbroker.job for update")
-        with pytest.raises(BrokerDatabaseError, match="Another transaction holds what this needs"):
+        with pytest.raises(BrokerDatabaseError) as raised:
             cancel_jobs(job_id, actor="ada")
+        assert raised.value.sqlstate == "55P03"
     assert cancel_jobs(job_id, actor="ada").changed == 1
 
 
 def test_verbs_that_cross_on_many_jobs_end_without_an_error_and_each_job_is_in_one_place(broker_database):
     """Back and forth between the tables: whoever locked out of order would meet the other one in a deadlock."""
     ids = [make_job(JobState.DEAD) for _ in range(60)]
-    until = time.monotonic() + 4
 
     def loop(verb, chosen):
         done = 0
         try:
-            while time.monotonic() < until:
+            for _ in range(30):
                 report = verb(chosen, actor="ada")
                 assert RefusalKind.NOT_FOUND not in {refusal.kind for refusal in report.refusals}
                 done += report.changed
@@ -195,7 +197,7 @@ def test_verbs_that_cross_on_many_jobs_end_without_an_error_and_each_job_is_in_o
     with ThreadPoolExecutor(3) as pool:
         loops = [(redrive_jobs, ids), (cancel_jobs, ids), (redrive_jobs, ids[::2])]
         changed = [each.result(timeout=30) for each in [pool.submit(loop, *one) for one in loops]]
-    assert all(changed)
+    assert sum(changed) >= len(ids)
     assert {state_of(job_id) for job_id in ids} <= {JobState.PENDING, JobState.CANCELLED}
     assert sum(AuditEntry.objects.values_list("count", flat=True)) == sum(changed)
 

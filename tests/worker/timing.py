@@ -1,0 +1,30 @@
+"""Fixtures that keep worker tests independent of the machine's speed."""
+
+import pytest
+
+from django_pgbroker.worker import lease_keeper, overseer
+
+LONG_GRACE_SECONDS = 120
+
+
+class ManualClock:
+    """A monotonic clock that only moves when you change ``now``."""
+
+    now = 100.0
+
+    def __call__(self) -> float:
+        return self.now
+
+
+@pytest.fixture
+def tolerate_late_heartbeats(monkeypatch):
+    """Keep a worker with a short heartbeat interval from giving up when the machine stalls."""
+    monkeypatch.setattr(lease_keeper, "_MOST_MISSED", 1_000)
+
+
+@pytest.fixture
+def prompt_interrupts(settings, monkeypatch):
+    """Skip the first half of a long grace period: a handler is interrupted at once and has a minute to finish."""
+    settings.PGBROKER = {**settings.PGBROKER, "STOP_GRACE_SECONDS": LONG_GRACE_SECONDS}
+    pursuit = overseer._Pursuit
+    monkeypatch.setattr(overseer, "_Pursuit", lambda since: pursuit(since - LONG_GRACE_SECONDS / 2))
