@@ -19,7 +19,7 @@ _GLANCE_SECONDS = 0.25
 
 
 class _Pursuit(NamedTuple):
-    """Since when a handler is asked to end (monotonic seconds), and whether it had its last call."""
+    """When a handler was last asked to stop (monotonic seconds), and whether that was the final interrupt."""
 
     since: float
     is_last_call: bool = False
@@ -113,11 +113,13 @@ class Overseer(threading.Thread):
         if pursuit is None:
             self._pursued[token] = _Pursuit(now)
             self._pools.interrupt(token, stop, is_last_call=False)
-        elif now - pursuit.since >= self._grace:
-            self._give_up(running, stop, now)
-        elif not pursuit.is_last_call and now - pursuit.since >= self._grace / 2:
-            self._pursued[token] = pursuit._replace(is_last_call=True)
-            self._pools.interrupt(token, stop, is_last_call=True)
+        elif now - pursuit.since >= self._grace / 2:
+            # Each half starts when its step is taken, so a stalled process cannot skip the interrupt.
+            if pursuit.is_last_call:
+                self._give_up(running, stop, now)
+            else:
+                self._pursued[token] = pursuit._replace(since=now, is_last_call=True)
+                self._pools.interrupt(token, stop, is_last_call=True)
 
     def _give_up(self, running: Running, stop: Stop, now: float) -> None:
         claim = running.claim
