@@ -119,8 +119,13 @@ class Child:
         self._executor = Executor(self._directory, brief.result_limit_bytes, self._link, HandlerHeartbeats())
         if brief.memory_limit_mb and resource:
             limit = brief.memory_limit_mb * 1_048_576
-            resource.setrlimit(resource.RLIMIT_DATA, (limit, resource.getrlimit(resource.RLIMIT_DATA)[1]))
-            _require_room(brief.memory_limit_mb)
+            soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+            resource.setrlimit(resource.RLIMIT_DATA, (limit, hard))
+            try:
+                _require_room(brief.memory_limit_mb)
+            except ConfigurationError:
+                resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))  # Reporting the error needs memory too.
+                raise
 
     # -------------------------------------------------------------------------------------------- the main thread
 
