@@ -1,6 +1,7 @@
 """Configuration shared by all tests. See docs/how-to/run-the-tests.md."""
 
 import gc
+import signal
 
 import hypothesis
 
@@ -17,6 +18,11 @@ hypothesis.settings.register_profile(
     "steady", deadline=None, derandomize=True, database=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
 )
 hypothesis.settings.load_profile("steady")
+
+
+def pytest_configure():
+    """A shell starts background commands with SIGINT ignored. The processes that tests interrupt would inherit that."""
+    signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def pytest_collection_finish():

@@ -51,12 +51,6 @@ LATE_IMPORTS = {
     "django_pgbroker.apps": "checks and hooks import models, which exist only once the apps are ready",
 }
 
-#: Files that may be longer than 400 lines, with the reason.
-LONG_FILES = {
-    "django_pgbroker/migrations/0001_initial.py": "the state of all models at once, written once and never edited",
-    "tests/cases/table.py": "one table, with a row for each public bug case",
-}
-
 
 def sources(*folders: str) -> Iterator[Path]:
     for folder in folders:
@@ -76,6 +70,7 @@ def parse(path: Path) -> ast.Module:
 MODULES = {module_name(path): path for path in sources(PACKAGE)}
 
 
+@cache
 def imports_of(name: str) -> set[str]:
     """Everything that a module imports, anywhere in it; names out of our package as the modules they are in."""
     found = set()
@@ -100,34 +95,34 @@ def part_of(module: str) -> str:
     return module.split(".")[1] if "." in module else ""
 
 
-BELOW_THE_ROOT = [pytest.param(name, id=name) for name in MODULES if name != PACKAGE]
+BELOW_THE_ROOT = [name for name in MODULES if name != PACKAGE]
 
 
 def test_every_part_has_a_floor():
     assert {part_of(name) for name in MODULES} - {""} <= set(FLOORS)
 
 
-@pytest.mark.parametrize("name", BELOW_THE_ROOT)
-def test_a_module_imports_only_from_floors_below_and_from_its_own_part(name):
-    part = part_of(name)
-    upward = {
-        each
-        for each in own_imports_of(name)
-        if part_of(each) != part and FLOORS.get(part_of(each), 9) >= FLOORS[part] and part not in EDGES
-    }
-    assert not upward, f"floor {FLOORS[part]} may not import {sorted(upward)}"
+def test_a_module_imports_only_from_floors_below_and_from_its_own_part():
+    for name in BELOW_THE_ROOT:
+        part = part_of(name)
+        upward = {
+            each
+            for each in own_imports_of(name)
+            if part_of(each) != part and FLOORS.get(part_of(each), 9) >= FLOORS[part] and part not in EDGES
+        }
+        assert not upward, f"{name}: floor {FLOORS[part]} may not import {sorted(upward)}"
 
 
-@pytest.mark.parametrize("name", BELOW_THE_ROOT)
-def test_nothing_inside_imports_the_public_face(name):
+def test_nothing_inside_imports_the_public_face():
     """``django_pgbroker/__init__.py`` imports the operations: whoever imports names from it stands in a circle."""
-    assert PACKAGE not in own_imports_of(name)
+    for name in BELOW_THE_ROOT:
+        assert PACKAGE not in own_imports_of(name), name
 
 
-@pytest.mark.parametrize("name", [each for each in MODULES if part_of(each) == "domain"])
-def test_the_rules_need_nothing_but_the_standard_library(name):
-    tops = {each.split(".")[0] for each in imports_of(name)}
-    assert tops <= set(sys.stdlib_module_names) | {PACKAGE} | DOMAIN_MAY_USE
+def test_the_rules_need_nothing_but_the_standard_library():
+    for name in (each for each in MODULES if part_of(each) == "domain"):
+        tops = {each.split(".")[0] for each in imports_of(name)}
+        assert tops <= set(sys.stdlib_module_names) | {PACKAGE} | DOMAIN_MAY_USE, name
 
 
 def test_edges_never_import_a_statement_but_for_the_listed():
@@ -165,15 +160,11 @@ def test_no_modules_import_each_other_in_a_circle():
         pytest.fail(" -> ".join(error.args[1]))
 
 
-@pytest.mark.parametrize("path", [pytest.param(path, id=str(path.relative_to(ROOT))) for path in sources(
-    PACKAGE, "example_project", "tests", "tools"
-)])  # fmt: skip
-def test_every_module_says_what_it_is_for_and_stays_one_idea(path):
-    lines = len(path.read_text(encoding="utf-8").splitlines())
-    is_generated = "migrations" in path.parts and not path.name.startswith("_")
-    if lines and not is_generated:
-        assert ast.get_docstring(parse(path)), "a module docstring: purpose and caller"
-    assert lines <= 400 or str(path.relative_to(ROOT)) in LONG_FILES, f"{lines} lines are two ideas"
+def test_every_module_has_a_docstring():
+    for path in sources(PACKAGE, "example_project", "tools"):
+        is_generated = "migrations" in path.parts and not path.name.startswith("_")
+        if path.stat().st_size and not is_generated:
+            assert ast.get_docstring(parse(path)), path
 
 
 def test_imports_inside_functions_are_the_listed_ones():

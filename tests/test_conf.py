@@ -8,7 +8,7 @@ from django.test import override_settings
 
 from django_pgbroker.conf import Settings, describe_settings, get_settings, read_settings
 from django_pgbroker.domain.errors import ConfigurationError
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
 
 PAGE = Path(__file__).parents[1] / "docs/reference/settings.md"
 DATABASES = ("default", "jobs")

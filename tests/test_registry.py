@@ -5,7 +5,7 @@ import pytest
 from django_pgbroker.domain.errors import ConfigurationError, DuplicateJobType, InvalidArguments, UnknownJobType
 from django_pgbroker.domain.failures.backoff import Constant, Exponential
 from django_pgbroker.registry import JobType, Registry
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
 
 
 def send(order_id: int) -> None: ...

@@ -7,7 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.domain.messages import mentions
+from tests.messages import mentions
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parents[1]
 

@@ -12,7 +12,7 @@ from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
 from django_pgbroker.registry import registry
 from tests import factories
 from tests.admin.screens import detail_url, levels_of, list_url, notices_in
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
 

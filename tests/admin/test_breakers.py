@@ -12,7 +12,7 @@ from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import AuditEntry, Breaker
 from tests import factories
 from tests.admin.screens import detail_url, list_url, sections_of
-from tests.domain.messages import mentions, numbers_in
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 

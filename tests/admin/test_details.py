@@ -18,7 +18,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, JobPayload, Queue
 from tests import factories
 from tests.admin.screens import MODELS, address_of, detail_url, list_url, make_row, sections_of
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db
 

@@ -14,7 +14,7 @@ from django_pgbroker.admin.failures.error_group import ErrorGroupChangeList
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
 from tests import factories
 from tests.admin.screens import address_of, detail_url, list_url, notices_in
-from tests.domain.messages import mentions, numbers_in
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 

@@ -15,7 +15,7 @@ from tests import factories
 from tests.admin.addresses import ADDRESSES
 from tests.admin.screens import address_of, list_url, notices_in
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.slow, pytest.mark.django_db]
 
 #: Markup is dangerous anywhere in a text, so those cases share one. A URL scheme only matters at the start.
 HOSTILE = [

@@ -15,7 +15,7 @@ from django_pgbroker.registry import registry
 from tests import factories
 from tests.admin.screens import levels_of, list_url
 from tests.admin.test_verb_pages import act_on, messages_of, verb_url
-from tests.domain.messages import mentions, numbers_in
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 

@@ -17,7 +17,7 @@ from tests import factories
 from tests.admin.screens import MODELS, list_url
 from tests.fixtures.statistics import forget_statistics
 
-pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
+pytestmark = [pytest.mark.slow, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 PER_PAGE = 100
 
@@ -254,9 +254,7 @@ BY_QUEUE = [(model, "queue") for model in ("job", "archivedjob", "deadletter", "
         ("schedule", "enabled"),
     ],
 )
-def test_a_list_of_500_costs_as_many_queries_as_one_of_5_and_counts_nothing(
-    operator: Client, model: str, parameter: str
-):
+def test_a_full_list_costs_as_many_queries_as_one_of_5_and_counts_nothing(operator: Client, model: str, parameter: str):
     values = {"": "", "queue": f"?queue={factories.QueueFactory().pk}", "stopped": "?stopped=0", "actor": "?actor=ada"}
     values |= {"dead": "?dead=1", "unsealed": "?unsealed=0", "enabled": "?state=enabled"}
     query = values[parameter]
@@ -264,15 +262,15 @@ def test_a_list_of_500_costs_as_many_queries_as_one_of_5_and_counts_nothing(
     operator.get(list_url(model) + query)
     with CaptureQueriesContext(connection) as with_5:
         few = operator.get(list_url(model) + query)
-    FILL[model](495)
-    with CaptureQueriesContext(connection) as with_500:
+    FILL[model](PER_PAGE)
+    with CaptureQueriesContext(connection) as with_many:
         many = operator.get(list_url(model) + query)
 
     assert len(few.context["cl"].result_list) >= 5
     assert len(many.context["cl"].result_list) >= PER_PAGE
-    assert len(with_500) == len(with_5)
-    assert len(with_500) <= 9
-    for query_text in (captured["sql"].lower() for captured in [*with_5, *with_500]):
+    assert len(with_many) == len(with_5)
+    assert len(with_many) <= 9
+    for query_text in (captured["sql"].lower() for captured in [*with_5, *with_many]):
         # how many jobs wait for a signal is counted up to a bound
         assert "count(" not in query_text or "as awaited_jobs" in query_text
         # one of nothing only keeps the planner from joining otherwise

@@ -10,7 +10,7 @@ from django.test.utils import CaptureQueriesContext
 from django_pgbroker.admin.display import NOTHING
 from tests import factories
 from tests.admin.screens import address_of, list_url, sections_of
-from tests.domain.messages import numbers_in
+from tests.messages import numbers_in
 
 pytestmark = pytest.mark.django_db
 

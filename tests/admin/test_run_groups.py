@@ -15,7 +15,7 @@ from django_pgbroker.domain.workflows.dependency_states import Callback, GroupSt
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup, RunGroupDelta
 from tests import factories
 from tests.admin.screens import detail_url, list_url, notices_in, sections_of
-from tests.domain.messages import mentions, numbers_in
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 

@@ -10,7 +10,7 @@ from django_pgbroker.models import AuditEntry, Schedule
 from tests import factories
 from tests.admin.schedules import GROUP, ONLY_GROUP, make, send, text_of, wrong_fields
 from tests.admin.screens import detail_url, list_url, notices_in
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
 

@@ -13,7 +13,7 @@ from django_pgbroker.models import AuditEntry, Job, Schedule, ScheduleRun
 from tests import factories
 from tests.admin.schedules import CREATE, act, make, send, text_of
 from tests.admin.screens import detail_url, heading_of, list_url, notices_in, sections_of
-from tests.domain.messages import mentions, numbers_in
+from tests.messages import mentions, numbers_in
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
 

@@ -24,7 +24,7 @@ from tests import factories
 from tests.admin.addresses import ADDRESSES
 from tests.admin.screens import detail_url, heading_of, levels_of, list_url, notices_in
 from tests.admin.test_paging import archive
-from tests.domain.messages import mentions, numbers_in
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 

@@ -14,7 +14,7 @@ from django_pgbroker.models import AuditEntry
 from tests.admin.addresses import ACTIONS, ADDRESSES, APP, VALUES, Address, list_everything
 from tests.admin.screens import list_url
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.slow, pytest.mark.django_db]
 
 each_address = pytest.mark.parametrize("address", ADDRESSES, ids=str)
 each_action = pytest.mark.parametrize("address", ACTIONS, ids=str)

@@ -4,7 +4,7 @@ import pytest
 
 from tests.bench.processes import run_bench
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.slow, pytest.mark.django_db]
 
 
 def check_conditions(report, measurement):

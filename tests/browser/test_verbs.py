@@ -11,9 +11,9 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload, Queue, Schedule
 from django_pgbroker.registry import registry
 from tests import factories
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
-pytestmark = [pytest.mark.browser, pytest.mark.django_db(transaction=True)]
+pytestmark = [pytest.mark.slow, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
 HOSTILE = '"><svg/onload=alert(1)><img src=x onerror=alert(1)>'
 

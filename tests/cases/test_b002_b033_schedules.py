@@ -16,6 +16,8 @@ from tests.maintenance.waiting import wait_until
 from tests.operations.conftest import add_alias
 from tests.scenarios.processes import ManageProcess, database_of_this_run
 
+pytestmark = pytest.mark.slow
+
 an_alias = contextmanager(add_alias)
 
 SECOND = timedelta(seconds=1)

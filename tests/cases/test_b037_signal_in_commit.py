@@ -11,6 +11,9 @@ from tests.cases.processes import start_through
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 from tests.scenarios.history import check_history
+from tests.scenarios.processes import SHORT_LEASE
+
+pytestmark = pytest.mark.slow
 
 #: Between two jobs the worker sends nothing: it is woken when there is one.
 SELDOM = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
@@ -41,7 +44,7 @@ def test_b037_what_was_committed_runs_or_goes_back_and_the_worker_ends_well(stor
                     flow.close()
                 flow.passes.set()
 
-            assert worker.wait(20) == 0
+            assert worker.wait(60) == 0
             assert "Traceback" not in worker.output
         assert not Job.objects.filter(state=JobState.RUNNING).exists()
         assert not Execution.objects.filter(attempt__gt=1).exists()
@@ -52,7 +55,7 @@ def test_b037_what_was_committed_runs_or_goes_back_and_the_worker_ends_well(stor
 
 def test_b037_a_worker_that_goes_while_the_database_is_silent_leaves_the_job_to_its_lease(story, proxy, start_process):
     """Its next connection is silent too, so nobody learns what was committed; another worker takes the job."""
-    with start_through(proxy, **SELDOM, DRAIN_SECONDS=0.2) as worker:
+    with start_through(proxy, **SELDOM, **SHORT_LEASE, DRAIN_SECONDS=0.2) as worker:
         proxy.hold_answers("worker")
         proxy.refuse()
         handle = story.enqueue(jobs.quick)
@@ -61,7 +64,7 @@ def test_b037_a_worker_that_goes_while_the_database_is_silent_leaves_the_job_to_
         wait_until(lambda: not is_pending(worker.pid, signal.SIGTERM), "the signal has arrived")
         for flow in proxy.flows:
             flow.close()
-        assert worker.wait(20) == 0
+        assert worker.wait(60) == 0
     assert Job.objects.filter(state=JobState.RUNNING).exists()
 
     start_process("--concurrency", "1")

@@ -8,11 +8,14 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution, Worker
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
+from tests.scenarios.processes import SHORT_LEASE
+
+pytestmark = pytest.mark.slow
 
 
 def test_b038_a_job_comes_back_although_its_dead_worker_seems_to_live_under_the_same_name(start_process, story, rows):
     """The row of the dead one even beats: recovery asks the lease of the job and nobody else."""
-    first = start_process("--concurrency", "1", "--no-maintenance")
+    first = start_process("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE)
     handle = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun") == 1, "it runs")
     second = start_process("--concurrency", "1")

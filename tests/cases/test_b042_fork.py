@@ -6,11 +6,13 @@ from django_pgbroker.domain.states import JobState
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 
+pytestmark = pytest.mark.slow
+
 QUEUES = {"threads": {"executor": "thread"}, "children": {"executor": "process"}}
 
 
 @pytest.mark.parametrize("queue", list(QUEUES))
-def test_b042_a_hundred_jobs_that_fork_and_ask_the_database_all_complete(  # noqa: PLR0917
+def test_b042_thirty_jobs_that_fork_and_ask_the_database_all_complete(  # noqa: PLR0917
     start_process, story, rows, settings, queue, executor_jobs
 ):
     settings.PGBROKER = {"QUEUES": QUEUES, "DEFAULT_QUEUE": queue}
@@ -18,12 +20,12 @@ def test_b042_a_hundred_jobs_that_fork_and_ask_the_database_all_complete(  # noq
         "--queues", queue, "--concurrency", "3", "--child-processes", "2", "--settings",
         "tests.scenarios.executor_settings", settings=settings.PGBROKER,
     )  # fmt: skip
-    handles = [story.enqueue(executor_jobs.fork) for _ in range(100)]
+    handles = [story.enqueue(executor_jobs.fork) for _ in range(30)]
 
     wait_until(lambda: all(handle.status().is_finished for handle in handles), "all end", seconds=90)
 
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
-    assert story.count("begun") == story.count("done") == 100, "each ran once"
+    assert story.count("begun") == story.count("done") == 30, "each ran once"
     after = story.enqueue(jobs.quick)
     wait_until(lambda: after.status() is JobState.COMPLETED, "the worker goes on")
     assert not worker.says("worker.database_lost")

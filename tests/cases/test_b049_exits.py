@@ -1,10 +1,14 @@
 """B049: a handler that raises what ends processes, threads or generators has failed, and nothing more."""
 
+import pytest
+
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution
 from tests.cases import jobs
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs as scenario
+
+pytestmark = pytest.mark.slow
 
 
 def test_b049_whatever_ends_a_process_is_a_failure_with_its_type_and_its_retries(start_process, story, rows):

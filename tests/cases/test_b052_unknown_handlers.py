@@ -13,6 +13,8 @@ from tests.cases import jobs
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs as scenario
 
+pytestmark = pytest.mark.slow
+
 PACKAGE = Path(django_pgbroker.__file__).parent
 
 #: Modules that turn stored bytes into objects or code, and names that turn text into code.
@@ -106,10 +108,10 @@ NAMED_BY_THE_PROJECT = {
 }
 
 
-@pytest.mark.parametrize("path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE)))
-def test_b084_nothing_in_the_package_makes_code_of_text(path):
-    allowed = NAMED_BY_THE_PROJECT.get(str(path.relative_to(PACKAGE)), set())
-    assert set(offences(path.read_text())) == allowed
+def test_b084_nothing_in_the_package_makes_code_of_text():
+    for path in sorted(PACKAGE.rglob("*.py")):
+        allowed = NAMED_BY_THE_PROJECT.get(str(path.relative_to(PACKAGE)), set())
+        assert set(offences(path.read_text())) == allowed, path
 
 
 @pytest.mark.parametrize(

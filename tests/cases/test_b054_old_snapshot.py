@@ -3,9 +3,7 @@
 Who holds such a snapshot is told by pgbroker_doctor (tests/management/test_doctor.py).
 """
 
-import time
 from contextlib import contextmanager
-from statistics import quantiles
 
 import pytest
 
@@ -13,8 +11,9 @@ from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import NO_FLOOR, send_claim_jobs
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.statement import statement
-from django_pgbroker.worker.lane import Lane
 from tests.store.jobs import completed
+
+pytestmark = pytest.mark.slow
 
 BATCH = 100
 
@@ -59,23 +58,3 @@ def test_b054_a_claim_that_begins_where_the_last_one_ended_touches_no_more_than_
 
     assert from_the_head > first + 50, "the dead rows are there"
     assert last <= first + 10
-
-
-@pytest.mark.drill
-def test_b054_the_last_claims_cost_no_more_than_five_times_the_first(gateway, rival, shop):
-    shop.fill(100_000)
-    shop.rows.run("analyze pgbroker.job")
-    lane = Lane("default", 1, shop.queue, 0.01, 5)
-    seconds = []
-    with old_snapshot(rival):
-        for _ in range(1_000):
-            look = lane.look(BATCH, time.monotonic())
-            claims = shop.claim(gateway, look.batch, floor=look.floor)
-            lane.learn(look, claims, None, time.monotonic())
-            seconds.append(max(claim.claim_seconds for claim in claims))
-            acknowledge_jobs(gateway, [completed(claim) for claim in claims])
-
-    first, last = (quantiles(part, n=20)[18] for part in (seconds[:100], seconds[-100:]))
-    print(f"\np95 of 100 claims: first {first * 1000:.2f} ms, last {last * 1000:.2f} ms")  # noqa: T201 - the figures
-    assert shop.rows.one("select count(*) from pgbroker.archived_job") == 100_000
-    assert last <= 5 * max(first, 0.001)

@@ -9,7 +9,10 @@ from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
 from tests.admin.screens import address_of, list_url
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
+from tests.scenarios.processes import SHORT_LEASE
 from tests.store.test_wide_ids import LAST_NARROW, SEQUENCES
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -23,7 +26,7 @@ def wide(rows):
 
 
 def test_b056_workers_that_complete_fail_and_die_and_the_pages_about_it(wide, start_process, story, rows, operator):
-    workers = [start_process("--concurrency", "1", wait=False) for _ in range(3)]
+    workers = [start_process("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]
     for worker in workers:
         worker.wait_until_ready()
     quick = [story.enqueue(jobs.quick) for _ in range(4)]

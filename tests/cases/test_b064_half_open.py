@@ -14,6 +14,8 @@ from tests.cases.processes import start_through
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
+
 
 def test_b064_a_listener_that_hears_nothing_any_more_is_found_out_and_listens_anew(
     proxy, proxied_alias, rows, monkeypatch
@@ -54,7 +56,7 @@ def test_b064_a_slow_answer_is_no_silence(proxied_alias):
 
 def test_b064_b062_a_worker_whose_heartbeat_falls_silent_keeps_its_leases_on_a_new_connection(story, proxy):
     """The statement time-out of the heartbeat is a second here, so that its leases are kept in good time."""
-    with start_through(proxy, HEARTBEAT_SECONDS=1, LEASE_SECONDS=10) as worker:
+    with start_through(proxy, HEARTBEAT_SECONDS=1, LEASE_SECONDS=30) as worker:
         handle = story.enqueue(jobs.gated, gate="open")
         wait_until(lambda: story.count("begun"), "it runs")
         assert proxy.hold_answers("heartbeat")

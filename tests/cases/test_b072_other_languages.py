@@ -20,6 +20,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 PACKAGE = Path(django_pgbroker.__file__).parent
 
 #: What a German, a French and a Japanese server would say, and something that no terminal shows.
@@ -145,9 +147,9 @@ def decisions_on_texts(source: str) -> Iterator[str]:
         yield from (ast.unparse(node) for part in parts if _is_message(part, errors))
 
 
-@pytest.mark.parametrize("path", sorted(PACKAGE.rglob("*.py")), ids=lambda path: str(path.relative_to(PACKAGE)))
-def test_b072_nothing_is_decided_by_the_text_of_an_error(path):
-    assert list(decisions_on_texts(path.read_text())) == []
+def test_b072_nothing_is_decided_by_the_text_of_an_error():
+    for path in sorted(PACKAGE.rglob("*.py")):
+        assert list(decisions_on_texts(path.read_text())) == [], path
 
 
 @pytest.mark.parametrize(

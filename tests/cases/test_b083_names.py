@@ -12,6 +12,8 @@ from django_pgbroker.worker.worker import Worker
 from tests.admin.screens import list_url
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 HOSTILE = ["a'b", 'a"b', "x; DROP TABLE y--", "%s", "%(x)s", "two words", "🚀", "\\", "$$", "a',b", "--help"]
 TOO_LONG = "a" * 201
 

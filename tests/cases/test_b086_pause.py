@@ -1,9 +1,13 @@
 """B086: a pause is asked for in the claim itself, so no worker, however new, claims from a paused queue."""
 
+import pytest
+
 from django_pgbroker import pause_queue, resume_queue
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job
 from tests.maintenance.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def pause(rows):

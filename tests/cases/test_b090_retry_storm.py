@@ -8,6 +8,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 JOBS = 1_000
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker.domain.arguments import bind_arguments, read_signature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments
-from tests.domain.messages import mentioning, mentions
+from tests.messages import mentioning, mentions
 
 if TYPE_CHECKING:
     from decimal import Decimal

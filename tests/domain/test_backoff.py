@@ -18,7 +18,7 @@ from django_pgbroker.domain.failures.backoff import (
     Linear,
     RetryPolicy,
 )
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
 
 
 def always(number):

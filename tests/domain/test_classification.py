@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.classification import ErrorRules, explain_no_retry, read_error_rules
 from tests.domain.errors import CardRefused, Odd, Refused, StolenCard
-from tests.domain.messages import mentioning, mentions
+from tests.messages import mentioning, mentions
 
 NOTHING = ErrorRules("the settings")
 

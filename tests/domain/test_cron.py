@@ -13,7 +13,7 @@ from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.cron import ALIASES, LONGEST_EXPRESSION, CronExpression, DayRule, parse_cron
 from tests.domain.cron_expressions import expressions
 from tests.domain.cron_walker import Walker
-from tests.domain.messages import mentioning, mentions
+from tests.messages import mentioning, mentions
 
 START = datetime(2024, 1, 1)
 

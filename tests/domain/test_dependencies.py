@@ -19,7 +19,7 @@ from django_pgbroker.domain.workflows.dependencies import (
     read_links,
 )
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, OnFailure
-from tests.domain.messages import mentioning, mentions
+from tests.messages import mentioning, mentions
 
 NOON = datetime(2030, 6, 1, 12, tzinfo=UTC)
 DAY = timedelta(days=1)

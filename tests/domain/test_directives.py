@@ -11,7 +11,7 @@ from django_pgbroker.domain.failures.retry_by_error import ByError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_error, judge_stop
-from tests.domain.messages import mentions
+from tests.messages import mentions
 from tests.worker.claims import make_claim
 
 HALF_A_MINUTE = Constant(30, jitter=0)

@@ -14,7 +14,7 @@ from django_pgbroker.domain.failures.error_classes import (
     read_error_names,
 )
 from tests.domain.errors import CardRefused, Odd, Outer, Refused
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
 
 HERE = "tests.domain.errors"
 

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker.domain import errors
 from django_pgbroker.domain.errors import PgbrokerError, show_value
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 CLASSES = sorted(
     (each for each in vars(errors).values() if isinstance(each, type) and issubclass(each, PgbrokerError)),

@@ -1,7 +1,5 @@
 """Errors of one fault have one fingerprint, whatever changes between two calls of it."""
 
-import os
-import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -285,12 +283,10 @@ def test_it_is_the_same_in_every_process_and_folder(tmp_path):
     assert len(set(first)) == 3
 
 
-@pytest.mark.parametrize("version", ["3.12", "3.13", "3.14"])
-def test_it_is_the_same_in_every_python(tmp_path, version):
-    python = os.environ.get(f"PYTHON_{version.replace('.', '_')}") or shutil.which(f"python{version}")
-    if python is None or subprocess.run([python, "--version"], capture_output=True, check=False).returncode:
-        pytest.skip(f"no Python {version} here: name one in PYTHON_{version.replace('.', '_')}")
-    assert run_script(python, tmp_path / "there", "0") == run_script(sys.executable, tmp_path / "here", "0")
+def test_it_is_the_same_in_every_python(tmp_path):
+    """Fingerprints are stored, so every Python version and every release must compute these values."""
+    released = ["46147fee669c97a8", "28dba25ac90b2bf7", "46147fee669c97a8", "54c99e542d7168e2"]
+    assert run_script(sys.executable, tmp_path / "here", "0") == released
 
 
 def test_a_failure_without_an_error_is_one_for_each_class_and_job_type():

@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
 from django_pgbroker.domain.workflows.group_rules import GroupCounts, decide_group, describe_failure
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 ALL, ANY, AT_LEAST = CompletionPolicy.ALL, CompletionPolicy.ANY, CompletionPolicy.AT_LEAST
 SHARE, ALL_FINISHED = CompletionPolicy.SHARE, CompletionPolicy.ALL_FINISHED

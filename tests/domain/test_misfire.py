@@ -9,7 +9,7 @@ from hypothesis import strategies as st
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.misfire import MOST_DUE, Due, MisfirePolicy, MisfireRule, Missed, decide
 from django_pgbroker.domain.schedules.recurrence import Recurrence
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 HOURLY = Recurrence(cron="0 * * * *", zone="UTC")
 EVERY_SECOND = Recurrence(cron="* * * * * *", has_seconds=True, zone="UTC")

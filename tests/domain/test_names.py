@@ -4,7 +4,7 @@ import pytest
 
 from django_pgbroker.domain.errors import InvalidName
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
 
 HOSTILE = [
     "a'b",

@@ -18,7 +18,7 @@ from django_pgbroker.domain.options import (
     read_time,
     read_whole,
 )
-from tests.domain.messages import mentioning, mentions
+from tests.messages import mentioning, mentions
 
 HUGE = pytest.param(10**5000, id="5000 digits")
 NOON = datetime(2030, 6, 1, 12, tzinfo=UTC)

@@ -18,7 +18,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
 from django_pgbroker.domain.payload import encode_arguments, encode_result, sanitise_text
-from tests.domain.messages import mentioning, numbers_in
+from tests.messages import mentioning, numbers_in
 
 PAGE = Path(__file__).parents[2] / "docs/reference/payload.md"
 

@@ -4,7 +4,7 @@ import pytest
 
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.priorities import resolve_priority
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
 
 LEVELS = {"user": 50, "normal": 0}
 

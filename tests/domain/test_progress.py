@@ -2,6 +2,7 @@
 
 import math
 from decimal import Decimal
+from itertools import product
 
 import pytest
 from hypothesis import given
@@ -28,11 +29,11 @@ def test_the_percentage_is_what_one_expects(done, total, percent):
     assert make_progress(done, total).percent == percent
 
 
-@pytest.mark.parametrize("value", [-1, math.nan, math.inf, 10**400, "7", b"7", True, None, [1], object(), 1j])
-@pytest.mark.parametrize("argument", ["done", "total"])
+NOT_AMOUNTS = [-1, math.nan, math.inf, 10**400, "7", b"7", True, [1], object(), 1j]
+
+
+@pytest.mark.parametrize(("argument", "value"), [*product(["done", "total"], NOT_AMOUNTS), ("done", None)])
 def test_what_is_no_amount_is_refused_by_its_name(argument, value):
-    if argument == "total" and value is None:
-        pytest.skip("the total may be unknown")
     with pytest.raises(InvalidOption, match=rf"progress\({argument}=") as caught:
         make_progress(**{"done": 1, argument: value})
     assert len(str(caught.value)) < 200

@@ -13,7 +13,9 @@ from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Recurrence
 from tests.domain.cron_expressions import expressions, expressions_of_few_times, policies, zones_and_instants
 from tests.domain.cron_walker import Walker
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
+
+pytestmark = pytest.mark.slow
 
 BOUNDED = settings(max_examples=60, deadline=None)
 

@@ -9,7 +9,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import LONGEST_DELAY_SECONDS, Constant, Delays, Exponential
 from django_pgbroker.domain.failures.retry_by_error import ByError, read_policy, wait_after
 from tests.domain.errors import CardRefused, Odd, Refused, StolenCard
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 
 def fixed(seconds):

@@ -9,7 +9,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear
 from django_pgbroker.domain.failures.retry_by_error import ByError, Substitute, read_policy
 from django_pgbroker.domain.failures.retry_preview import describe_delays, describe_policy
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
 
 
 def wait_for_the_bank(attempt):

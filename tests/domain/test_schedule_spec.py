@@ -16,7 +16,7 @@ from django_pgbroker.domain.schedules.misfire import MisfirePolicy
 from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.domain.schedules.schedule_spec import WORDS, read_schedule, read_stored
 from django_pgbroker.domain.workflows.completion import at_least, share
-from tests.domain.messages import mentioning
+from tests.messages import mentioning
 
 BASE = {"job": "shop.report", "cron": "0 7 * * mon-fri", "tz": "Europe/Berlin"}
 INSTANT = datetime(2026, 5, 5, 12, tzinfo=UTC)

@@ -6,7 +6,7 @@ import pytest
 
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.time_zones import find_zone, list_zones
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 
 @pytest.mark.parametrize("name", ["UTC", "Europe/Berlin", "America/Argentina/Buenos_Aires", "Africa/Johannesburg"])

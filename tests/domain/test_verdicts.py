@@ -26,7 +26,7 @@ from django_pgbroker.domain.verdicts import (
     record_error,
     release,
 )
-from tests.domain.messages import mentioning, mentions, numbers_in
+from tests.messages import mentioning, mentions, numbers_in
 
 YEAR = 366 * 86_400.0
 

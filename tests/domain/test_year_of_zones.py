@@ -9,6 +9,8 @@ import pytest
 from django_pgbroker.domain.schedules.recurrence import Recurrence
 from tests.domain.cron_walker import Walker
 
+pytestmark = pytest.mark.slow
+
 YEARS = {
     "America/New_York": 2026,
     "Europe/London": 2026,

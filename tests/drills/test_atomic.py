@@ -8,6 +8,8 @@ from tests.drills import crash_points, jobs
 from tests.drills.proxy import Proxy
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 JOBS = 300
 
 IN_COMMIT = """

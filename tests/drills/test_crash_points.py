@@ -12,6 +12,8 @@ from tests.drills import crash_points, jobs
 from tests.drills.crew import Crew
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 #: How a claim ended and what its handler had told before, for the lost claims of one process.
 LOST = """
 select bool_or(what = 'begun') is true, bool_or(what = 'done') is true

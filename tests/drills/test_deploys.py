@@ -11,6 +11,8 @@ from tests.drills.crew import Crew
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import ManageProcess
 
+pytestmark = pytest.mark.slow
+
 #: Longer than the drain, so that many of them are interrupted.
 LONG_MILLISECONDS = 700
 

@@ -13,6 +13,8 @@ from tests.drills.proxy import Proxy
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import ManageProcess
 
+pytestmark = pytest.mark.slow
+
 _HELD = "select count(*) from pgbroker.job where state = 1 and worker_id = %s"
 
 #: Those of them whose handler runs, or has ended a moment ago.

@@ -13,6 +13,8 @@ from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import LONG_LEASE, SHORT_LEASE
 from tests.shell.clones import Clone
 
+pytestmark = pytest.mark.slow
+
 _TURNS = """
 select pg_terminate_backend(pid, 30000)
 from pg_stat_activity

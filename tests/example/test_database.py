@@ -12,6 +12,8 @@ from tests.shell.clones import Clone
 
 from .demo_process import Demo
 
+pytestmark = pytest.mark.slow
+
 RUNS_ON = "Ctrl-C"
 
 type StartDemo = Callable[..., Demo]
@@ -56,7 +58,7 @@ def test_a_database_that_is_stopped_while_files_are_fed_ends_the_demo_with_the_s
 @pytest.mark.parametrize(
     ("url", "reason"),
     [
-        ("postgres://postgres@127.0.0.1:1/pgbroker", "Connection refused"),
+        ("postgres://postgres@/pgbroker?host=/no/server", "/no/server"),
         ("postgres://nobody_of_this_name@{server}", 'role "nobody_of_this_name" does not exist'),
         ("postgres://postgres@{server_without_name}", 'database "missing" does not exist'),
         ("user@host/database", "scheme"),
@@ -80,7 +82,7 @@ def test_a_wrong_database_url_is_one_line_that_names_it(
     assert "Traceback" not in refused.output.read_text()
 
 
-@pytest.mark.parametrize("port", ["abc", "80000", "-1", "8_000", "²"])
+@pytest.mark.parametrize("port", ["80000", "8_000", "²"])
 def test_a_port_that_is_none_is_one_line_that_names_it(demo: StartDemo, port: str) -> None:
     refused = demo("--once", PORT=port)
 

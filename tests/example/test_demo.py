@@ -7,6 +7,7 @@ import urllib.request
 from collections.abc import Callable
 from pathlib import Path
 
+import pytest
 from django.contrib.auth import authenticate
 from django.db import transaction
 
@@ -18,6 +19,8 @@ from example_project.documents.models import Batch, CatalogueEntry, Document
 from tests.messages import Mentions
 
 from .demo_process import MANAGE, Demo, all_gone, eventually
+
+pytestmark = pytest.mark.slow
 
 RUNS_ON = "Ctrl-C"
 

@@ -6,6 +6,8 @@ import pytest
 
 from example_project.documents.stopping import StopAsked, stop_on_signals
 
+pytestmark = pytest.mark.slow
+
 NUMBERS = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
 
 

@@ -10,6 +10,8 @@ from pytest_django.fixtures import Settings
 from example_project.documents.children import Children
 from example_project.documents.web import ANY, HOST, PortTaken, answers, choose_port, is_free, start_web_server
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def taken() -> Iterator[int]:

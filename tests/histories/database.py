@@ -32,6 +32,7 @@ delete from pgbroker.job; delete from pgbroker.job_payload; delete from pgbroker
 delete from pgbroker.execution; delete from pgbroker.stat_minute; delete from pgbroker.audit_entry;
 update pgbroker.queue set paused_at = null, paused_by = null, pause_reason = null
 """
+_VACUUM = "vacuum pgbroker.job, pgbroker.job_payload, pgbroker.archived_job, pgbroker.execution, pgbroker.stat_minute"
 _LIVE = """
 select id, queue_id, job_type_id, state, priority, attempt, max_attempts, deaths, interruptions,
     (extract(epoch from available_at) * 1000000)::bigint, (extract(epoch from claim_order) * 1000000)::bigint,
@@ -100,6 +101,7 @@ class BrokerOfHistories:
     def empty(self) -> None:
         with connection.cursor() as cursor:
             cursor.execute(_EMPTY)
+            cursor.execute(_VACUUM)
 
     def set_clock(self, microseconds: int) -> None:
         self._rows.run(

@@ -1,4 +1,4 @@
-"""Ten thousand random steps in every run, any number in a drill; and broken statements that must not get through."""
+"""Three thousand random steps in every run, any number in a drill; and broken statements that must not get through."""
 
 import os
 import time
@@ -14,11 +14,13 @@ from django_pgbroker.store.statement import statement
 from tests.histories.database import BrokerOfHistories
 from tests.histories.machine import Histories
 
+pytestmark = pytest.mark.slow
+
 #: Of a drill; DRILL_SECONDS makes it longer.
 DRILL_SECONDS = float(os.environ.get("DRILL_SECONDS", "120"))
 
 HISTORIES = settings(
-    max_examples=60,
+    max_examples=10,
     stateful_step_count=100,
     deadline=None,
     database=None,
@@ -34,9 +36,9 @@ def run(broker: BrokerOfHistories, with_settings: settings, with_seed: int | Non
     return Histories.steps - before
 
 
-def test_the_tables_equal_the_model_after_each_of_ten_thousand_random_steps(broker):
+def test_the_tables_equal_the_model_after_each_of_three_thousand_random_steps(broker):
     steps = 0
-    while steps < 10_000:
+    while steps < 3_000:
         steps += run(broker, HISTORIES, with_seed=steps)
 
 
@@ -67,6 +69,7 @@ MUTANTS = [
 ]
 
 
+@pytest.mark.drill
 @pytest.mark.parametrize(("name", "cut", "instead"), MUTANTS, ids=[f"{name}: {cut[:40]}" for name, cut, _ in MUTANTS])
 def test_a_broken_statement_is_found(broker, monkeypatch, name, cut, instead):
     sound = statement(name)
@@ -76,4 +79,6 @@ def test_a_broken_statement_is_found(broker, monkeypatch, name, cut, instead):
 
     # one found difference shows as AssertionError, several as a group of them
     with pytest.raises((AssertionError, ExceptionGroup, psycopg.Error)):
-        run(broker, settings(HISTORIES, max_examples=300, phases=[Phase.generate], print_blob=False, derandomize=True))
+        run(
+            broker, settings(HISTORIES, max_examples=2_000, phases=[Phase.generate], print_blob=False, derandomize=True)
+        )

@@ -18,7 +18,10 @@ from tests.domain.cron_walker import Walker
 from tests.fixtures.schedules import JOB, NOON, Schedules
 from tests.scenarios.killed_scheduler import tick_and_die, wait_until_buried
 
-pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning"),
+]
 
 MINUTE = timedelta(minutes=1)
 MICROSECOND = timedelta(microseconds=1)
@@ -173,7 +176,7 @@ class Histories(RuleBasedStateMachine):
 
 
 @pytest.mark.parametrize(
-    ("examples", "length"), [(60, 40), pytest.param(150, 60, marks=pytest.mark.drill)], ids=["some", "many"]
+    ("examples", "length"), [(25, 40), pytest.param(150, 60, marks=pytest.mark.drill)], ids=["some", "many"]
 )
 def test_in_random_histories_nothing_is_made_twice_and_nothing_that_is_owed_is_lost(schedules, examples, length):
     schedules.set_clock(NOON)

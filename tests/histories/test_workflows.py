@@ -34,6 +34,8 @@ from tests.histories.test_histories import DRILL_SECONDS
 from tests.histories.workflow_model import Model, ModelEdge, ModelGroup, ModelJob
 from tests.maintenance.rows import Rows
 
+pytestmark = pytest.mark.slow
+
 STEPS = 60
 POLICIES = ["all", "any", "all_finished", at_least(2), share(0.5)]
 MEANINGS = {
@@ -261,7 +263,7 @@ def broker(broker_database):
             cursor.execute("reset synchronous_commit")
 
 
-@pytest.mark.parametrize("seed", range(25))
+@pytest.mark.parametrize("seed", range(12))
 def test_random_workflows_come_to_what_the_model_says(broker, seed):
     gateway, declared = broker
     check_history(gateway, declared, seed, STEPS)

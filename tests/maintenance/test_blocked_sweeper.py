@@ -7,7 +7,7 @@ import pytest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState
 from django_pgbroker.maintenance.blocked_sweeper import BlockedSweeper
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 from tests.store.workflow_scene import Workflow
 
 

@@ -7,7 +7,7 @@ from django_pgbroker.domain.failures.breakers import CircuitBreaker, DeclaredBre
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.store.failures.breakers import Counts, declare_breakers, note_results
 from tests.maintenance.breaker_scene import FAILED, INTERRUPTED, LOST, SNOOZED, Scene
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 
 
 @pytest.fixture

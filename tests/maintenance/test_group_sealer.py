@@ -9,7 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.group_sealer import GroupSealer
 from django_pgbroker.models import ArchivedJob, Job, RunGroup, RunGroupDelta
 from django_pgbroker.registry import registry
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 
 
 @pytest.fixture(autouse=True)

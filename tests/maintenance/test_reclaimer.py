@@ -7,7 +7,7 @@ from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.domain.verdicts import WORKER_LOST
 from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.registry import JobType, registry
-from tests.maintenance.messages import mentions, numbers_in
+from tests.messages import mentions, numbers_in
 
 
 def test_a_job_whose_lease_lapsed_comes_back_and_one_whose_lease_stands_does_not(gateway, rows, caplog):
@@ -102,7 +102,7 @@ def test_a_host_that_dies_with_many_jobs_of_a_type_counts_once_and_too_many_deat
     row = rows.gateway.connection.execute(
         "select quarantined_at is not null, quarantined_by, quarantine_reason from pgbroker.job_type"
     ).fetchone()
-    assert (*row[:2], numbers_in(row[2])) == (True, "pgbroker", {2, 3600})
+    assert (*row[:2], set(numbers_in(row[2]))) == (True, "pgbroker", {2, 3600})
     assert rows.one("select action || source from pgbroker.audit_entry") == "job_type.quarantineduty"
     with caplog.at_level(logging.ERROR, "django_pgbroker"):
         for report in swept.reports:

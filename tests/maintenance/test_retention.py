@@ -17,8 +17,8 @@ from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.partitions import list_partitions
-from tests.maintenance.messages import mentions, naming, numbers_in
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions, numbers_in
 from tests.store.jobs import Shop, completed
 
 PARENTS = ("archived_job_finished", "execution")
@@ -289,7 +289,7 @@ def test_the_dry_run_shows_what_would_go_and_changes_nothing(rows, past):
     assert partition["bytes"] == rows.one("select pg_total_relation_size('pgbroker.execution_old')")
     assert (found["retention_days"], found["is_dry_run"], found["default_rows"]) == (90, True, 2)
     assert "execution_old" in text
-    assert {1, 7, 2} <= numbers_in(text)
+    assert {1, 7, 2} <= set(numbers_in(text))
     assert exists(rows, "execution_old")
     assert json.loads(retention("--dry-run", "--json", "--days", "400"))["partitions"] == []
 
@@ -312,7 +312,7 @@ def test_the_command_says_what_to_do_when_somebody_reads_the_history(rows, rival
     past("execution", "execution_old", 120, 92)
     with rival.transaction():
         rival.connection.execute("select count(*) from pgbroker.execution")
-        with pytest.raises(CommandError, match=naming("pgbroker_doctor")):
+        with pytest.raises(CommandError, match=mentioning("pgbroker_doctor")):
             retention()
     assert exists(rows, "execution_old")
 

@@ -10,7 +10,7 @@ from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.operations.job_verbs import cancel_jobs, redrive_jobs
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_reads import read_edges
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 from tests.store.workflow_scene import Workflow
 
 

@@ -10,8 +10,8 @@ from django.utils import timezone
 from django_pgbroker.management.audit_rows import AUDIT_HEAD
 from django_pgbroker.operations import pages
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
-from tests.domain.messages import mentions
 from tests.management.commands import HOSTILE, audit, has_control_characters, run
+from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db
 
@@ -119,6 +119,7 @@ def test_a_filter_without_an_index_looks_at_a_bounded_number_of_rows(monkeypatch
     assert rest.next_before is None
 
 
+@pytest.mark.drill
 def test_entries_of_a_job_are_found_by_the_index_of_targets():
     with connection.cursor() as cursor:
         cursor.execute(

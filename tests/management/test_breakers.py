@@ -5,9 +5,9 @@ from django.utils import timezone
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.models import AuditEntry, Breaker, JobType
-from tests.domain.messages import mentions, numbers_in
 from tests.factories import BreakerFactory, JobTypeFactory
 from tests.management.commands import HOSTILE, has_control_characters, make_user, run
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -23,8 +23,8 @@ from django_pgbroker.operations.doctor.schema import EXPECTED_INDEXES
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.doctor import inspect_indexes
 from tests import factories
-from tests.domain.messages import mentioning, mentions
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 
 
 @pytest.fixture

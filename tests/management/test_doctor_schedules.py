@@ -12,9 +12,9 @@ from django_pgbroker.operations.doctor import schedules as examinations
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.registry import registry
-from tests.domain.messages import mentions, numbers_in
 from tests.fixtures.schedules import JOB, NOON
 from tests.fixtures.statistics import analyse_broker_tables, forget_statistics
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
@@ -284,6 +284,7 @@ def test_the_report_of_the_doctor_and_its_json_have_them(schedules, declare):
 
 
 @pytest.mark.parametrize("is_analysed", [False, True])
+@pytest.mark.drill
 def test_those_that_are_due_are_found_by_their_index_among_thousands(schedules, is_analysed):
     schedules.rows.run(
         "insert into pgbroker.schedule (tenant_id, name, definition, counts_from, next_run_at, wake_at)"

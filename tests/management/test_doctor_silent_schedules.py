@@ -9,8 +9,8 @@ from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.operations.doctor import silent_schedules
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
-from tests.domain.messages import mentions
 from tests.fixtures.schedules import JOB, NOON
+from tests.messages import mentions
 
 MINUTE = timedelta(minutes=1)
 DAY = timedelta(days=1)

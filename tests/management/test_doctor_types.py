@@ -7,8 +7,8 @@ from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.statement import statement
-from tests.domain.messages import mentions
 from tests.fixtures.statistics import forget_statistics
+from tests.messages import mentions
 
 pytestmark = pytest.mark.usefixtures("without_autovacuum")
 
@@ -63,6 +63,7 @@ def test_while_no_worker_lives_the_topic_has_nothing_to_say(rows, look, shop):
     assert look().level is Level.OK
 
 
+@pytest.mark.drill
 def test_the_head_of_each_queue_is_read_by_the_claim_index(rows, look, shop):
     forget_statistics()
     text = statement("find_untaken_types").text % {"batch": 100, "lost_after": 5.0}

@@ -9,8 +9,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.management.error_rows import ERROR_HEAD
 from django_pgbroker.models import ArchivedJob, AuditEntry, ErrorGroup, Job
 from tests import factories
-from tests.domain.messages import mentions, numbers_in
 from tests.management.commands import HOSTILE, has_control_characters, jobs, make_user, run
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -11,9 +11,11 @@ import pytest
 
 from django_pgbroker.models import AuditEntry, Job
 from tests import factories
-from tests.domain.messages import mentions
 from tests.management.commands import jobs, make_user
 from tests.management.processes import PROJECT, database_url
+from tests.messages import mentions
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)

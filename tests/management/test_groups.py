@@ -10,8 +10,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, RunGroup
 from tests import factories
-from tests.domain.messages import mentions, numbers_in
 from tests.management.commands import HOSTILE, Typed, has_control_characters, make, make_user, run
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -9,8 +9,8 @@ from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.worker.group_endings import GroupEndings
-from tests.domain.messages import mentions
 from tests.management.commands import follow
+from tests.messages import mentions
 from tests.store.workflow_scene import Workflow
 
 

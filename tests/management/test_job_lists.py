@@ -7,8 +7,8 @@ from django.test.utils import CaptureQueriesContext
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.pages import read_page
 from tests import factories
-from tests.domain.messages import mentions
 from tests.management.commands import HOSTILE, audit, has_control_characters, jobs, make
+from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

@@ -8,8 +8,8 @@ from django.utils import timezone
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from tests import factories
-from tests.domain.messages import mentions, numbers_in
 from tests.management.commands import Typed, jobs, make, make_user
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

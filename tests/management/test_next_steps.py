@@ -4,8 +4,8 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
-from tests.domain.messages import mentions
 from tests.management.commands import follow, jobs
+from tests.messages import mentions
 from tests.store.workflow_scene import Workflow
 
 

@@ -9,8 +9,8 @@ from django_pgbroker.domain.roles import Role
 from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import AuditEntry, Job
 from tests import factories
-from tests.domain.messages import mentions, numbers_in
 from tests.management.commands import jobs, make_user, run
+from tests.messages import mentions, numbers_in
 
 PAGE = (Path(__file__).parents[2] / "docs/how-to/permissions.md").read_text(encoding="utf-8")
 

@@ -6,9 +6,11 @@ import signal
 import pytest
 from django.core.management import CommandError, call_command
 
-from tests.domain.messages import mentioning, mentions
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 from tests.scenarios.processes import ManageProcess, database_of_this_run
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture

@@ -8,9 +8,9 @@ from django.utils import timezone
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, Queue
 from django_pgbroker.operations import reordering
-from tests.domain.messages import mentions
 from tests.factories import JobFactory, QueueFactory
 from tests.management.commands import HOSTILE, has_control_characters, make_user, run
+from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

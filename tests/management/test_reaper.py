@@ -6,9 +6,11 @@ import pytest
 from django.core.management import CommandError, call_command
 
 from django_pgbroker.domain.states import JobState
-from tests.domain.messages import mentioning, mentions, numbers_in
 from tests.maintenance.waiting import wait_until
 from tests.management.processes import manage
+from tests.messages import mentioning, mentions, numbers_in
+
+pytestmark = pytest.mark.slow
 
 
 def test_once_runs_each_duty_and_says_what_it_did(rows, capsys):

@@ -5,8 +5,8 @@ import pytest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from tests import factories
-from tests.domain.messages import numbers_in
 from tests.management.commands import make_user, run
+from tests.messages import numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

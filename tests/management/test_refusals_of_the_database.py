@@ -4,7 +4,7 @@ import pytest
 from django.core.management import CommandError, call_command
 from django.db import connection, transaction
 
-from tests.domain.messages import mentions
+from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db
 

@@ -10,8 +10,8 @@ from django.core.management import CommandError, call_command
 from django_pgbroker import pause_queue
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
-from tests.domain.messages import mentioning, mentions
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 from tests.worker.handlers import declare
 
 __all__ = ["declare"]

@@ -1,11 +1,14 @@
 """``pgbroker_scheduler`` as a person starts it."""
 
+import pytest
 from django.core.management import call_command
 
 from django_pgbroker.domain.states import JobState
-from tests.domain.messages import mentions
 from tests.maintenance.waiting import wait_until
 from tests.management.processes import manage
+from tests.messages import mentions
+
+pytestmark = pytest.mark.slow
 
 
 def test_once_promotes_and_resumes_what_is_due_and_says_so(rows, capsys):

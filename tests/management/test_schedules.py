@@ -9,9 +9,9 @@ import pytest
 from django_pgbroker import create_schedule, disable_schedule
 from django_pgbroker.models import AuditEntry, Job, RunGroup, Schedule, ScheduleRun
 from tests import factories
-from tests.domain.messages import mentions, numbers_in
 from tests.fixtures.schedules import JOB, NOON
 from tests.management.commands import HOSTILE, Typed, has_control_characters, make_user, run
+from tests.messages import mentions, numbers_in
 
 HOUR = timedelta(hours=1)
 GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": ["a"]}}}}

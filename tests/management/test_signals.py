@@ -9,8 +9,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
 from django_pgbroker.models import AuditEntry, Job, Signal, Tenant
 from tests import factories
-from tests.domain.messages import mentions
 from tests.management.commands import HOSTILE, has_control_characters, jobs, make, make_user, run
+from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

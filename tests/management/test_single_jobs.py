@@ -5,8 +5,8 @@ import pytest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, JobPayload
 from tests import factories
-from tests.domain.messages import mentions
 from tests.management.commands import Typed, jobs, make, make_user
+from tests.messages import mentions
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

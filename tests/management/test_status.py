@@ -11,8 +11,8 @@ from django.utils import timezone
 
 from django_pgbroker.models import Queue
 from tests import factories
-from tests.domain.messages import mentioning, mentions, numbers_in
 from tests.fixtures.schedules import NOON
+from tests.messages import mentioning, mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 

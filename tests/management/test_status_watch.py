@@ -29,9 +29,11 @@ from django_pgbroker.management.status_board import StatusBoard, share_lines
 from django_pgbroker.models import Queue, StatMinute
 from django_pgbroker.operations.board import read_board
 from tests import factories
-from tests.domain.messages import mentioning
 from tests.management.commands import HOSTILE, Terminal, has_control_characters
 from tests.management.processes import PROJECT, database_url
+from tests.messages import mentioning
+
+pytestmark = pytest.mark.slow
 
 ENTER_SCREEN, LEAVE_SCREEN, SHOW_CURSOR = "\x1b[?1049h", "\x1b[?1049l", "\x1b[?25h"
 

@@ -9,10 +9,12 @@ from django.core.management import CommandError, call_command
 
 from django_pgbroker import enqueue, job
 from django_pgbroker.domain.states import JobState
-from tests.domain.messages import mentioning, mentions
 from tests.maintenance.waiting import wait_until
 from tests.management.processes import manage
+from tests.messages import mentioning, mentions
 from tests.scenarios.processes import ManageProcess, database_of_this_run
+
+pytestmark = pytest.mark.slow
 
 
 @job("tests.management.noop")

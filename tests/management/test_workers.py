@@ -6,9 +6,9 @@ import pytest
 from django.utils import timezone
 
 from django_pgbroker.models import AuditEntry, Worker
-from tests.domain.messages import mentions, numbers_in
 from tests.factories import WorkerFactory
 from tests.management.commands import HOSTILE, has_control_characters, make_user, run
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 

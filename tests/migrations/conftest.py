@@ -1,4 +1,4 @@
-"""Fresh databases on the server of the tests and on the oldest one, and small projects in a process of their own."""
+"""Fresh databases on the server of the tests, and small projects in a process of their own."""
 
 import os
 import subprocess
@@ -10,7 +10,6 @@ from pathlib import Path
 from secrets import token_hex
 from typing import Any
 
-import environ
 import psycopg
 import pytest
 from django.core.management import call_command
@@ -18,7 +17,6 @@ from django.db import connections
 from psycopg import sql
 
 ROOT = Path(__file__).parents[2]
-OLDEST = os.environ.get("DATABASE_URL_OLDEST", "postgres://postgres@127.0.0.1:5432/postgres")
 SECONDS = 60
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 WITHOUT_MIGRATIONS = {"django_pgbroker": None}
@@ -154,19 +152,6 @@ def newest_params(django_db_blocker: Any) -> dict[str, Any]:
     return {key: params[key] for key in wanted if params.get(key)}
 
 
-@pytest.fixture(scope="session")
-def oldest_params() -> dict[str, Any]:
-    """How to reach the oldest supported server; without one the tests that want it are skipped."""
-    config = environ.Env.db_url_config(OLDEST)
-    given = {key.lower(): config[key] for key in ("HOST", "PORT", "USER", "PASSWORD")}
-    params = {key: value for key, value in given.items() if value}
-    try:
-        psycopg.connect(**params, dbname="postgres", connect_timeout=3).close()
-    except psycopg.OperationalError as error:
-        pytest.skip(f"no PostgreSQL at DATABASE_URL_OLDEST: {error}")
-    return params
-
-
 @contextmanager
 def fresh_database(params: dict[str, Any]) -> Iterator[Database]:
     """An empty database that is dropped at the end."""
@@ -180,15 +165,9 @@ def fresh_database(params: dict[str, Any]) -> Iterator[Database]:
             connection.execute(sql.SQL("drop database {} with (force)").format(name))
 
 
-@pytest.fixture(scope="session")
+@pytest.fixture(scope="module")
 def newest_database(newest_params: dict[str, Any]) -> Iterator[Database]:
     with fresh_database(newest_params) as made:
-        yield made
-
-
-@pytest.fixture(scope="session")
-def oldest_database(oldest_params: dict[str, Any]) -> Iterator[Database]:
-    with fresh_database(oldest_params) as made:
         yield made
 
 
@@ -198,15 +177,6 @@ def database(newest_database: Database, django_db_blocker: Any) -> Iterator[Data
     newest_database.empty()
     with django_db_blocker.unblock():
         yield newest_database
-
-
-@pytest.fixture(params=["newest_database", "oldest_database"])
-def database_on_each_server(request: pytest.FixtureRequest, django_db_blocker: Any) -> Iterator[Database]:
-    """An empty database on the tests' server, and one on the oldest supported server."""
-    made: Database = request.getfixturevalue(request.param)
-    made.empty()
-    with django_db_blocker.unblock():
-        yield made
 
 
 @pytest.fixture

@@ -6,6 +6,8 @@ import pytest
 
 from tests.migrations.conftest import SQLITE, Database, Project, fresh_database
 
+pytestmark = pytest.mark.slow
+
 MORE_SETTINGS = """
 PGBROKER = {"DATABASE": "broker", "POLL_MAX_SECONDS": 0.1}
 ROOT_URLCONF = "project_urls"

@@ -16,6 +16,8 @@ from django_pgbroker import migrations
 from django_pgbroker.migrations._schema_change import MIGRATE_LOCK, SchemaChange
 from tests.migrations.conftest import Database, Project, as_alias, finish
 
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
+
 TABLES = {
     model._meta.db_table.split('"')[3]
     for model in apps.get_app_config("django_pgbroker").get_models()
@@ -23,8 +25,7 @@ TABLES = {
 }
 
 
-def test_migrate_goes_forwards_backwards_and_forwards_again(database_on_each_server: Database) -> None:
-    database = database_on_each_server
+def test_migrate_goes_forwards_backwards_and_forwards_again(database: Database) -> None:
 
     database.migrate()
     assert database.tables() == TABLES

@@ -7,6 +7,8 @@ from pytest_django.fixtures import Settings
 from tests.migrations.conftest import SQLITE, WITHOUT_MIGRATIONS, Database, Project, as_alias
 from tests.migrations.test_migrate import TABLES
 
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
+
 BUILD_TEST_DATABASES = """
 import django
 django.setup()
@@ -63,9 +65,8 @@ def test_the_test_databases_of_both_kinds_are_built_without_migrations(project: 
 
 
 def test_a_project_that_switches_our_migrations_off_has_the_schema_all_the_same(
-    database_on_each_server: Database, settings: Settings
+    database: Database, settings: Settings
 ) -> None:
-    database = database_on_each_server
     settings.MIGRATION_MODULES = WITHOUT_MIGRATIONS
 
     with as_alias(database.settings()) as alias:

@@ -8,6 +8,8 @@ from pytest_django.fixtures import Settings
 from django_pgbroker.domain.errors import ConfigurationError
 from tests.migrations.conftest import Database, Project
 
+pytestmark = pytest.mark.slow
+
 
 def test_a_period_of_days_makes_a_partition_for_each_day_ahead(database: Database, settings: Settings) -> None:
     settings.PGBROKER = {"PARTITION_PERIOD": "day", "PARTITION_DAYS_AHEAD": 10}

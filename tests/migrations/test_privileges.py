@@ -10,6 +10,8 @@ from psycopg import sql
 from tests.migrations.conftest import Database
 from tests.migrations.test_migrate import TABLES
 
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
+
 PUBLIC_RIGHTS = """
 select format('%s on %s', privilege, relname)
 from pg_class, unnest(array['select', 'insert', 'update', 'delete', 'truncate', 'references', 'trigger']) as privilege
@@ -37,8 +39,7 @@ union select 'function' from pg_proc where pronamespace = 'pgbroker'::regnamespa
 """
 
 
-def test_public_has_no_rights_at_all(database_on_each_server: Database) -> None:
-    database = database_on_each_server
+def test_public_has_no_rights_at_all(database: Database) -> None:
     with database.connect() as connection:
         connection.execute("alter default privileges grant select on tables to public")
 
@@ -49,11 +50,11 @@ def test_public_has_no_rights_at_all(database_on_each_server: Database) -> None:
 
 
 @pytest.fixture
-def limited_role(database_on_each_server: Database) -> Iterator[str]:
+def limited_role(database: Database) -> Iterator[str]:
     """A login role that may not create schemas in the database."""
     name = f"pgbroker_{token_hex(6)}"
     role = sql.Identifier(name)
-    with database_on_each_server.connect() as connection:
+    with database.connect() as connection:
         connection.execute(sql.SQL("create role {} login").format(role))
         # Django's own table of migrations lives there
         connection.execute(sql.SQL("grant create on schema public to {}").format(role))
@@ -68,9 +69,8 @@ def limited_role(database_on_each_server: Database) -> Iterator[str]:
     ids=["owned by the role", "owned by the DBA"],
 )
 def test_a_role_without_create_on_the_database_migrates_into_a_schema_made_by_a_dba(
-    database_on_each_server: Database, limited_role: str, schema: str
+    database: Database, limited_role: str, schema: str
 ) -> None:
-    database = database_on_each_server
     with database.connect() as connection:
         connection.execute(sql.SQL(schema).format(sql.Identifier(limited_role)))
 
@@ -85,8 +85,6 @@ def test_a_role_without_create_on_the_database_migrates_into_a_schema_made_by_a_
     assert owners == [(limited_role,)]
 
 
-def test_without_the_schema_such_a_role_is_told_what_it_lacks(
-    database_on_each_server: Database, limited_role: str
-) -> None:
+def test_without_the_schema_such_a_role_is_told_what_it_lacks(database: Database, limited_role: str) -> None:
     with pytest.raises(ProgrammingError, match="permission denied for database"):
-        database_on_each_server.migrate(USER=limited_role)
+        database.migrate(USER=limited_role)

@@ -12,6 +12,8 @@ from psycopg import sql
 
 from tests.migrations.conftest import ROOT, Database, Project, finish
 
+pytestmark = pytest.mark.slow
+
 PAGE = (ROOT / "docs/how-to/run-in-production.md").read_text()
 [GRANTS] = re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)
 JOBS = """

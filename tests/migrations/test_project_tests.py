@@ -7,6 +7,8 @@ import pytest
 
 from tests.migrations.conftest import ROOT, Project
 
+pytestmark = pytest.mark.slow
+
 PAGE = (ROOT / "docs/how-to/testing.md").read_text()
 JOBS = """
 from django_pgbroker import job

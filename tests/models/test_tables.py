@@ -15,7 +15,7 @@ from tests.factories import (
     JobStepFactory,
     WorkerFactory,
 )
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 
 MODELS = list(apps.get_app_config("django_pgbroker").get_models())
 CONCRETE = [model for model in MODELS if not model._meta.proxy]

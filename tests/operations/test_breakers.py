@@ -9,7 +9,7 @@ from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import AuditEntry, Breaker, BreakerChange, Job
 from django_pgbroker.operations.failures.breaker_overview import find_breaker, list_breakers, read_history
 from tests.factories import JobFactory, JobTypeFactory
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 pytestmark = pytest.mark.django_db
 
@@ -71,7 +71,7 @@ def test_what_is_barred_for_another_reason_stays(breaker):
 def test_an_unknown_name_is_refused_with_the_one_that_was_meant(breaker):
     with pytest.raises(UnknownBreaker, match="'type:shop.charge'"):
         open_breaker("type:shop.chrage", actor="ada")
-    with pytest.raises(InvalidOption, match=naming("type:")):
+    with pytest.raises(InvalidOption, match=mentioning("type:")):
         open_breaker("", actor="ada")
     with pytest.raises(UnknownBreaker, match="'type:shop.charge'"):
         find_breaker("type:shop.chage")

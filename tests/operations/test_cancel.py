@@ -17,7 +17,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
 from tests.factories import ArchivedJobFactory, JobFactory
-from tests.maintenance.messages import mentions, naming
+from tests.messages import mentioning, mentions
 
 WAITING = [JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED, JobState.PARKED]
 FINISHED = [JobState.COMPLETED, JobState.CANCELLED, JobState.EXPIRED, JobState.DEAD]
@@ -45,7 +45,7 @@ def test_a_job_that_waits_ends_at_once_with_who_and_why(state):
         {"state": "cancelled"},
     )
     assert entry.before == {"state": JobState(state).label, "queue": job.queue.name, "priority": job.priority}
-    with pytest.raises(JobFailed, match=naming("cancelled", "ada", "ordered twice")):
+    with pytest.raises(JobFailed, match=mentioning("cancelled", "ada", "ordered twice")):
         JobHandle(job.pk).result()
 
 
@@ -74,7 +74,7 @@ def test_a_running_job_is_marked_once_and_goes_on_until_its_worker_obeys():
 @pytest.mark.parametrize("state", FINISHED)
 def test_a_job_that_has_ended_stays_as_it_is_and_the_caller_hears_so(state):
     job = ArchivedJobFactory(state=state, reason="as it was")
-    with pytest.raises(JobFinished, match=naming(state.label)):
+    with pytest.raises(JobFinished, match=mentioning(state.label)):
         cancel_job(job.pk, actor="ada")
     assert ArchivedJob.objects.get(pk=job.pk).reason == "as it was"
     assert not AuditEntry.objects.exists()
@@ -82,7 +82,7 @@ def test_a_job_that_has_ended_stays_as_it_is_and_the_caller_hears_so(state):
 
 @pytest.mark.django_db
 def test_an_unknown_job_is_not_found():
-    with pytest.raises(JobNotFound, match=naming(4711)):
+    with pytest.raises(JobNotFound, match=mentioning(4711)):
         cancel_job(4711, actor="ada")
 
 

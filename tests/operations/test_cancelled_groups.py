@@ -23,8 +23,8 @@ from django_pgbroker.models import ArchivedJob, AuditEntry, RunGroup
 from django_pgbroker.operations.workflows import group_verbs
 from django_pgbroker.store.workflows.run_groups import announce_seal
 from tests.fixtures.schedules import JOB
-from tests.maintenance.messages import mentions
 from tests.maintenance.test_group_sealer import make_overdue, tick
+from tests.messages import mentions
 from tests.operations.test_nested_redrive import come_to_rest
 from tests.operations.ties import finish
 

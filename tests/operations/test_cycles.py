@@ -9,7 +9,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.deferred import DeferredResolver
 from django_pgbroker.models import Job, JobDependency
 from operations.jobs import add
-from tests.maintenance.messages import mentions, naming
+from tests.messages import mentioning, mentions
 from tests.operations.ties import edges_of, finish
 
 pytestmark = pytest.mark.usefixtures("broker_database")
@@ -25,7 +25,7 @@ def job(depends_on=None, **options):
 
 def test_a_member_cannot_wait_for_its_own_group():
     group = open_group("a")
-    with pytest.raises(SelfDependency, match=naming(group.id)):
+    with pytest.raises(SelfDependency, match=mentioning(group.id)):
         member(group, group)
 
 
@@ -33,7 +33,7 @@ def test_a_member_cannot_wait_for_a_group_around_its_own():
     outer = open_group("outer")
     middle = open_group("middle", parent=outer)
     inner = open_group("inner", parent=middle)
-    with pytest.raises(SelfDependency, match=naming("inner", "outer")):
+    with pytest.raises(SelfDependency, match=mentioning("inner", "outer")):
         member(inner, outer)
     assert not Job.objects.exists()
 
@@ -41,7 +41,7 @@ def test_a_member_cannot_wait_for_a_group_around_its_own():
 def test_a_member_cannot_wait_for_a_job_that_waits_for_the_group():
     group = open_group("a")
     waiter = job(group)
-    with pytest.raises(CyclicDependency, match=naming(waiter.id, "tests.add")):
+    with pytest.raises(CyclicDependency, match=mentioning(waiter.id, "tests.add")):
         member(group, waiter)
 
 
@@ -55,7 +55,7 @@ def test_a_circle_is_found_through_jobs_and_groups_however_long_it_is():
         member(open_group(f"inside {number}", parent=between), chain)
         chain = job(between)
     member(last, chain)
-    with pytest.raises(CyclicDependency, match=naming("'first'", "'last'")):
+    with pytest.raises(CyclicDependency, match=mentioning("'first'", "'last'")):
         member(first, last)
 
 

@@ -19,7 +19,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
 from django_pgbroker.models import Job, JobDependency, JobPayload, ParentEnding
 from operations.jobs import add
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 from tests.operations.ties import edges_of, finish, told, unmet_of
 
 pytestmark = pytest.mark.usefixtures("broker_database")
@@ -96,7 +96,7 @@ def test_the_same_parent_twice_is_one_edge_and_with_two_policies_it_is_refused()
     child = add.using(depends_on=[parent, parent.id, {"kind": "job", "id": parent.id}]).enqueue(2)
     assert unmet_of(child) == len(edges_of(child)) == 1
 
-    with pytest.raises(InvalidOption, match=naming("depends_on", parent.id)):
+    with pytest.raises(InvalidOption, match=mentioning("depends_on", parent.id)):
         add.using(depends_on=[parent, Dependency(parent, "hold")])
 
 
@@ -111,7 +111,7 @@ def test_the_deadline_of_an_edge_is_a_span_or_a_time():
 
 
 def test_a_missing_parent_is_refused_by_its_id_and_nothing_is_stored():
-    with pytest.raises(MissingDependency, match=naming(77)):
+    with pytest.raises(MissingDependency, match=mentioning(77)):
         add.using(depends_on=[77]).enqueue(1)
     assert not Job.objects.exists()
     assert not JobPayload.objects.exists()
@@ -149,7 +149,7 @@ def test_a_rollback_takes_the_job_and_its_edges():
 
 def test_a_parent_of_another_tenant_is_refused_and_named():
     parent = add.using(tenant="acme").enqueue(1)
-    with pytest.raises(ForeignDependency, match=naming(parent.id, "tests.add", "acme")):
+    with pytest.raises(ForeignDependency, match=mentioning(parent.id, "tests.add", "acme")):
         add.using(depends_on=[parent]).enqueue(2)
     child = add.using(depends_on=[parent], tenant="acme").enqueue(2)
     assert child.status() is JobState.BLOCKED
@@ -157,7 +157,7 @@ def test_a_parent_of_another_tenant_is_refused_and_named():
 
 def test_a_parent_in_another_database_is_refused_before_its_id_is_mistaken_for_another_job(unmigrated_alias):
     parent = add.enqueue(1)
-    with pytest.raises(ForeignDependency, match=naming(unmigrated_alias)):
+    with pytest.raises(ForeignDependency, match=mentioning(unmigrated_alias)):
         add.using(depends_on=[JobHandle(parent.id, unmigrated_alias)]).enqueue(2)
 
 
@@ -178,7 +178,7 @@ def test_a_job_waits_for_a_thousand_others_and_for_no_more():
     child = add.using(depends_on=parents).enqueue(1)
     assert unmet_of(child) == 1000
 
-    with pytest.raises(InvalidOption, match=naming("1,001", "1,000")):
+    with pytest.raises(InvalidOption, match=mentioning("1,001", "1,000")):
         add.using(depends_on=[*range(1, 1002)])
 
 

@@ -21,7 +21,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.models import Job, JobPayload
 from operations.jobs import add, note
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 pytestmark = pytest.mark.django_db
 
@@ -107,7 +107,7 @@ def test_options_are_added_to_options_and_the_later_ones_count():
     assert (job.queue.name, job.priority, job.max_attempts) == ("asked", -5, 7)
     assert stored(urgent.enqueue(1)).priority == 9
     assert stored(urgent.using(using="default").enqueue(1)).priority == 9
-    with pytest.raises(InvalidOption, match=naming("prioritty", "priority")):
+    with pytest.raises(InvalidOption, match=mentioning("prioritty", "priority")):
         urgent.using(prioritty=1)
     with pytest.raises(InvalidOption):
         urgent.using(delay=60).using(run_at=FAR)
@@ -208,7 +208,7 @@ def test_what_cannot_work_is_refused_before_any_sql(arguments, options, error):
 def test_an_unknown_job_type_is_refused_with_the_closest_name():
     with (
         CaptureQueriesContext(connection) as captured,
-        pytest.raises(UnknownJobType, match=naming("tests.noet", "tests.note")),
+        pytest.raises(UnknownJobType, match=mentioning("tests.noet", "tests.note")),
     ):
         enqueue("tests.noet", {"text": "a"})
 
@@ -218,7 +218,7 @@ def test_an_unknown_job_type_is_refused_with_the_closest_name():
 def test_an_undeclared_queue_is_refused_where_queues_are_declared(settings):
     settings.PGBROKER = {"QUEUES": ["default", "notes"]}
 
-    with CaptureQueriesContext(connection) as captured, pytest.raises(UnknownQueue, match=naming("note", "notes")):
+    with CaptureQueriesContext(connection) as captured, pytest.raises(UnknownQueue, match=mentioning("note", "notes")):
         note.using(queue="note").enqueue("a")
 
     assert len(captured) == 0
@@ -244,9 +244,9 @@ def test_text_with_percent_signs_and_quotes_is_data():
 
 
 def test_a_database_that_cannot_hold_jobs_is_named(sqlite_alias):
-    with pytest.raises(ConfigurationError, match=naming("sqlite", "PostgreSQL")):
+    with pytest.raises(ConfigurationError, match=mentioning("sqlite", "PostgreSQL")):
         enqueue("tests.add", {"left": 1}, using=sqlite_alias)
-    with pytest.raises(ConfigurationError, match=naming("defalt", "default")):
+    with pytest.raises(ConfigurationError, match=mentioning("defalt", "default")):
         enqueue("tests.add", {"left": 1}, using="defalt")
 
 

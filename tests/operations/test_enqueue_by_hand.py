@@ -13,7 +13,7 @@ from django_pgbroker.operations.bulk_job import BULK_JOB_TYPE
 from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name
 from django_pgbroker.operations.job_verbs import clone_job, edit_job
 from tests.factories import JobFactory, JobTypeFactory
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 
 @pytest.fixture
@@ -107,7 +107,7 @@ def test_nobody_writes_the_arguments_of_the_brokers_own_jobs(clerk):
         "verb": "queue.purge", "chosen": {}, "options": {}, "cutoff": {}, "using": "default",
         "actor": {"name": "root", "source": "code", "reason": None, "user": None},
     }  # fmt: skip
-    with pytest.raises(InvalidOption, match=naming(BULK_JOB_TYPE)):
+    with pytest.raises(InvalidOption, match=mentioning(BULK_JOB_TYPE)):
         enqueue_by_name(BULK_JOB_TYPE, arguments, actor=user)
     [refusal] = edit_job(own.pk, arguments, actor=user).refusals
     assert (refusal.job_id, refusal.kind) == (own.pk, RefusalKind.WRONG_STATE)
@@ -115,7 +115,7 @@ def test_nobody_writes_the_arguments_of_the_brokers_own_jobs(clerk):
         lambda: clone_job(own.pk, arguments=arguments, actor=user),
         lambda: clone_job(own.pk, actor=user),
     ):
-        with pytest.raises(VerbRefused, match=naming(refusal.why)):
+        with pytest.raises(VerbRefused, match=mentioning(refusal.why)):
             forge()
     assert JobPayload.objects.values().get() == before
     assert not AuditEntry.objects.exists()

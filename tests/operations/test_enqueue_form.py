@@ -16,7 +16,7 @@ from django_pgbroker.operations.enqueue_form import (
     read_arguments,
 )
 from django_pgbroker.registry import JobType
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 
 def handle(  # noqa: PLR0917
@@ -95,7 +95,7 @@ def test_a_handler_of_any_arguments_takes_a_json_object_of_them():
     assert [field.name for field in fields] == ["first", OTHER_ARGUMENTS]
 
     assert read_arguments(fields, {"first": "2", OTHER_ARGUMENTS: '{"more": [1]}'}) == {"first": 2, "more": [1]}
-    with pytest.raises(InvalidArguments, match=naming(OTHER_ARGUMENTS)):
+    with pytest.raises(InvalidArguments, match=mentioning(OTHER_ARGUMENTS)):
         read_arguments(fields, {OTHER_ARGUMENTS: "[1]"})
 
 

@@ -30,7 +30,7 @@ from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.failures import error_groups
 from django_pgbroker.operations.listing import list_jobs
 from tests import factories
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 pytestmark = pytest.mark.django_db
 
@@ -88,11 +88,11 @@ def test_a_group_is_found_by_the_job_types_and_tenants_of_its_members():
 
 def test_names_that_do_not_exist_are_typing_errors():
     make(queue="mail")
-    with pytest.raises(UnknownQueue, match=naming("mial", "mail")):
+    with pytest.raises(UnknownQueue, match=mentioning("mial", "mail")):
         list_errors(ErrorFilter(queue="mial"))
     with pytest.raises(UnknownJobType):
         list_errors(ErrorFilter(job_type="a.c"))
-    with pytest.raises(InvalidOption, match=naming("acme")):
+    with pytest.raises(InvalidOption, match=mentioning("acme")):
         list_errors(ErrorFilter(tenant="acme"))
     with pytest.raises(InvalidName):
         ErrorFilter(queue="no\nqueue")
@@ -181,7 +181,7 @@ def test_a_note_replaces_the_former_one_and_an_empty_one_takes_it_away():
 @pytest.mark.parametrize("note", ["x" * 2_001, "a\x00b", "\x1b[2J", "\ud800", 7, None])
 def test_a_note_that_cannot_be_shown_is_refused(note):
     make()
-    with pytest.raises(InvalidOption, match=naming("2,000")):
+    with pytest.raises(InvalidOption, match=mentioning("2,000")):
         note_error(42, note, actor="ada")
 
 

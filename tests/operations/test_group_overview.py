@@ -18,7 +18,7 @@ from django_pgbroker.operations.workflows.dependency_graph import read_group_gra
 from django_pgbroker.operations.workflows.dependency_overview import read_dependencies
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
 from tests import factories
-from tests.maintenance.messages import mentions, naming, numbers_in
+from tests.messages import mentioning, mentions, numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -53,8 +53,8 @@ def test_groups_are_listed_newest_first_with_what_is_not_folded_yet():
     first, second = list_groups().rows
 
     assert (first.group.name, second.group.name) == ("new", "old")
-    assert numbers_in(first.sentence) == {3, 6, 1}
-    assert numbers_in(second.sentence) == {2, 5}
+    assert set(numbers_in(first.sentence)) == {3, 6, 1}
+    assert set(numbers_in(second.sentence)) == {2, 5}
     assert (first.counts.open, first.counts.culprit_id, round(first.counts.percent)) == (2, 9, 67)
 
 
@@ -70,7 +70,7 @@ def test_the_policy_is_told_in_words():
     ]:
         factories.RunGroupFactory(completion_policy=policy, threshold=threshold, member_count=5)
         descriptions.append(list_groups().rows[0].need)
-        assert numbers <= numbers_in(descriptions[-1])
+        assert numbers <= set(numbers_in(descriptions[-1]))
     assert len(set(descriptions)) == len(descriptions)
 
 
@@ -114,7 +114,7 @@ def test_a_group_is_found_by_its_id_its_name_or_digits_that_no_name_has():
     assert find_group(str(twenty.pk)).overview.pk == twenty.pk
     assert find_group(str(group.pk)).overview.pk == twenty.pk
     for missing in ("weekly", 99_999_999, "#99999999"):
-        with pytest.raises(GroupNotFound, match=naming(str(missing).lstrip("#"))):
+        with pytest.raises(GroupNotFound, match=mentioning(str(missing).lstrip("#"))):
             find_group(missing)
 
 
@@ -124,7 +124,7 @@ def test_a_name_that_two_tenants_use_asks_for_the_tenant():
 
     assert find_group("daily", tenant="acme").overview.pk == theirs.pk
     assert find_group("daily", tenant="default").overview.pk == mine.pk
-    with pytest.raises(InvalidOption, match=naming(f"#{theirs.pk}", "acme")):
+    with pytest.raises(InvalidOption, match=mentioning(f"#{theirs.pk}", "acme")):
         find_group("daily")
     with pytest.raises(GroupNotFound):
         find_group(mine.pk, tenant="acme")

@@ -21,8 +21,8 @@ from django_pgbroker.operations.workflows.group_verbs import cancel_group, redri
 from django_pgbroker.operations.workflows.run_groups import open_group
 from django_pgbroker.registry import registry
 from tests import factories
-from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 from tests.operations.beside import beside
 
 pytestmark = pytest.mark.django_db
@@ -102,10 +102,10 @@ def test_a_redrive_brings_back_what_failed_and_nothing_else_lower_ids_first(grou
 
 
 def test_where_there_is_nothing_to_do_it_is_refused_and_not_audited(group):
-    with pytest.raises(VerbRefused, match=naming("daily", "dead")):
+    with pytest.raises(VerbRefused, match=mentioning("daily", "dead")):
         redrive_group("daily", actor="ada")
     assert cancel_group("daily", actor="ada").changed == 1
-    with pytest.raises(VerbRefused, match=naming("daily")):
+    with pytest.raises(VerbRefused, match=mentioning("daily")):
         cancel_group("daily", actor="ada")
     with pytest.raises(GroupNotFound):
         cancel_group("weekly", actor="ada")
@@ -227,7 +227,7 @@ def test_a_group_with_more_groups_within_it_than_can_be_taken_at_once_is_refused
     monkeypatch.setattr(group_verbs, "MOST_NESTED", 2)
     factories.RunGroupFactory(parent=group)
 
-    with pytest.raises(VerbRefused, match=naming(2)):
+    with pytest.raises(VerbRefused, match=mentioning(2)):
         cancel_group(group.pk, actor="ada", reason="enough")
 
     group.refresh_from_db()

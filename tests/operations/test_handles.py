@@ -17,7 +17,7 @@ from django_pgbroker import (
 )
 from operations.jobs import add, forget
 from tests.factories import ArchivedJobFactory, JobFactory, JobTypeFactory
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 pytestmark = pytest.mark.django_db
 
@@ -65,7 +65,7 @@ def test_a_completed_job_has_its_result(text, value):
 def test_a_job_that_failed_says_how_and_why(state):
     handle = finish(state, error_class="builtins.ValueError", error_message="no such order", reason="attempts spent")
 
-    with pytest.raises(JobFailed, match=naming(state.label)) as raised:
+    with pytest.raises(JobFailed, match=mentioning(state.label)) as raised:
         handle.result()
 
     assert (raised.value.job_id, raised.value.state) == (handle.id, state.label)
@@ -73,7 +73,7 @@ def test_a_job_that_failed_says_how_and_why(state):
 
 
 def test_a_job_without_an_error_gives_the_reason_of_its_end():
-    with pytest.raises(JobFailed, match=naming("cancelled", "by an operator")):
+    with pytest.raises(JobFailed, match=mentioning("cancelled", "by an operator")):
         finish(JobState.CANCELLED, reason="by an operator").result()
 
 
@@ -93,7 +93,7 @@ def test_a_type_that_this_process_does_not_know_still_has_results():
 
 @pytest.mark.parametrize("ask", [JobHandle.status, JobHandle.result])
 def test_a_job_that_does_not_exist_is_not_found(ask):
-    with pytest.raises(JobNotFound, match=naming(4_000_000_000)):
+    with pytest.raises(JobNotFound, match=mentioning(4_000_000_000)):
         ask(JobHandle(4_000_000_000))
 
 
@@ -109,5 +109,5 @@ def test_async_twins_answer_the_same(broker_database):
 
 
 def test_a_database_that_is_not_migrated_says_so(unmigrated_alias):
-    with pytest.raises(BrokerDatabaseError, match=naming("manage.py migrate")):
+    with pytest.raises(BrokerDatabaseError, match=mentioning("manage.py migrate")):
         JobHandle(1, unmigrated_alias).status()

@@ -16,6 +16,8 @@ from django_pgbroker.store.errors import is_locked_out
 from tests.fixtures.schedules import JOB, NOON
 from tests.operations.test_overlaps import TEMPLATE
 
+pytestmark = pytest.mark.slow
+
 MINUTE = timedelta(minutes=1)
 NUMBERS = itertools.count()
 BACK_OFF = timedelta(seconds=5)

@@ -10,7 +10,7 @@ from django_pgbroker import ConfigurationError, Constant, DuplicateJobType, Inva
 from django_pgbroker.models import JobPayload
 from django_pgbroker.registry import registry
 from operations.jobs import add, note
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 
 def test_a_decorated_function_is_still_the_function():
@@ -78,11 +78,11 @@ def test_defaults_that_cannot_work_stop_the_start(options):
 
 
 def test_an_option_that_does_not_exist_is_told_with_the_one_that_was_meant():
-    with pytest.raises(ConfigurationError, match=naming("tests.job_types.wrong", "timeout_seconds", "timeout")):
+    with pytest.raises(ConfigurationError, match=mentioning("tests.job_types.wrong", "timeout_seconds", "timeout")):
         job("tests.job_types.wrong", timeout_seconds=5)
-    with pytest.raises(InvalidOption, match=naming("database", "'using'")):
+    with pytest.raises(InvalidOption, match=mentioning("database", "'using'")):
         add.using(database="default")
-    with pytest.raises(InvalidOption, match=naming("left", "enqueue(")):
+    with pytest.raises(InvalidOption, match=mentioning("left", "enqueue(")):
         add.using(left=1)
 
 

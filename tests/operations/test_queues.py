@@ -12,8 +12,8 @@ from django_pgbroker import InvalidName, InvalidOption, UnknownQueue, pause_queu
 from django_pgbroker.domain.errors import NotPermitted
 from django_pgbroker.models import AuditEntry, Queue
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory, QueueFactory
-from tests.maintenance.messages import naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning
 from tests.operations.beside import beside
 
 PAGE = Path(__file__).parents[2] / "docs/how-to/queues.md"
@@ -162,7 +162,7 @@ def test_resuming_a_queue_that_runs_changes_nothing_and_is_not_audited(queue):
 
 @pytest.mark.parametrize("verb", [pause_queue, resume_queue])
 def test_a_queue_that_does_not_exist_is_refused_with_the_closest_name(verb, queue):
-    with pytest.raises(UnknownQueue, match=naming("receits", "receipts")):
+    with pytest.raises(UnknownQueue, match=mentioning("receits", "receipts")):
         verb("receits", actor="ada")
     assert AuditEntry.objects.count() == 0
 

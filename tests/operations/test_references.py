@@ -16,7 +16,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.deferred import DeferredResolver
 from django_pgbroker.models import Job, JobDependency, RunGroup
 from operations.jobs import add
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 from tests.operations.ties import edges_of, finish, told, unmet_of
 
 pytestmark = pytest.mark.usefixtures("broker_database")
@@ -77,9 +77,9 @@ def test_a_name_that_means_several_things_is_refused_with_all_of_them():
 
 def test_a_key_of_another_tenant_is_not_found():
     add.using(key="load", tenant="acme").enqueue(1)
-    with pytest.raises(MissingDependency, match=naming("key", "load")):
+    with pytest.raises(MissingDependency, match=mentioning("key", "load")):
         add.using(depends_on={"kind": "job", "key": "load"}).enqueue(2)
-    with pytest.raises(MissingDependency, match=naming("load", "default")):
+    with pytest.raises(MissingDependency, match=mentioning("load", "default")):
         add.using(depends_on="load").enqueue(2)
     assert Job.objects.count() == 1
 
@@ -91,7 +91,7 @@ def test_two_references_to_one_job_are_one_edge():
 
 
 def test_a_member_of_the_own_group_needs_a_group():
-    with pytest.raises(InvalidOption, match=naming("load", "group=")):
+    with pytest.raises(InvalidOption, match=mentioning("load", "group=")):
         add.using(depends_on={"kind": "job", "name": "load"})
 
 

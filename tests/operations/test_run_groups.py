@@ -25,8 +25,8 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callback, CompletionPolicy, GroupState
 from django_pgbroker.models import Job, JobDependency, JobName, RunGroup, RunGroupDelta
 from operations.jobs import add, forget, note
-from tests.maintenance.messages import naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning
 from tests.operations.ties import edges_of, new_members, told
 
 pytestmark = pytest.mark.usefixtures("broker_database")
@@ -85,14 +85,14 @@ def test_a_group_keeps_its_policy(completion, policy, threshold):
 
 @pytest.mark.parametrize("completion", ["most", None, 3])
 def test_an_unknown_policy_is_refused_with_those_that_exist(completion):
-    with pytest.raises(InvalidOption, match=naming("all", "any", "all_finished", "at_least", "share", completion)):
+    with pytest.raises(InvalidOption, match=mentioning("all", "any", "all_finished", "at_least", "share", completion)):
         open_group("daily", completion=completion)
 
 
 def test_a_name_is_given_once_within_its_tenant():
     open_group("daily")
     with transaction.atomic():
-        with pytest.raises(NameTaken, match=naming("default", "daily")):
+        with pytest.raises(NameTaken, match=mentioning("default", "daily")):
             open_group("daily")
         add.enqueue(1)
     with pytest.raises(NameTaken), run_group("daily"):
@@ -112,7 +112,7 @@ def test_an_open_group_takes_members_from_anywhere_until_it_is_sealed():
     assert group.seal()
     assert not group.seal()
     with transaction.atomic():
-        with pytest.raises(GroupSealed, match=naming("stream")):
+        with pytest.raises(GroupSealed, match=mentioning("stream")):
             group.enqueue("tests.add", {"left": 3})
         add.enqueue(4)
     assert new_members(group.id) == 2
@@ -121,17 +121,17 @@ def test_an_open_group_takes_members_from_anywhere_until_it_is_sealed():
 
 def test_a_group_that_should_have_been_sealed_takes_no_more_members():
     group = open_group("stream", seal_by=timezone.now() - timedelta(seconds=1))
-    with pytest.raises(GroupSealed, match=naming("stream", f"{RunGroup.objects.get().seal_by:%Y-%m-%d}")):
+    with pytest.raises(GroupSealed, match=mentioning("stream", f"{RunGroup.objects.get().seal_by:%Y-%m-%d}")):
         group.enqueue("tests.add", {"left": 3})
 
 
 def test_a_group_that_does_not_exist_is_refused():
     nobody = RunGroupHandle(77, "gone")
-    with pytest.raises(GroupNotFound, match=naming(77)):
+    with pytest.raises(GroupNotFound, match=mentioning(77)):
         nobody.enqueue("tests.add", {"left": 1})
     with pytest.raises(GroupNotFound):
         nobody.seal()
-    with pytest.raises(GroupNotFound, match=naming("default", "gone")):
+    with pytest.raises(GroupNotFound, match=mentioning("default", "gone")):
         find_group("gone")
 
 
@@ -139,18 +139,18 @@ def test_members_have_the_tenant_of_their_group():
     group = open_group("daily", tenant="acme")
     member = group.enqueue("tests.add", {"left": 1})
     assert Job.objects.get(id=member.id).tenant.name == "acme"
-    with pytest.raises(ForeignDependency, match=naming("acme", "other")):
+    with pytest.raises(ForeignDependency, match=mentioning("acme", "other")):
         group.enqueue("tests.add", {"left": 1}, tenant="other")
 
 
 def test_members_have_names_that_are_given_once():
     with run_group("daily") as group:
         load = group.enqueue("tests.add", {"left": 1}, name="load", key="load-today")
-        with pytest.raises(NameTaken, match=naming("load", load.id)):
+        with pytest.raises(NameTaken, match=mentioning("load", load.id)):
             group.enqueue("tests.add", {"left": 2}, name="load")
     with run_group("hourly") as other:
         other.enqueue("tests.add", {"left": 1}, name="load")
-    with pytest.raises(NameTaken, match=naming("load-today", load.id)):
+    with pytest.raises(NameTaken, match=mentioning("load-today", load.id)):
         add.using(key="load-today").enqueue(3)
     assert set(JobName.objects.values_list("run_group_id", "name")) == {
         (group.id, "load"), (None, "load-today"), (other.id, "load"),
@@ -159,9 +159,9 @@ def test_members_have_names_that_are_given_once():
 
 
 def test_a_name_without_a_group_is_refused():
-    with pytest.raises(InvalidOption, match=naming("group=", "key=")):
+    with pytest.raises(InvalidOption, match=mentioning("group=", "key=")):
         add.using(name="load")
-    with pytest.raises(InvalidOption, match=naming("group", 7)):
+    with pytest.raises(InvalidOption, match=mentioning("group", 7)):
         add.using(group=7)
 
 
@@ -189,13 +189,13 @@ def test_callbacks_belong_to_the_tenant_of_their_group():
 
 @pytest.mark.parametrize("wrong", [add, "tests.add", add.enqueue])
 def test_a_callback_is_a_job_that_is_described_and_not_stored(wrong):
-    with pytest.raises(InvalidOption, match=naming("on_failed", ".s(")):
+    with pytest.raises(InvalidOption, match=mentioning("on_failed", ".s(")):
         open_group("daily", on_failed=wrong)
 
 
 def test_a_callback_is_no_member_of_any_group():
     group = open_group("other")
-    with pytest.raises(InvalidOption, match=naming("on_failed", "group=")):
+    with pytest.raises(InvalidOption, match=mentioning("on_failed", "group=")):
         open_group("daily", on_failed=add.using(group=group).s(1))
 
 
@@ -210,11 +210,11 @@ def test_a_nested_group_is_one_member_of_its_parent():
 def test_a_parent_that_is_sealed_missing_or_of_another_tenant_takes_no_groups():
     sealed = open_group("sealed")
     sealed.seal()
-    with pytest.raises(GroupSealed, match=naming("'sealed'")):
+    with pytest.raises(GroupSealed, match=mentioning("'sealed'")):
         open_group("a", parent=sealed)
-    with pytest.raises(GroupNotFound, match=naming("parent", "'b'")):
+    with pytest.raises(GroupNotFound, match=mentioning("parent", "'b'")):
         open_group("b", parent=RunGroupHandle(77, "gone"))
-    with pytest.raises(ForeignDependency, match=naming("'open'", "default")):
+    with pytest.raises(ForeignDependency, match=mentioning("'open'", "default")):
         open_group("c", parent=open_group("open"), tenant="acme")
     assert set(RunGroup.objects.values_list("name", flat=True)) == {"sealed", "open"}
 

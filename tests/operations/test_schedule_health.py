@@ -126,6 +126,7 @@ def test_a_busy_hour_is_judged_by_its_latest_occurrences(schedules, monkeypatch)
 
 
 @pytest.mark.parametrize("is_analysed", [False, True])
+@pytest.mark.drill
 def test_no_more_of_a_long_history_is_read_than_counts(schedules, is_analysed):
     schedules.rows.run(
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for, created_at)"

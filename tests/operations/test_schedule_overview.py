@@ -28,7 +28,7 @@ from django_pgbroker.operations.schedules.schedule_overview import (
 )
 from tests import factories
 from tests.fixtures.schedules import JOB, NOON
-from tests.maintenance.messages import mentions, naming
+from tests.messages import mentioning, mentions
 
 SECOND = timedelta(seconds=1)
 MINUTE = timedelta(minutes=1)
@@ -99,9 +99,9 @@ def test_a_list_is_narrowed_by_tenant_type_and_a_part_of_the_name(schedules):
     assert names(list_schedules(ScheduleFilter(text="%_"))) == ["nightly 100%_x"]
     assert names(list_schedules(ScheduleFilter(tenant="acme"))) == ["nightly 100%_x"]
     assert names(list_schedules(ScheduleFilter(job_type=JOB, tenant="default"))) == ["Nightly report"]
-    with pytest.raises(InvalidOption, match=naming("acne", "acme")):
+    with pytest.raises(InvalidOption, match=mentioning("acne", "acme")):
         list_schedules(ScheduleFilter(tenant="acne"))
-    with pytest.raises(InvalidOption, match=naming("lazy", "disabled")):
+    with pytest.raises(InvalidOption, match=mentioning("lazy", "disabled")):
         ScheduleFilter(standing="lazy")
 
 
@@ -145,7 +145,7 @@ def test_one_is_found_by_name_id_or_number(schedules):
     schedules.add("s", cron="0 * * * *")
 
     assert find_schedule("7").overview.pk == find_schedule(f"#{number}").overview.pk == number
-    with pytest.raises(ScheduleNotFound, match=naming("weekly")):
+    with pytest.raises(ScheduleNotFound, match=mentioning("weekly")):
         find_schedule("weekly")
 
 
@@ -360,5 +360,5 @@ def test_a_rhythm_and_a_stored_schedule_tell_ten_instants_either_way(schedules):
     ],
 )
 def test_a_preview_refuses_a_count_or_a_time_that_cannot_be(word, value):
-    with pytest.raises(InvalidOption, match=naming(word)):
+    with pytest.raises(InvalidOption, match=mentioning(word)):
         preview_schedule(HOURLY, **{word: value})

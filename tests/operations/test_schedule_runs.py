@@ -25,7 +25,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobDependency, Schedule, ScheduleRun
 from django_pgbroker.operations.schedules import schedule_runs
 from tests.fixtures.schedules import JOB, NOON
-from tests.maintenance.messages import mentions, naming
+from tests.messages import mentioning, mentions
 
 HOUR = timedelta(hours=1)
 HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
@@ -195,7 +195,7 @@ def test_a_backfill_of_years_before_all_timetables_is_refused():
     create_schedule("s", {"job": JOB, "every": HOUR, "tz": "UTC"}, actor="olga")
 
     for first in (datetime.min.replace(tzinfo=UTC), datetime(1970, 12, 31, 23, tzinfo=UTC)):
-        with pytest.raises(InvalidOption, match=naming("first", 1971)):
+        with pytest.raises(InvalidOption, match=mentioning("first", 1971)):
             backfill_schedule("s", first, NOON, actor="olga")
 
 
@@ -230,7 +230,7 @@ def test_a_backfill_makes_nothing_of_the_future_where_a_clock_that_was_ahead_is_
 
     done = backfill_schedule("s", NOON, NOON + 5 * HOUR, actor="olga")
     assert done.instants == (NOON, NOON + HOUR)
-    with pytest.raises(InvalidOption, match=naming("first", "15:00:00")):
+    with pytest.raises(InvalidOption, match=mentioning("first", "15:00:00")):
         backfill_schedule("s", NOON + 3 * HOUR, NOON + 5 * HOUR, actor="olga")
 
 
@@ -246,7 +246,7 @@ def test_a_tenant_that_cannot_be_is_refused_before_it_is_looked_for(tenant):
         lambda: run_schedule_now("s", actor="olga", tenant=tenant),
         lambda: backfill_schedule("s", NOON - HOUR, NOON, actor="olga", tenant=tenant),
     ):
-        with pytest.raises(InvalidName, match=naming("tenant")):
+        with pytest.raises(InvalidName, match=mentioning("tenant")):
             act()
     assert Schedule.objects.get().is_enabled
 

@@ -25,7 +25,7 @@ from django_pgbroker.models import AuditEntry, JobPayload, Schedule
 from django_pgbroker.operations.installation import prepare_database
 from django_pgbroker.registry import registry
 from tests.fixtures.schedules import JOB, NOON
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 HOUR = timedelta(hours=1)
 HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
@@ -158,7 +158,7 @@ def test_one_that_somebody_disabled_comes_back_disabled(declare, schedules):
     disable_schedule("shop.report", actor="olga")
     declare(None)
     sync_schedules()
-    with pytest.raises(VerbRefused, match=naming("shop.report", named("shop.report").owner)):
+    with pytest.raises(VerbRefused, match=mentioning("shop.report", named("shop.report").owner)):
         enable_schedule("shop.report", actor="olga")
     declare(cron("0 * * * *", tz="UTC"))
 
@@ -248,7 +248,7 @@ def test_one_name_twice_is_an_error_that_names_both_places(declare, declare_sett
     declare(cron("0 7 * * *", tz="UTC", name="daily"))
     declare_setting({"daily": HOURLY})
 
-    with pytest.raises(ConfigurationError, match=naming("daily", "shop.report", "SCHEDULES")):
+    with pytest.raises(ConfigurationError, match=mentioning("daily", "shop.report", "SCHEDULES")):
         sync_schedules()
     prepare_database("default")
     assert not Schedule.objects.exists()
@@ -264,13 +264,13 @@ def test_one_name_twice_is_an_error_that_names_both_places(declare, declare_sett
         (lambda: cron("0 7 * * *", tz="UTC", job="shop.x"), InvalidSchedule, "job"),
         (lambda: cron("0 7 * * *", tz="UTC", misfires="skip"), InvalidSchedule, "misfire"),
         (lambda: job("shop.bad", schedule="0 7 * * *"), ConfigurationError, "shop.bad"),
-        (lambda: job("shop.bad", schedule=every(60))(lambda day: day), ConfigurationError, naming("'day'")),
+        (lambda: job("shop.bad", schedule=every(60))(lambda day: day), ConfigurationError, mentioning("'day'")),
         (
             lambda: job("shop.bad", schedule=every(60, name="odd", arguments={"colour": "red"}))(lambda day="": day),
             ConfigurationError,
-            naming("odd", "shop.bad", "colour"),
+            mentioning("odd", "shop.bad", "colour"),
         ),
-        (lambda: job("shop.bad", schedule=[every(60), every(90)]), ConfigurationError, naming("shop.bad", "name=")),
+        (lambda: job("shop.bad", schedule=[every(60), every(90)]), ConfigurationError, mentioning("shop.bad", "name=")),
     ],
 )
 def test_what_cannot_be_is_said_where_it_is_written(make, error, told):
@@ -281,11 +281,11 @@ def test_what_cannot_be_is_said_where_it_is_written(make, error, told):
 @pytest.mark.parametrize(
     ("setting", "told"),
     [
-        ([], naming("SCHEDULES", "[]")),
-        ({"a": "0 7 * * *"}, naming("['a']", "0 7 * * *")),
-        ({"a": {**HOURLY, "cron": "61 * * * *"}}, naming("['SCHEDULES']['a']", "minute")),
+        ([], mentioning("SCHEDULES", "[]")),
+        ({"a": "0 7 * * *"}, mentioning("['a']", "0 7 * * *")),
+        ({"a": {**HOURLY, "cron": "61 * * * *"}}, mentioning("['SCHEDULES']['a']", "minute")),
         ({"a": {**HOURLY, "tenant": ""}}, "tenant"),
-        ({7: HOURLY}, naming("name", 7)),
+        ({7: HOURLY}, mentioning("name", 7)),
     ],
 )
 def test_a_setting_that_cannot_be_names_the_schedule(declare_setting, setting, told):

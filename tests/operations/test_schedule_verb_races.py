@@ -29,8 +29,8 @@ from django_pgbroker.models import AuditEntry, Schedule
 from django_pgbroker.operations.schedules import scheduling
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
 from tests.fixtures.schedules import JOB, NOON
-from tests.maintenance.messages import naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning
 
 MINUTE = timedelta(minutes=1)
 MINUTELY = {"job": JOB, "cron": "* * * * *", "tz": "UTC"}
@@ -141,7 +141,7 @@ def test_a_run_by_hand_that_waits_for_a_tick_sees_what_the_tick_has_made(rival, 
     schedules.rows.run("update pgbroker.schedule set next_run_at = %s, wake_at = %s", NOON, NOON)
     schedules.rows.run("update pgbroker.schedule set counts_from = %s - interval '1 microsecond'", NOON)
 
-    with pytest.raises(VerbRefused, match=naming("'s'", "job")):
+    with pytest.raises(VerbRefused, match=mentioning("'s'", "job")):
         after_the_tick(rival, beside, due, lambda: run_schedule_now("s", actor="ada"))
 
     assert schedules.made(due) == [NOON]
@@ -232,7 +232,7 @@ def test_of_two_runs_by_hand_the_second_is_refused_where_the_policy_is_skip(besi
         second = beside(lambda: run_schedule_now("s", actor="bob"))
         second.wait_until_blocked()
 
-    with pytest.raises(VerbRefused, match=naming("'s'", schedules.runs(due)[0].job_id)):
+    with pytest.raises(VerbRefused, match=mentioning("'s'", schedules.runs(due)[0].job_id)):
         second.result()
     assert len(schedules.runs(due)) == 1
 
@@ -254,7 +254,7 @@ def test_of_two_deletes_the_second_finds_nothing(beside, due):
         second = beside(lambda: delete_schedule("s", actor="bob"))
         second.wait_until_blocked()
 
-    with pytest.raises(ScheduleNotFound, match=naming("'s'")):
+    with pytest.raises(ScheduleNotFound, match=mentioning("'s'")):
         second.result()
 
 

@@ -25,7 +25,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.models import AuditEntry, Job, JobName, JobPayload, RunGroup, Schedule, ScheduleRun
 from tests.fixtures.schedules import JOB, NOON
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "Europe/Berlin"}
 HOUR = timedelta(hours=1)
@@ -82,8 +82,8 @@ def test_one_that_is_made_disabled_says_so_and_rests(schedules):
         ({"tz": "Europe/Berln"}, InvalidSchedule, "Europe/Berlin"),
         ({"job": "shop.unknown"}, UnknownJobType, "shop.unknown"),
         ({"arguments": {"text": {1: 2}}}, InvalidSchedule, "arguments"),
-        ({"cron": None, "at": NOON - HOUR}, InvalidSchedule, naming(f"{NOON:%Y-%m-%d %H:%M}")),
-        ({"end": NOON - HOUR}, InvalidSchedule, naming(f"{NOON:%Y-%m-%d %H:%M}")),
+        ({"cron": None, "at": NOON - HOUR}, InvalidSchedule, mentioning(f"{NOON:%Y-%m-%d %H:%M}")),
+        ({"end": NOON - HOUR}, InvalidSchedule, mentioning(f"{NOON:%Y-%m-%d %H:%M}")),
         ({"queue": "no queue"}, InvalidSchedule, "queue"),
         ({"overlap": "sometimes"}, InvalidSchedule, "overlap"),
     ],
@@ -98,7 +98,7 @@ def test_what_could_never_run_is_refused_and_nothing_is_stored(words, error, tol
 
 @pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", None, 7, "#3"])
 def test_a_name_that_cannot_be_shown_is_refused(name):
-    with pytest.raises(InvalidOption, match=naming("name")):
+    with pytest.raises(InvalidOption, match=mentioning("name")):
         create_schedule(name, HOURLY, actor="olga")
 
 
@@ -106,13 +106,13 @@ def test_a_name_is_given_once_in_a_tenant_and_the_callers_writes_stay():
     create_schedule("s", HOURLY, actor="olga")
     with transaction.atomic():
         User.objects.create(username="kept")
-        with pytest.raises(ScheduleExists, match=naming("'s'")):
+        with pytest.raises(ScheduleExists, match=mentioning("'s'")):
             create_schedule("s", HOURLY, actor="olga")
     assert User.objects.filter(username="kept").exists()
 
     create_schedule("s", HOURLY, actor="olga", tenant="other")
     assert Schedule.objects.count() == 2
-    with pytest.raises(InvalidOption, match=naming("default", "other")):
+    with pytest.raises(InvalidOption, match=mentioning("default", "other")):
         disable_schedule("s", actor="olga")
     assert disable_schedule("s", actor="olga", tenant="other")
 
@@ -196,15 +196,15 @@ def test_what_code_declares_can_be_disabled_and_not_rewritten():
     create_schedule("s", HOURLY, actor="olga")
     Schedule.objects.update(owner="code")
 
-    with pytest.raises(VerbRefused, match=naming("'s'", "code")):
+    with pytest.raises(VerbRefused, match=mentioning("'s'", "code")):
         edit_schedule("s", {**HOURLY, "cron": "1 * * * *"}, actor="olga")
-    with pytest.raises(VerbRefused, match=naming("'s'", "code")):
+    with pytest.raises(VerbRefused, match=mentioning("'s'", "code")):
         delete_schedule("s", actor="olga")
     assert disable_schedule("s", actor="olga")
     assert enable_schedule("s", actor="olga")
 
     Schedule.objects.update(removed_at=NOON, is_enabled=False)
-    with pytest.raises(VerbRefused, match=naming("'s'", "code")):
+    with pytest.raises(VerbRefused, match=mentioning("'s'", "code")):
         enable_schedule("s", actor="olga")
     delete_schedule("s", actor="olga")
     assert not Schedule.objects.exists()
@@ -239,7 +239,7 @@ def test_a_run_by_hand_is_refused_while_the_one_before_runs_where_that_is_the_po
     create_schedule("s", {**HOURLY, "overlap": "skip"}, actor="olga")
     first = run_schedule_now("s", actor="olga")
 
-    with pytest.raises(VerbRefused, match=naming(first.id)):
+    with pytest.raises(VerbRefused, match=mentioning(first.id)):
         run_schedule_now("s", actor="olga")
     first.cancel(actor="olga")
     schedules.set_clock(NOON + timedelta(seconds=1))
@@ -275,10 +275,10 @@ def test_a_backfill_makes_what_has_not_been_made_once(schedules):
 @pytest.mark.parametrize(
     ("first", "last", "told"),
     [
-        (NOON, NOON, naming("first", "last")),
-        (NOON - HOUR, datetime(2026, 11, 30, 12), naming("last", "make_aware")),
-        (NOON + HOUR, NOON + 2 * HOUR, naming("first", "13:00:00")),
-        (NOON - timedelta(days=60), NOON, naming("1,000")),
+        (NOON, NOON, mentioning("first", "last")),
+        (NOON - HOUR, datetime(2026, 11, 30, 12), mentioning("last", "make_aware")),
+        (NOON + HOUR, NOON + 2 * HOUR, mentioning("first", "13:00:00")),
+        (NOON - timedelta(days=60), NOON, mentioning("1,000")),
     ],
 )
 def test_a_range_that_is_no_bounded_past_is_refused(first, last, told):
@@ -330,7 +330,7 @@ def test_users_need_the_permission_of_each_verb():
 
 @pytest.mark.parametrize("meant", ["nothing", "#999", 999, "999"])
 def test_what_is_not_there_is_told(meant):
-    with pytest.raises(ScheduleNotFound, match=naming(str(meant).lstrip("#"))):
+    with pytest.raises(ScheduleNotFound, match=mentioning(str(meant).lstrip("#"))):
         disable_schedule(meant, actor="olga")
 
 

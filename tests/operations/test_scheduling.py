@@ -15,6 +15,8 @@ from django_pgbroker.signals import job_enqueued
 from django_pgbroker.store.duty_lock import duty_key
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler
 
+pytestmark = pytest.mark.slow
+
 MINUTE = timedelta(minutes=1)
 HOUR = timedelta(hours=1)
 

@@ -17,7 +17,7 @@ from django_pgbroker.operations.queues import set_queue
 from django_pgbroker.runtime.new_names import declare_names
 from operations import jobs
 from tests.factories import JobFactory, QueueFactory
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 from tests.operations.beside import beside
 
 pytestmark = pytest.mark.django_db(transaction=True)
@@ -170,20 +170,20 @@ def test_what_the_settings_declare_is_for_a_new_row_and_undoes_no_change(setting
 
 @pytest.mark.parametrize("seconds", [-1, 1_000_001, 1.5, "10", None, True])
 def test_a_number_that_no_ageing_can_be_is_refused(seconds):
-    with pytest.raises(InvalidOption, match=naming("ageing_seconds", "1,000,000")):
+    with pytest.raises(InvalidOption, match=mentioning("ageing_seconds", "1,000,000")):
         set_queue("mail", ageing_seconds=seconds, actor="ada")
     assert Queue.objects.get(name="mail").ageing_seconds == 60
 
 
 def test_a_queue_that_does_not_exist_is_refused_with_the_closest_name():
-    with pytest.raises(UnknownQueue, match=naming("mial", "mail")):
+    with pytest.raises(UnknownQueue, match=mentioning("mial", "mail")):
         set_queue("mial", ageing_seconds=10, actor="ada")
     assert audited() == []
 
 
 def test_who_may_not_changes_nothing_and_leaves_no_entry(queue):
     job = JobFactory(queue=queue, priority=10)
-    with pytest.raises(NotPermitted, match=naming("eve", "queue.set", "mail")):
+    with pytest.raises(NotPermitted, match=mentioning("eve", "queue.set", "mail")):
         set_queue("mail", ageing_seconds=10, actor=User.objects.create_user("eve"))
     assert Queue.objects.get(name="mail").ageing_seconds == 60
     assert Job.objects.get(pk=job.pk).claim_order == job.claim_order

@@ -13,7 +13,7 @@ from django_pgbroker.maintenance.signals import SignalSweeper
 from django_pgbroker.models import AuditEntry, Signal
 from django_pgbroker.store.workflows.signals import find_signals_of_job
 from operations.jobs import add
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 from tests.operations.ties import edges_of, unmet_of
 
 pytestmark = pytest.mark.usefixtures("broker_database")
@@ -78,12 +78,12 @@ def test_a_payload_is_strict_json_of_limited_size(payload, error):
 
 @pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", None])
 def test_an_impossible_name_is_refused(name):
-    with pytest.raises(InvalidOption, match=naming("name", 200)):
+    with pytest.raises(InvalidOption, match=mentioning("name", 200)):
         send_signal(name)
 
 
 def test_a_wait_for_a_signal_needs_a_deadline():
-    with pytest.raises(InvalidOption, match=naming("approved", "deadline")):
+    with pytest.raises(InvalidOption, match=mentioning("approved", "deadline")):
         add.using(depends_on={"kind": "signal", "name": "approved"})
 
 

@@ -22,7 +22,7 @@ from django_pgbroker.store.enqueue import enqueue_job
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.store.gateway import CallerGateway
 from operations.jobs import add
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 
 class Undo(Exception):
@@ -289,7 +289,7 @@ def test_a_raw_transaction_that_is_broken_already_is_told_what_to_do(observer):
         cursor.execute("begin")
         with pytest.raises(DatabaseError):
             cursor.execute("select 1/0")
-        with pytest.raises(BrokerDatabaseError, match=naming("atomic")) as raised:
+        with pytest.raises(BrokerDatabaseError, match=mentioning("atomic")) as raised:
             add.enqueue(1)
         cursor.execute("rollback")
     assert raised.value.sqlstate == "25P02"
@@ -307,7 +307,7 @@ def test_a_server_that_is_gone_is_an_operational_error(observer):
 
 
 def test_a_database_that_is_not_migrated_says_so(unmigrated_alias):
-    with pytest.raises(BrokerDatabaseError, match=naming("manage.py migrate")):
+    with pytest.raises(BrokerDatabaseError, match=mentioning("manage.py migrate")):
         enqueue("tests.add", {"left": 1}, using=unmigrated_alias)
 
 

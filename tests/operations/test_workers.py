@@ -16,8 +16,8 @@ from django_pgbroker.operations.workers import (
 )
 from django_pgbroker.store.workers import beat_worker
 from tests.factories import WorkerFactory
-from tests.maintenance.messages import naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning
 from tests.operations.beside import beside
 
 pytestmark = pytest.mark.django_db
@@ -98,17 +98,17 @@ def test_who_has_the_permission_may(worker, name):
 
 @every_order
 def test_a_worker_that_has_ended_or_never_was_is_not_found(worker, name):
-    with pytest.raises(WorkerNotFound, match=naming(4711, "pgbroker_workers")):
+    with pytest.raises(WorkerNotFound, match=mentioning(4711, "pgbroker_workers")):
         ORDERS[name](4711, actor="ada")
     Worker.objects.update(stopped_at=worker.started_at, stop_reason="lost")
-    with pytest.raises(WorkerNotFound, match=naming(worker.pk, "w1", "lost")):
+    with pytest.raises(WorkerNotFound, match=mentioning(worker.pk, "w1", "lost")):
         ORDERS[name](worker.pk, actor="ada")
     assert not AuditEntry.objects.exists()
 
 
 @pytest.mark.parametrize("order", [pause_queue_on_worker, resume_queue_on_worker])
 def test_a_queue_that_the_worker_does_not_serve_is_refused_with_those_it_does(worker, order):
-    with pytest.raises(InvalidOption, match=naming("mial", "bulk", "mail")):
+    with pytest.raises(InvalidOption, match=mentioning("mial", "bulk", "mail")):
         order(worker.pk, "mial", actor="ada")
     with pytest.raises(InvalidName):
         order(worker.pk, "two words", actor="ada")
@@ -117,7 +117,7 @@ def test_a_queue_that_the_worker_does_not_serve_is_refused_with_those_it_does(wo
 
 @pytest.mark.parametrize("size", [0, -1, 10_001, 1.5, "3", None, True])
 def test_a_size_that_no_worker_can_have_is_refused(worker, size):
-    with pytest.raises(InvalidOption, match=naming("concurrency", "10,000")):
+    with pytest.raises(InvalidOption, match=mentioning("concurrency", "10,000")):
         resize_worker(worker.pk, size, actor="ada")
     assert standing()[2] is None
 

@@ -1,11 +1,9 @@
-"""A worker at full speed on a stream that never ends, and what its claims cost."""
+"""A worker at full speed on a stream that never ends, and where its claims start."""
 
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager
-from statistics import quantiles
-from typing import Any, NamedTuple
+from typing import Any
 
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.claim import NO_FLOOR
@@ -17,54 +15,18 @@ _BACKLOG = 5_000
 _A_TIME = 500
 
 
-class Cost(NamedTuple):
-    """One claim: when, how long the server took, how many jobs it gave, and whether it began at the head."""
+def record_claims(monkeypatch: Any) -> list[bool]:
+    """Return a growing list that says, for each claim in this process, whether it started at the head of the index."""
+    from_head = []
+    learn = Lane.learn
 
-    at: float
-    seconds: float
-    jobs: int
-    is_from_the_head: bool
+    def learn_and_record(lane: Lane, look: Look, claims: Any, promotion: Any, now: float) -> None:
+        if claims:
+            from_head.append(look.floor == NO_FLOOR)
+        learn(lane, look, claims, promotion, now)
 
-
-class Costs(list[Cost]):
-    """The claims of one stretch of time."""
-
-    @property
-    def p99(self) -> float:
-        """Of the seconds."""
-        return quantiles([cost.seconds for cost in self], n=100)[98]
-
-    def __str__(self) -> str:
-        seconds = quantiles([cost.seconds for cost in self], n=100)
-        lasted = self[-1].at - self[0].at
-        return (
-            f"{len(self)} claims in {lasted:.0f} s, {sum(cost.jobs for cost in self) / lasted:,.0f} jobs/s, "
-            f"{sum(cost.is_from_the_head for cost in self)} of them from the head; ms: "
-            f"median {seconds[49] * 1000:.2f}, p99 {seconds[98] * 1000:.2f}, "
-            f"max {max(cost.seconds for cost in self) * 1000:.2f}"
-        )
-
-
-class Meter:
-    """Watches the lanes of the workers in this process."""
-
-    def __init__(self, monkeypatch: Any) -> None:
-        self._costs: list[Cost] = []
-        learn = Lane.learn
-
-        def learn_and_note(lane: Lane, look: Look, claims: Any, promotion: Any, now: float) -> None:
-            if claims:
-                seconds = max(claim.claim_seconds for claim in claims)
-                self._costs.append(Cost(now, seconds, len(claims), look.floor == NO_FLOOR))
-            learn(lane, look, claims, promotion, now)
-
-        monkeypatch.setattr(Lane, "learn", learn_and_note)
-
-    def watch(self, seconds: float) -> Costs:
-        """The claims of so many seconds from now."""
-        began = len(self._costs)
-        time.sleep(seconds)
-        return Costs(self._costs[began:])
+    monkeypatch.setattr(Lane, "learn", learn_and_record)
+    return from_head
 
 
 @contextmanager

@@ -10,7 +10,7 @@ from tests.plans.years import Years
 from tests.store.scene import Scene
 from tests.store.statistics import BATCH, Size
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 HOT_PATH = [
     "enqueue_job", "enqueue_timed_job", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependants",

@@ -15,7 +15,7 @@ from tests.maintenance.connections import rows
 from tests.pooler.bouncer import Bouncer
 from tests.scenarios.conftest import Story, story
 from tests.scenarios.history import check_history
-from tests.scenarios.processes import LONG_LEASE, ManageProcess
+from tests.scenarios.processes import ManageProcess
 from tests.worker.handlers import declare
 
 __all__ = ["declare", "operator", "rows", "story"]
@@ -53,7 +53,7 @@ def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
         process = ManageProcess(
             ("pgbroker_worker", *arguments),
             # a heartbeat queues for a server connection like everybody else
-            {**POOLED, **LONG_LEASE, **settings},
+            {**POOLED, **settings},
             bouncer.database,
             {"DJANGO_SETTINGS_MODULE": "tests.pooler.settings", "POOLER_DIRECT": json.dumps(bouncer.direct)},
         )

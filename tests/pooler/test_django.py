@@ -20,6 +20,8 @@ from tests.pooler.traces import CLEAN, read_traces
 from tests.worker.handlers import gate
 from tests.worker.workers import run_until_empty, start
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["gate", "run_until_empty", "start"]
 
 

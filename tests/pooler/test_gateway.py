@@ -11,6 +11,8 @@ from tests.migrations.conftest import as_alias
 from tests.pooler.conftest import POOLED, moved_behind
 from tests.pooler.traces import CLEAN, read_traces
 
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
+
 OURS = {
     "transaction_isolation": "read committed",
     "TimeZone": "UTC",

@@ -19,6 +19,8 @@ from django_pgbroker.worker.session import open_session
 from django_pgbroker.worker.turn import take_turn
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 WAITING = "select count(*) from pg_locks where not granted and relation = 'pgbroker.execution'::regclass"
 
 

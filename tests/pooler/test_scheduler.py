@@ -10,6 +10,8 @@ from django_pgbroker.runtime.connections import open_gateway
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler
 from tests.pooler.traces import CLEAN, read_traces
 
+pytestmark = pytest.mark.slow
+
 MINUTELY = {"job": JOB, "cron": "* * * * *", "tz": "Europe/Berlin"}
 GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": "a"}}}, "overlap": "queue_behind"}
 

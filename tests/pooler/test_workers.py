@@ -4,12 +4,16 @@ import json
 import signal
 from collections import Counter
 
+import pytest
+
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution
 from tests.maintenance.waiting import wait_until
 from tests.pooler.traces import CLEAN, count_session_locks, read_traces
 from tests.scenarios import jobs
 from tests.scenarios.processes import SHORT_LEASE, ManageProcess
+
+pytestmark = pytest.mark.slow
 
 FAULTS = ("Traceback", "already exists", "does not exist", "lease.lost", "worker.database_lost", "maintenance.failed")
 

@@ -12,7 +12,7 @@ from django_pgbroker.runtime import new_names
 from django_pgbroker.runtime.connections import open_connection
 from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.errors import BrokerUnavailable
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 
 @job("tests.new_names.work")
@@ -93,7 +93,7 @@ def test_repeatable_read_with_an_older_snapshot_is_a_conflict_that_a_second_try_
                 cursor.execute("select count(*) from pgbroker.queue")
             return work.using(queue="fresh").enqueue()
 
-    with pytest.raises(EnqueueConflict, match=naming("fresh")):
+    with pytest.raises(EnqueueConflict, match=mentioning("fresh")):
         enqueue_in_snapshot()
     handle = enqueue_in_snapshot()
 
@@ -105,7 +105,7 @@ def test_a_name_held_by_an_open_transaction_is_a_conflict_after_the_lock_time_ou
 
     with other.transaction(force_rollback=True):
         other.execute("insert into pgbroker.queue (name) values ('held')")
-        with transaction.atomic(), pytest.raises(EnqueueConflict, match=naming("held")) as raised:
+        with transaction.atomic(), pytest.raises(EnqueueConflict, match=mentioning("held")) as raised:
             work.using(queue="held").enqueue()
 
     assert raised.value.sqlstate == "55P03"
@@ -116,7 +116,7 @@ def test_without_a_second_connection_the_error_asks_to_declare_the_name(other, m
     monkeypatch.setattr(new_names, "LIMIT_SECONDS", 0.1)
 
     with transaction.atomic():
-        with no_more_connections(), pytest.raises(BrokerUnavailable, match=naming("QUEUES")):
+        with no_more_connections(), pytest.raises(BrokerUnavailable, match=mentioning("QUEUES")):
             work.using(queue="fresh").enqueue()
         work.enqueue()
 

@@ -12,7 +12,7 @@ from tests.maintenance.connections import gateway, rows
 from tests.maintenance.rows import Rows
 from tests.scenarios.executor_jobs import executor_jobs
 from tests.scenarios.history import check_history
-from tests.scenarios.processes import LONG_LEASE, QUICK, ManageProcess, database_of_this_run
+from tests.scenarios.processes import ManageProcess, database_of_this_run
 
 __all__ = ["executor_jobs", "gateway", "rows"]
 
@@ -47,12 +47,6 @@ class Story:
                 "select count(*) from effect where what = %s and job_id = coalesce(%s::bigint, job_id)", what, job_id
             )
         )
-
-
-@pytest.fixture(autouse=True)
-def long_leases(monkeypatch: pytest.MonkeyPatch) -> None:
-    """In this folder, a lease expires only if the test passes ``SHORT_LEASE``."""
-    monkeypatch.setitem(QUICK, "LEASE_SECONDS", LONG_LEASE["LEASE_SECONDS"])
 
 
 @pytest.fixture

@@ -15,17 +15,17 @@ from tests.maintenance.waiting import wait_until
 
 PROJECT = Path(__file__).parent.parent.parent
 
-#: Short leases; every duty comes soon. These processes are killed again and again, which is nobody's fault here.
+#: For tests in which no lease may expire.
+LONG_LEASE = {"LEASE_SECONDS": 120}
+
+#: Frequent maintenance, and no quarantine, because tests kill these processes on purpose.
 QUICK = {
-    "LEASE_SECONDS": 2, "HEARTBEAT_SECONDS": 0.5, "RECLAIM_INTERVAL_SECONDS": 0.2, "POLL_MAX_SECONDS": 0.5,
+    **LONG_LEASE, "HEARTBEAT_SECONDS": 0.5, "RECLAIM_INTERVAL_SECONDS": 0.2, "POLL_MAX_SECONDS": 0.5,
     "DRAIN_SECONDS": 40, "QUARANTINE_AFTER_DEATHS": None, "QUARANTINE_TYPE_AFTER_DEATHS": None,
 }  # fmt: skip
 
 #: For tests that wait for a lease to expire. A live worker keeps it through a stall of a few seconds.
 SHORT_LEASE = {"LEASE_SECONDS": 6}
-
-#: For tests in which no lease may expire.
-LONG_LEASE = {"LEASE_SECONDS": 120}
 
 
 def database_of_this_run() -> dict[str, Any]:

@@ -4,10 +4,11 @@ import json
 import os
 
 from example_project.settings import *  # noqa: F403
-from example_project.settings import INSTALLED_APPS as _INSTALLED_APPS
 
-#: Without the example's own app: migrate would bring its schedules along, whose jobs would come among those of a test.
-INSTALLED_APPS = [app for app in _INSTALLED_APPS if app != "example_project.documents"] + ["tests.scenarios"]
+# No admin, which is a third of a process's start time, and no example app, whose schedules would add jobs.
+INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_pgbroker", "tests.scenarios"]
+ROOT_URLCONF = None
+TEMPLATES = []
 
 DATABASES = {"default": json.loads(os.environ["SCENARIO_DATABASE"])}
 

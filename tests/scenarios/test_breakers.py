@@ -1,9 +1,13 @@
 """Worker processes around one breaker: a worker that dies with the job on trial leaves nothing stuck."""
 
+import pytest
+
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Breaker, BreakerChange, Execution, Job
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import SHORT_LEASE
+
+pytestmark = pytest.mark.slow
 
 OPEN, HALF_OPEN, CLOSED = 1, 2, 0
 

@@ -2,6 +2,8 @@
 
 from collections import Counter
 
+import pytest
+
 from django_pgbroker import JobHandle
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
@@ -9,6 +11,8 @@ from django_pgbroker.models import ArchivedJob, AuditEntry, Execution, Job
 from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters
+
+pytestmark = pytest.mark.slow
 
 COUNT = 4_000
 KILLS = 3

@@ -5,6 +5,7 @@ import signal
 import time
 from pathlib import Path
 
+import pytest
 from django.db import connection
 
 from django_pgbroker.domain.states import JobState, Outcome
@@ -12,6 +13,8 @@ from django_pgbroker.models import Execution
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 from tests.scenarios.processes import QUICK, ManageProcess, database_of_this_run
+
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 ROLES = ["worker", "heartbeat", "listener", "maintenance"]
 

@@ -11,6 +11,8 @@ from django_pgbroker.models import ArchivedJob, Execution
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 
+pytestmark = pytest.mark.slow
+
 #: A queue for each kind; what is async runs on the loop in the first.
 QUEUES = {"threads": {"executor": "thread"}, "loop": {}, "children": {"executor": "process"}}
 SETTINGS = {"QUEUES": QUEUES, "DEFAULT_QUEUE": "loop", "STOP_GRACE_SECONDS": 2}

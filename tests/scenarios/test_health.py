@@ -14,6 +14,8 @@ from django_pgbroker.domain.states import JobState
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 
+pytestmark = pytest.mark.slow
+
 
 def ask(port, path):
     """The status and the body; None while nobody answers."""

@@ -12,6 +12,8 @@ from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 from tests.scenarios.processes import SHORT_LEASE
 
+pytestmark = pytest.mark.slow
+
 
 def outcomes(handle):
     found = Execution.objects.filter(job_id=handle.id).order_by("lease_token")

@@ -10,7 +10,10 @@ from django.db import DatabaseError, connection
 from tests.fixtures.schedules import JOB, NOON
 from tests.scenarios.killed_scheduler import Doomed, tick_and_die, tick_with, wait_until_buried
 
-pytestmark = pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning")
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.filterwarnings("ignore:This process .* is multi-threaded:DeprecationWarning"),
+]
 
 MINUTE = timedelta(minutes=1)
 TEMPLATE = {

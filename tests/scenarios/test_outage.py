@@ -10,6 +10,8 @@ from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import ManageProcess
 from tests.shell.clones import Clone
 
+pytestmark = pytest.mark.slow
+
 #: Enqueues one job and tells its id.
 ENQUEUE = "from django_pgbroker import enqueue; print('job', enqueue('scenario.hopeless', {'left': 0}).id)"
 

@@ -12,6 +12,8 @@ from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 from tests.scenarios.processes import SHORT_LEASE
 
+pytestmark = pytest.mark.slow
+
 SECONDS = 60
 
 

@@ -3,11 +3,15 @@
 import re
 import signal
 
+import pytest
+
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
 from django_pgbroker.worker.recycling import RECYCLED
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
+
+pytestmark = pytest.mark.slow
 
 SECONDS = 60
 

@@ -12,6 +12,8 @@ from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters
 
+pytestmark = pytest.mark.slow
+
 #: What the memory of a worker may grow by between a tenth of the work and its end.
 MOST_GROWTH_MB = 24
 

@@ -13,6 +13,8 @@ from tests.scenarios import jobs
 from tests.scenarios.processes import PROJECT, ManageProcess, database_of_this_run
 from tests.worker.handlers import declare
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["declare"]
 
 SECONDS = 60

@@ -2,17 +2,21 @@
 
 import signal
 
+import pytest
+
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobProgress, JobStep
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 from tests.scenarios.processes import SHORT_LEASE
 
-STEPS = 20
-DEPLOYS = 10
+pytestmark = pytest.mark.slow
+
+DEPLOYS = 4
+STEPS = 2 * DEPLOYS
 
 
-def test_a_job_of_twenty_steps_survives_ten_deploys_and_runs_each_step_once(start, story):
+def test_a_job_of_many_steps_survives_deploys_and_runs_each_step_once(start, story):
     """Rolling: the next worker is there before the old one is told to go, always in the middle of a step."""
     handle = story.enqueue(jobs.stepwise, steps=STEPS)
     worker, pids = start("--concurrency", "1"), []

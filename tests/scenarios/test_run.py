@@ -5,9 +5,13 @@ import os
 import subprocess
 import sys
 
+import pytest
+
 from django_pgbroker.domain.states import JobState
 from tests.scenarios import jobs
 from tests.scenarios.processes import PROJECT, QUICK, SHORT_LEASE, database_of_this_run
+
+pytestmark = pytest.mark.slow
 
 SECONDS = 60
 
@@ -50,6 +54,6 @@ def test_leaving_the_debugger_fails_the_attempt(story):
     handle = story.enqueue(jobs.debugged)
     status, said = run(handle.id, "quit\n")
     assert status == 1, said
-    assert "BdbQuit" in said
+    assert "BdbQuit" in said or "SystemExit" in said  # pdb exits since Python 3.14
     assert handle.status() is JobState.PENDING
     assert not story.count("done")

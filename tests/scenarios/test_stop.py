@@ -10,6 +10,8 @@ from django_pgbroker.models import Execution, Job, Worker
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
+
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_the_first_signal_lets_what_runs_finish_and_hands_back_what_has_not_begun(start, story, rows, number):

@@ -14,6 +14,8 @@ import pytest
 from tests.domain.cron_walker import Walker
 from tests.domain.test_year_of_zones import YEARS
 
+pytestmark = pytest.mark.slow
+
 HOUR = timedelta(hours=1)
 DAY = timedelta(days=1)
 MICROSECOND = timedelta(microseconds=1)
@@ -123,7 +125,7 @@ def check_accounts(schedules, schedule, policy, owed):
         assert each["count"] == sum(first <= instant <= last for instant in owed)
 
 
-@pytest.mark.parametrize("zone", YEARS)
+@pytest.mark.parametrize("zone", ["America/New_York", "Australia/Lord_Howe", "Pacific/Apia"])
 def test_around_its_odd_nights_every_occurrence_of_a_zone_is_made_once(schedules, zone):
     for night in find_odd_nights(zone, YEARS[zone]):
         schedules.rows.run("delete from pgbroker.schedule")

@@ -18,6 +18,8 @@ from example_project.embedded.place import (
 )
 from tests.shell.clones import Clone, as_root, wait_until
 
+pytestmark = pytest.mark.slow
+
 on_linux = pytest.mark.skipif(not Path("/proc/self/cmdline").exists(), reason="looks for processes in /proc")
 
 

@@ -6,7 +6,7 @@ import pytest
 from django.db import connection
 
 from django_pgbroker.domain.states import TRANSITIONS, JobState, is_legal
-from django_pgbroker.store.statement import Statement, statement, statement_names
+from django_pgbroker.store.statement import statement, statement_names
 
 FIELDS = {"purpose", "params", "returns", "moves", "locks", "index"}
 
@@ -18,7 +18,7 @@ _ASIDE = re.compile(r"\([^()]*\)")
 _TYPE = re.compile(r"^(bigint|int|smallint|float8|text|boolean|bool|jsonb|timestamptz)(\[\])?$")
 _GLUE = {"and", "by", "the", "same", "position"}
 
-ALL = [pytest.param(statement(name), id=name) for name in statement_names()]
+ALL = [statement(name) for name in statement_names()]
 
 
 def declared_params(header: str) -> set[str]:
@@ -28,37 +28,41 @@ def declared_params(header: str) -> set[str]:
     return {word for word in words if not _TYPE.match(word) and word not in _GLUE}
 
 
-@pytest.mark.parametrize("each", ALL)
-def test_a_statement_has_all_fields_of_the_header(each: Statement):
-    assert set(each.header) == FIELDS
-    assert each.header["purpose"]
-    assert each.header["returns"]
-    assert each.header["locks"] or not re.search(r"\bfor (no key )?update\b|\bupdate pgbroker", each.text)
+def test_a_statement_has_all_fields_of_the_header():
+    for each in ALL:
+        assert set(each.header) == FIELDS, each.name
+        assert each.header["purpose"], each.name
+        assert each.header["returns"], each.name
+        assert each.header["locks"] or not re.search(r"\bfor (no key )?update\b|\bupdate pgbroker", each.text), (
+            each.name
+        )
 
 
-@pytest.mark.parametrize("each", ALL)
-def test_the_header_names_exactly_the_parameters_of_the_text(each: Statement):
-    assert declared_params(each.header["params"]) == set(_PLACEHOLDER.findall(each.text))
+def test_the_header_names_exactly_the_parameters_of_the_text():
+    for each in ALL:
+        assert declared_params(each.header["params"]) == set(_PLACEHOLDER.findall(each.text)), each.name
 
 
-@pytest.mark.parametrize("each", ALL)
-def test_a_statement_moves_jobs_only_where_the_rules_allow_it(each: Statement):
-    for origin, target in each.moves:
-        if origin:
-            assert is_legal(JobState[origin.upper()], JobState[target.upper()]), f"{origin} -> {target}"
-        else:
-            assert not JobState[target.upper()].is_finished
+def test_a_statement_moves_jobs_only_where_the_rules_allow_it():
+    for each in ALL:
+        for origin, target in each.moves:
+            if origin:
+                assert is_legal(JobState[origin.upper()], JobState[target.upper()]), (
+                    f"{each.name}: {origin} -> {target}"
+                )
+            else:
+                assert not JobState[target.upper()].is_finished, each.name
 
 
-@pytest.mark.parametrize("each", ALL)
-def test_a_statement_that_writes_the_state_of_a_job_declares_a_move(each: Statement):
-    writes = re.search(
-        r"insert into pgbroker\.(job|archived_job) \(|update pgbroker\.job\b[^_](?:(?!\bwhere\b).)*?\bstate = "
-        r"|delete from pgbroker\.job\s|select pgbroker\.complete_job\(",
-        each.text,
-        re.DOTALL,
-    )
-    assert bool(writes) == bool(each.moves)
+def test_a_statement_that_writes_the_state_of_a_job_declares_a_move():
+    for each in ALL:
+        writes = re.search(
+            r"insert into pgbroker\.(job|archived_job) \(|update pgbroker\.job\b[^_](?:(?!\bwhere\b).)*?\bstate = "
+            r"|delete from pgbroker\.job\s|select pgbroker\.complete_job\(",
+            each.text,
+            re.DOTALL,
+        )
+        assert bool(writes) == bool(each.moves), each.name
 
 
 def test_every_legal_move_has_its_statement_or_stands_in_the_list_of_those_to_come():
@@ -74,41 +78,42 @@ def test_a_job_can_begin_its_life_in(state):
     assert ("", state) in declared
 
 
-@pytest.mark.parametrize("each", ALL)
-def test_time_is_read_through_the_clock_of_the_broker_alone(each: Statement):
+def test_time_is_read_through_the_clock_of_the_broker_alone():
     """``clock_timestamp()`` measures the statement itself, and is no time of a job."""
-    assert not re.search(
-        r"\b(now|transaction_timestamp|statement_timestamp|timeofday)\s*\(|\b(current_timestamp|current_date|localtime\w*)\b",
-        each.text,
-        re.IGNORECASE,
-    )
+    for each in ALL:
+        assert not re.search(
+            r"\b(now|transaction_timestamp|statement_timestamp|timeofday)\s*\(|\b(current_timestamp|current_date|localtime\w*)\b",
+            each.text,
+            re.IGNORECASE,
+        ), each.name
 
 
-@pytest.mark.parametrize("each", ALL)
-def test_no_statement_pages_by_offset(each: Statement):
+def test_no_statement_pages_by_offset():
     """``offset 0`` keeps the planner from flattening a lateral look-up; anything else wades."""
-    assert set(re.findall(r"\boffset\s+([^\s)]+)", each.text, re.IGNORECASE)) <= {"0"}
+    for each in ALL:
+        assert set(re.findall(r"\boffset\s+([^\s)]+)", each.text, re.IGNORECASE)) <= {"0"}, each.name
 
 
-@pytest.mark.parametrize("each", ALL)
-def test_every_table_is_named_with_its_schema(each: Statement):
-    text = re.sub(r"'[^']*'", "''", each.text)
-    text = re.sub(r"\bextract\s*\(\s*\w+\s+from\b|\bis (not )?distinct from\b|\bdo update\b|\bupdate skip\b", " ", text)
-    text = re.sub(r"\bfor (no key )?update of \w+", " ", text)
-    subqueries = set(re.findall(r"(\w+)(?:\s*\([^()]*\))?\s+as\s+(?:not\s+)?(?:materialized\s*)?\(", text))
-    read = re.findall(r"\b(?:from|join)\s+(?:only\s+)?([a-z_][\w.]*)\b(?!\s*\()", text)
-    written = re.findall(r"\b(?:update|into)\s+([a-z_][\w.]*)", text)
-    named = {name for name in (*read, *written) if not name.startswith("pg_")} - subqueries - {"lateral"}
-    unqualified = {name for name in named if "." not in name}
-    assert not unqualified
-    assert all(name.startswith("pgbroker.") for name in named if "." in name)
+def test_every_table_is_named_with_its_schema():
+    for each in ALL:
+        text = re.sub(r"'[^']*'", "''", each.text)
+        text = re.sub(
+            r"\bextract\s*\(\s*\w+\s+from\b|\bis (not )?distinct from\b|\bdo update\b|\bupdate skip\b", " ", text
+        )
+        text = re.sub(r"\bfor (no key )?update of \w+", " ", text)
+        subqueries = set(re.findall(r"(\w+)(?:\s*\([^()]*\))?\s+as\s+(?:not\s+)?(?:materialized\s*)?\(", text))
+        read = re.findall(r"\b(?:from|join)\s+(?:only\s+)?([a-z_][\w.]*)\b(?!\s*\()", text)
+        written = re.findall(r"\b(?:update|into)\s+([a-z_][\w.]*)", text)
+        named = {name for name in (*read, *written) if not name.startswith("pg_")} - subqueries - {"lateral"}
+        unqualified = {name for name in named if "." not in name}
+        assert not unqualified, each.name
+        assert all(name.startswith("pgbroker.") for name in named if "." in name), each.name
 
 
-@pytest.mark.parametrize("each", ALL)
-def test_the_index_of_the_header_exists_or_the_field_says_why_there_is_none(each: Statement, db):
-    if each.header["index"].startswith("the catalogue"):
-        return
+def test_the_index_of_the_header_exists_or_the_field_says_why_there_is_none(db):
     with connection.cursor() as cursor:
         cursor.execute("select indexname from pg_indexes where schemaname = 'pgbroker'")
         existing = {name for (name,) in cursor.fetchall()}
-    assert set(filter(None, each.header["index"].split(", "))) <= existing
+    for each in ALL:
+        if not each.header["index"].startswith("the catalogue"):
+            assert set(filter(None, each.header["index"].split(", "))) <= existing, each.name

@@ -14,6 +14,8 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.partitions import Partition, ensure_partitions, list_partitions
 
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
+
 INSERT_EXECUTION = """
 insert into pgbroker.execution
     (job_id, lease_token, tenant_id, queue_id, job_type_id, leased_at, finished_at, attempt, outcome)

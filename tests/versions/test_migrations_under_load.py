@@ -1,6 +1,10 @@
 """``migrate`` while producers and workers are at work, as an owner that is no superuser, and backwards in the end."""
 
+import pytest
+
 from tests.maintenance.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 
 def run_migrates_at_once(crew, count):

@@ -2,7 +2,11 @@
 
 import shutil
 
+import pytest
+
 from tests.versions.release import ROOT
+
+pytestmark = pytest.mark.slow
 
 LATER = """
 from django.db import migrations

@@ -17,7 +17,9 @@ from django.core import mail
 
 from django_pgbroker import Cancel, Discard, Snooze
 from django_pgbroker.models import ArchivedJob
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
+
+pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGE = (ROOT / "docs/how-to/alerting.md").read_text()

@@ -10,8 +10,8 @@ from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job, StatMinute
 from django_pgbroker.store.reclaim import reclaim_jobs
-from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 
 LEDGER = """
 create table if not exists atomic_ledger (
@@ -246,7 +246,7 @@ def test_its_time_out_is_short_unless_it_says_more(declare, broker_database):
     handles = [each.enqueue() for each in (short, long, plain)]
     found = dict(Job.objects.values_list("id", "timeout_seconds"))
     assert [found[handle.id] for handle in handles] == [30, 120, 300]
-    with pytest.raises(InvalidOption, match=naming("timeout", "3,600")):
+    with pytest.raises(InvalidOption, match=mentioning("timeout", "3,600")):
         short.using(timeout=3601).enqueue()
 
 
@@ -254,11 +254,11 @@ def test_what_cannot_be_transactional_is_refused_at_the_declaration():
     async def handler():
         """No transaction spans an await."""
 
-    with pytest.raises(ConfigurationError, match=naming("atomic", "async")):
+    with pytest.raises(ConfigurationError, match=mentioning("atomic", "async")):
         job("tests.bad", atomic=True)(handler)
-    with pytest.raises(ConfigurationError, match=naming("atomic", 1)):
+    with pytest.raises(ConfigurationError, match=mentioning("atomic", 1)):
         job("tests.bad", atomic=1)(book)
-    with pytest.raises(ConfigurationError, match=naming("3,600", "3,601")):
+    with pytest.raises(ConfigurationError, match=mentioning("3,600", "3,601")):
         job("tests.bad", atomic=True, timeout=3601)(book)
 
 
@@ -272,7 +272,7 @@ def test_the_least_role_of_an_application_can_close_its_job_and_nothing_else(bro
         token = rows.one("select lease_token from pgbroker.job where id = %s", running)
         with transaction.atomic(), connection.cursor() as cursor:
             cursor.execute("set local role atomic_least")
-            with pytest.raises(DatabaseError, match=naming(running)), transaction.atomic():
+            with pytest.raises(DatabaseError, match=mentioning(running)), transaction.atomic():
                 cursor.execute("select pgbroker.complete_job(%s, %s, 5, null, null)", [running, token + 1])
             cursor.execute("select pgbroker.complete_job(%s, %s, 5, null, null)", [running, token])
         assert rows.state_of(running) is JobState.COMPLETED

@@ -12,6 +12,8 @@ from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 #: Some of them compute, and each of those slows all others down.
 SLOTS = 25
 

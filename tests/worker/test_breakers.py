@@ -11,9 +11,11 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.gatekeeper import Gatekeeper
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.models import Breaker, BreakerChange, Job, JobType
-from tests.maintenance.messages import numbers_in
 from tests.maintenance.waiting import wait_until
+from tests.messages import numbers_in
 from tests.worker.workers import QUICK
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture
@@ -111,7 +113,7 @@ def test_failures_while_another_holds_the_breaker_are_all_counted_afterwards(dec
         job = charge.enqueue()
         wait_until(lambda: job.status() is JobState.DEAD, "the worker does not wait for the row")
     wait_until(BreakerChange.objects.exists, "it opens")
-    assert numbers_in(Breaker.objects.get().change_reason) == {3, 3600}
+    assert set(numbers_in(Breaker.objects.get().change_reason)) == {3, 3600}
 
 
 def test_snoozes_and_cancels_count_as_neither_and_retries_as_failures(declare, start):

@@ -8,7 +8,7 @@ from django_pgbroker.store.connection_limits import ConnectionLimit, find_connec
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.worker.budget import Budget, count_connections, make_budget
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
-from tests.maintenance.messages import mentions, naming, numbers_in
+from tests.messages import mentioning, mentions, numbers_in
 
 SERVER = ConnectionLimit("server", "", allowed=97, used=10)
 ROLE = ConnectionLimit("role", "shop", allowed=20, used=3)
@@ -79,8 +79,8 @@ def test_executors_that_no_job_type_needs_are_not_counted(broker_database, decla
             child_processes=4,
             types=tuple(f"tests.{each}" for each in names),
         )
-        return make_budget(options, with_maintenance=False, asks_limits=False).needed - 4, numbers_in(
-            options.describe_capacity()
+        return make_budget(options, with_maintenance=False, asks_limits=False).needed - 4, set(
+            numbers_in(options.describe_capacity())
         )
 
     assert needed("in_a_thread") == (10, {10})
@@ -96,7 +96,7 @@ def test_what_no_limit_could_grant_is_refused_with_the_narrowest_one_and_the_way
     text = str(refusal.value)
     assert mentions(text, 21, "shop", 20, "--processes", "--concurrency")
     assert "OPTIONS['pool']" in text
-    with pytest.raises(ConfigurationError, match=naming(98, 97, "max_connections")):
+    with pytest.raises(ConfigurationError, match=mentioning(98, 97, "max_connections")):
         Budget(98, [SERVER]).check()
 
 
@@ -111,7 +111,7 @@ def test_where_the_limits_are_not_known_nothing_is_refused():
     budget = Budget(1_000_000)
     budget.check()
     assert budget.warning() == ""
-    assert numbers_in(str(budget)) == {1_000_000}
+    assert set(numbers_in(str(budget))) == {1_000_000}
 
 
 def test_the_server_tells_its_limit_and_what_others_use(broker_database, rows):

@@ -13,10 +13,12 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobProgress
 from django_pgbroker.operations import bulk_changes, bulk_job
 from django_pgbroker.operations.job_verbs import purge_queue, redrive_jobs, set_job_priorities
-from tests.maintenance.messages import mentions
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions
 from tests.operations.verbs.crowd import add_dead_letters, add_waiting_jobs
 from tests.worker.timing import ManualClock
+
+pytestmark = pytest.mark.slow
 
 #: Where the dead letters are; nobody takes them from there unless a test says so.
 MAIL = "mail"

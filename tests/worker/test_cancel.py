@@ -12,8 +12,8 @@ from django_pgbroker import CancelResult, JobFinished, JobState, JobStopped, Sno
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.worker.pools import statements
-from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 from tests.worker.timing import LONG_GRACE_SECONDS
 
 
@@ -232,7 +232,7 @@ def test_b094_whatever_the_handler_comes_to_after_the_cancel_the_job_is_cancelle
     expected = {"succeeds": Outcome.COMPLETED, "fails": Outcome.FAILED, "snoozes": Outcome.SNOOZED}[ending]
     assert end_of(handle) == (JobState.CANCELLED, expected)
     assert not Job.objects.exists()
-    with pytest.raises(JobFinished, match=naming("cancelled")):
+    with pytest.raises(JobFinished, match=mentioning("cancelled")):
         cancel_job(handle.id, actor="ada")
 
 

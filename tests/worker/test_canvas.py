@@ -13,7 +13,7 @@ from django_pgbroker.operations.workflows.canvas import chain, chord, group
 from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import open_group
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 pytestmark = pytest.mark.django_db
 
@@ -293,7 +293,7 @@ def test_async_code_asks_a_group_too(add):
 
 @pytest.mark.parametrize("ask", ["status", "progress", "results"])
 def test_a_group_that_does_not_exist_is_said(broker_database, ask):
-    with pytest.raises(GroupNotFound, match=naming(77)):
+    with pytest.raises(GroupNotFound, match=mentioning(77)):
         getattr(RunGroupHandle(77, "gone"), ask)()
 
 
@@ -318,26 +318,26 @@ def test_it_is_stored_with_the_callers_transaction(add, broker_database):
 @pytest.mark.parametrize(
     ("make", "message"),
     [
-        (lambda _: chain(), naming("chain()")),
+        (lambda _: chain(), mentioning("chain()")),
         (chain, r"handler\.s\("),
-        (lambda add: group(add.s(1), "add"), naming("group()", "'add'")),
-        (lambda add: chord(add.s(1), add.s(2)), naming("header")),
-        (lambda add: chord([add.s(1)], add), naming("body")),
-        (lambda add: chord("add", add.s(1)), naming("header", "'add'")),
-        (group, naming("tests.add", "add.s(...)")),
-        (lambda add: group([add.using(priority=7)]), naming("add.using(...).s(...)")),
-        (lambda add: chord([add.s(1)], chain(add.s(1))), naming("body", "chain")),
-        (lambda add: chain(add.s(1), on_failure="ignore"), naming("on_failure", "ignore")),
-        (lambda add: group(add.s(1), on_failure="ignore"), naming("on_failure", "ignore")),
-        (lambda add: chord([add.s(1)], add.s(1), on_failure="ignore"), naming("on_failure", "ignore")),
-        (lambda add: group(add.s(1), completion="most"), naming("completion", "most")),
-        (lambda add: group(add.s(1), on_failed=add), naming("on_failed", "add.s")),
-        (lambda add: group(add.s(1), parent="month"), naming("parent", "month")),
-        (lambda add: group(add.s(1), name=""), naming("name", "''")),
+        (lambda add: group(add.s(1), "add"), mentioning("group()", "'add'")),
+        (lambda add: chord(add.s(1), add.s(2)), mentioning("header")),
+        (lambda add: chord([add.s(1)], add), mentioning("body")),
+        (lambda add: chord("add", add.s(1)), mentioning("header", "'add'")),
+        (group, mentioning("tests.add", "add.s(...)")),
+        (lambda add: group([add.using(priority=7)]), mentioning("add.using(...).s(...)")),
+        (lambda add: chord([add.s(1)], chain(add.s(1))), mentioning("body", "chain")),
+        (lambda add: chain(add.s(1), on_failure="ignore"), mentioning("on_failure", "ignore")),
+        (lambda add: group(add.s(1), on_failure="ignore"), mentioning("on_failure", "ignore")),
+        (lambda add: chord([add.s(1)], add.s(1), on_failure="ignore"), mentioning("on_failure", "ignore")),
+        (lambda add: group(add.s(1), completion="most"), mentioning("completion", "most")),
+        (lambda add: group(add.s(1), on_failed=add), mentioning("on_failed", "add.s")),
+        (lambda add: group(add.s(1), parent="month"), mentioning("parent", "month")),
+        (lambda add: group(add.s(1), name=""), mentioning("name", "''")),
         (lambda add: group(add.s(1), using="other"), r"enqueue\(using=\.\.\.\)"),
-        (lambda add: group(add.s(1), complete="any"), naming("complete", "completion")),
-        (lambda add: add.s(1) | add, naming("chain()", "tests.add")),
-        (lambda add: RunGroupHandle(7, "g").add(chain(add.s(1))), naming("add()", "chain")),
+        (lambda add: group(add.s(1), complete="any"), mentioning("complete", "completion")),
+        (lambda add: add.s(1) | add, mentioning("chain()", "tests.add")),
+        (lambda add: RunGroupHandle(7, "g").add(chain(add.s(1))), mentioning("add()", "chain")),
     ],
 )
 def test_what_cannot_be_is_refused_before_anything_is_stored(add, make, message):
@@ -346,5 +346,5 @@ def test_what_cannot_be_is_refused_before_anything_is_stored(add, make, message)
 
 
 def test_a_group_within_a_group_has_no_other_parent(add):
-    with pytest.raises(InvalidOption, match=naming("parent")):
+    with pytest.raises(InvalidOption, match=mentioning("parent")):
         group(group(add.s(1), parent=open_group("month"))).enqueue()

@@ -11,6 +11,8 @@ from tests.worker import child_jobs
 from tests.worker.child_trials import CANCELLED, DRAINING, TIMED_OUT, make_trial, trial
 from tests.worker.claims import make_claim
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["make_trial", "trial"]
 
 

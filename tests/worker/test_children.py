@@ -7,9 +7,11 @@ from collections import Counter
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
-from tests.maintenance.messages import mentions, numbers_in
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions, numbers_in
 from tests.worker.child_trials import make_completed, make_trial, trial
+
+pytestmark = pytest.mark.slow
 
 __all__ = ["make_trial", "trial"]
 

@@ -11,8 +11,10 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.operations.job_types import job
-from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
+
+pytestmark = pytest.mark.slow
 
 
 @dataclass
@@ -224,7 +226,7 @@ def test_the_arguments_of_one_job_are_checked_where_it_is_enqueued(push):
     job_type = push(lambda jobs: None)
     with pytest.raises(InvalidArguments, match="contact_id"):
         job_type.enqueue(note="x")
-    with pytest.raises(InvalidArguments, match=naming("nota")):
+    with pytest.raises(InvalidArguments, match=mentioning("nota")):
         job_type.enqueue(1, nota="x")
 
 
@@ -289,10 +291,10 @@ def test_a_job_is_decided_once_and_by_an_exception(push, run_until_empty):
 
     def decide(jobs):
         [only] = jobs
-        with pytest.raises(TypeError, match=naming("fail()", "'wrong'")):
+        with pytest.raises(TypeError, match=mentioning("fail()", "'wrong'")):
             only.fail("wrong")
         only.complete()
-        with pytest.raises(RuntimeError, match=naming(only.id)):
+        with pytest.raises(RuntimeError, match=mentioning(only.id)):
             only.fail(ValueError())
         raised.append(only.ctx.attempt)
         assert isinstance(only, ChunkJob)
@@ -305,10 +307,10 @@ def test_a_job_is_decided_once_and_by_an_exception(push, run_until_empty):
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        ({"chunk": 1, "arguments": dict}, naming("chunk", 2, "1,000")),
-        ({"chunk": True, "arguments": dict}, naming("chunk", 2, "1,000")),
+        ({"chunk": 1, "arguments": dict}, mentioning("chunk", 2, "1,000")),
+        ({"chunk": True, "arguments": dict}, mentioning("chunk", 2, "1,000")),
         ({"chunk": 10}, "arguments="),
-        ({"arguments": dict}, naming("chunk=")),
+        ({"arguments": dict}, mentioning("chunk=")),
         ({"chunk": 10, "arguments": dict, "atomic": True}, "atomic=True"),
         ({"chunk": 10, "arguments": dict, "executor": "process"}, "executor=process"),
         ({"chunk": 10, "arguments": dict, "heartbeat_timeout": 5}, "heartbeat_timeout"),

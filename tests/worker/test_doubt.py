@@ -10,7 +10,7 @@ from django_pgbroker.worker.doubt import settle_doubt
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.session import open_session
 from django_pgbroker.worker.turn import acknowledge_apart, take_turn
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 
 
 @pytest.fixture

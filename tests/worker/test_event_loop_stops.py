@@ -12,6 +12,8 @@ from django_pgbroker.domain.stops import Stop, StopKind
 from tests.maintenance.waiting import wait_until
 from tests.worker.loop_trials import CANCELLED, TIMED_OUT, make_trial, statement
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["make_trial"]
 
 #: Ends the blocking call that a stop cannot interrupt.

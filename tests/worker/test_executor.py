@@ -16,7 +16,7 @@ from django_pgbroker.registry import JobType
 from django_pgbroker.worker.handlers.executor import Directory, Executor
 from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
 from django_pgbroker.worker.handlers.interruption import Interruptible
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink
 

@@ -29,8 +29,8 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload
 from tests.domain.errors import CardRefused
-from tests.maintenance.messages import mentions, naming, numbers_in
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions, numbers_in
 from tests.worker.workers import QUICK
 
 
@@ -66,7 +66,7 @@ def test_the_words_of_the_settings_hold_for_all_and_those_of_the_job_type_win(de
     dead = [ArchivedJob.objects.get(pk=handle.id) for handle in handles]
     assert [(each.state, each.attempt) for each in dead[:2]] == [(JobState.DEAD, 1), (JobState.DEAD, 2)]
     assert mentions(dead[0].reason.lower(), "valueerror", "no_retry_on")
-    assert (dead[2].state, numbers_in(dead[2].reason)) == (JobState.DEAD, {2, 1})
+    assert (dead[2].state, set(numbers_in(dead[2].reason))) == (JobState.DEAD, {2, 1})
 
 
 @pytest.mark.parametrize(
@@ -80,14 +80,14 @@ def test_the_words_of_the_settings_hold_for_all_and_those_of_the_job_type_win(de
     ],
 )
 def test_options_that_make_no_sense_are_refused_with_the_name_of_the_job_type(options, words):
-    with pytest.raises(ConfigurationError, match=naming("tests.wrong", *words)):
+    with pytest.raises(ConfigurationError, match=mentioning("tests.wrong", *words)):
         job("tests.wrong", **options)(lambda: None)
 
 
 def test_settings_that_make_no_sense_are_refused():
-    with pytest.raises(ConfigurationError, match=naming("PGBROKER", "builtins.ValueError")):
+    with pytest.raises(ConfigurationError, match=mentioning("PGBROKER", "builtins.ValueError")):
         read_settings({"RETRY_ON": [ValueError], "NO_RETRY_ON": ["builtins.ValueError"]}, ["default"])
-    with pytest.raises(ConfigurationError, match=naming("NO_RETRY_ON", "'ValueError'")):
+    with pytest.raises(ConfigurationError, match=mentioning("NO_RETRY_ON", "'ValueError'")):
         read_settings({"NO_RETRY_ON": ["ValueError"]}, ["default"])
 
 
@@ -171,7 +171,7 @@ def test_it_is_kept_with_the_job_and_shown_to_operators_but_not_to_its_handler(d
     out = StringIO()
     call_command("pgbroker_jobs", "show", str(handle.id), stdout=out)
     assert describe_policy(Linear(10)) in out.getvalue()
-    assert any({10, 12, 20, 24} <= numbers_in(line) for line in out.getvalue().splitlines())
+    assert any({10, 12, 20, 24} <= set(numbers_in(line)) for line in out.getvalue().splitlines())
     run_until_empty()
     assert seen == [{}]
 
@@ -220,7 +220,7 @@ def test_middleware_cannot_take_the_name_of_the_header(declare, broker_database,
         """Nothing."""
 
     settings.PGBROKER = {"MIDDLEWARE": [f"{__name__}.TakesTheHeader"]}
-    with pytest.raises(InvalidPayload, match=naming(RETRY_HEADER)):
+    with pytest.raises(InvalidPayload, match=mentioning(RETRY_HEADER)):
         noop.enqueue()
 
 
@@ -267,4 +267,4 @@ def test_the_next_waits_are_told_for_each_class_of_errors(declare, broker_databa
     out = StringIO()
     call_command("pgbroker_jobs", "show", str(noop.enqueue().id), stdout=out)
     lines = [line for line in out.getvalue().splitlines() if mentions(line, "builtins.OSError", "builtins.KeyError")]
-    assert {1, 30} in [numbers_in(line) for line in lines]
+    assert {1, 30} in [set(numbers_in(line)) for line in lines]

@@ -8,7 +8,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.failures.breakers import Counts
 from django_pgbroker.worker.breaker_counts import BreakerCounts
 from django_pgbroker.worker.gates import KnownGates
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 from tests.worker.claims import make_claim
 
 BREAKER = StoredBreaker(3, "type:a", 60.0, None, (1,))

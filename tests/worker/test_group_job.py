@@ -11,6 +11,8 @@ from tests import factories
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters, add_waiting_jobs
 
+pytestmark = pytest.mark.slow
+
 #: Where the members are; nobody takes them from there.
 MAIL = "mail"
 

@@ -112,7 +112,7 @@ def test_nonsense_and_silence_do_not_hold_the_server_up(serve, vitals):
     silent = socket.create_connection(("127.0.0.1", ask.port))
     with socket.create_connection(("127.0.0.1", ask.port)) as rude:
         rude.sendall(b"\x16\x03\x01 nonsense\r\n\r\n")
-        assert b"bad request" in rude.recv(1000)
+        assert b"bad request" in rude.makefile("rb").read()
     assert ask("/livez")[0] == 200
     silent.close()
 

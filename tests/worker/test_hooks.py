@@ -12,8 +12,8 @@ from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.runtime.signal_sender import HookCall, SignalSender, flush_signals
 from django_pgbroker.store.reclaim import reclaim_jobs
-from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 
 HOOKS = ("on_failure", "on_dead", "on_lost")
 
@@ -250,5 +250,5 @@ async def tell_later(failure):
 @pytest.mark.parametrize("hook", [5, "path.to.it", lambda: None, lambda failure, more: None, tell_later])
 @pytest.mark.parametrize("option", HOOKS)
 def test_what_cannot_be_a_hook_is_refused_when_it_is_declared(option, hook):
-    with pytest.raises(ConfigurationError, match=naming("tests.hooks", option)):
+    with pytest.raises(ConfigurationError, match=mentioning("tests.hooks", option)):
         job("tests.hooks", **{option: hook})(lambda: None)

@@ -13,8 +13,8 @@ from django.db import DatabaseError, connection, connections, transaction
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob
-from tests.maintenance.messages import mentions
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions
 
 TABLE = "create table note (text text, constraint note_once unique (text) deferrable initially deferred)"
 

@@ -10,8 +10,8 @@ from django_pgbroker import pause_queue
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.store.reclaim import reclaim_jobs
-from tests.maintenance.messages import mentions
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions
 
 QUICK_LEASES = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 120, "HEARTBEAT_SECONDS": 0.5, "DRAIN_SECONDS": 10}
 

@@ -12,9 +12,11 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Worker
 from django_pgbroker.operations.workers import pause_queue_on_worker, resize_worker, resume_queue_on_worker
 from django_pgbroker.worker.options import MOST_PLACES
-from tests.maintenance.messages import mentions
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions
 from tests.worker.test_orders import worker_id
+
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)

@@ -15,6 +15,8 @@ from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.worker.lease_keeper import LeaseKeeper
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 QUICK_LEASES = {
     "POLL_MIN_SECONDS": 0.001,
     "POLL_MAX_SECONDS": 0.01,

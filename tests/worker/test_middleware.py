@@ -16,7 +16,7 @@ from django_pgbroker.middleware import ContextLogFilter
 from django_pgbroker.models import DeadLetter, JobPayload, Worker
 from django_pgbroker.registry import JobType
 from django_pgbroker.worker.handlers.middleware import load_chain
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 from tests.worker import middleware
 from tests.worker.claims import make_claim
 from tests.worker.links import make_loose_context
@@ -125,10 +125,10 @@ def test_one_that_is_not_used_is_left_out(declare, run_until_empty, use):
 @pytest.mark.parametrize(
     ("names", "message"),
     [
-        (["outer", "absent"], naming("middleware.absent")),
-        (["SEEN"], naming("middleware.SEEN", "[]")),
-        (["broken"], naming("middleware.broken", "RuntimeError", "no server to report to")),
-        (["returns_nothing"], naming("middleware.returns_nothing", None)),
+        (["outer", "absent"], mentioning("middleware.absent")),
+        (["SEEN"], mentioning("middleware.SEEN", "[]")),
+        (["broken"], mentioning("middleware.broken", "RuntimeError", "no server to report to")),
+        (["returns_nothing"], mentioning("middleware.returns_nothing", None)),
     ],
 )
 def test_one_that_cannot_be_used_stops_the_start_before_anything_is_registered(declare, start, use, names, message):
@@ -151,8 +151,8 @@ def test_one_that_cannot_be_used_stops_the_start_before_anything_is_registered(d
 @pytest.mark.parametrize(
     ("name", "message"),
     [
-        ("outer", naming("middleware.outer", "async", "tests.fetch")),
-        ("forgetful", naming("middleware.forgetful", "async")),
+        ("outer", mentioning("middleware.outer", "async", "tests.fetch")),
+        ("forgetful", mentioning("middleware.forgetful", "async")),
     ],
 )
 def test_one_that_cannot_serve_a_job_type_stops_workers_that_take_it_and_no_others(declare, start, use, name, message):

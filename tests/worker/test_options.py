@@ -6,7 +6,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidName, Inval
 from django_pgbroker.registry import registry
 from django_pgbroker.worker.options import QueueShare, WorkerOptions, parse_queues
 from django_pgbroker.worker.type_choice import parse_patterns
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 
 @pytest.mark.parametrize(
@@ -25,19 +25,19 @@ def test_names_with_optional_weights_are_read_in_their_order(text, shares):
 
 @pytest.mark.parametrize("text", ["", " ", ",", " , ,"])
 def test_no_queue_at_all_is_refused_with_an_example(text):
-    with pytest.raises(InvalidOption, match=naming("--queues")):
+    with pytest.raises(InvalidOption, match=mentioning("--queues")):
         parse_queues(text)
 
 
 @pytest.mark.parametrize("weight", ["0", "-1", "1001", "1.5", "many", "", "٣", "²", "1e2", "99999999999999999999"])
 def test_a_weight_that_is_no_number_from_1_to_1000_is_refused(weight):
-    with pytest.raises(InvalidOption, match=naming(f"default:{weight}", "1,000")):
+    with pytest.raises(InvalidOption, match=mentioning(f"default:{weight}", "1,000")):
         parse_queues(f"default:{weight}")
 
 
 @pytest.mark.parametrize("text", ["mail,b,mail", "mail:2,mail:3", "mail,mail:1"])
 def test_a_queue_that_is_named_twice_is_refused_by_name(text):
-    with pytest.raises(InvalidOption, match=naming("mail")):
+    with pytest.raises(InvalidOption, match=mentioning("mail")):
         parse_queues(text)
 
 
@@ -49,31 +49,31 @@ def test_a_name_that_no_queue_can_have_is_refused(name):
 
 @pytest.mark.parametrize("concurrency", [0, -1, 1001])
 def test_an_impossible_concurrency_is_refused(concurrency):
-    with pytest.raises(InvalidOption, match=naming("concurrency", "1,000", concurrency)):
+    with pytest.raises(InvalidOption, match=mentioning("concurrency", "1,000", concurrency)):
         WorkerOptions(parse_queues("default"), concurrency)
 
 
 def test_a_worker_without_a_queue_is_refused():
-    with pytest.raises(InvalidOption, match=naming("--queues")):
+    with pytest.raises(InvalidOption, match=mentioning("--queues")):
         WorkerOptions(())
 
 
 def test_a_queue_that_the_settings_do_not_declare_stops_the_start_with_those_that_they_do(settings, start):
     settings.PGBROKER = {"QUEUES": ["default", "mail"]}
     worker = start("default,post")
-    with pytest.raises(ConfigurationError, match=naming("post", "default", "mail")):
+    with pytest.raises(ConfigurationError, match=mentioning("post", "default", "mail")):
         worker.join()
     worker.error = None
 
 
 def test_weights_and_strict_order_are_refused_together():
-    with pytest.raises(InvalidOption, match=naming("critical", "--strict")):
+    with pytest.raises(InvalidOption, match=mentioning("critical", "--strict")):
         WorkerOptions(parse_queues("default,critical:5"), is_strict=True)
 
 
 @pytest.mark.parametrize("text", ["", " , "])
 def test_no_pattern_at_all_is_refused_with_an_example(text):
-    with pytest.raises(InvalidOption, match=naming(".*")):
+    with pytest.raises(InvalidOption, match=mentioning(".*")):
         parse_patterns(text)
 
 
@@ -109,10 +109,10 @@ def test_patterns_choose_job_types_with_all_their_names(shop, types, exclude, na
 
 @pytest.mark.parametrize("options", [{"types": ("mail.sent",)}, {"exclude_types": ("mail.sent",)}])
 def test_a_pattern_that_fits_nothing_is_refused_with_names_that_resemble_it(shop, options):
-    with pytest.raises(InvalidOption, match=naming("mail.sent", "mail.send")):
+    with pytest.raises(InvalidOption, match=mentioning("mail.sent", "mail.send")):
         WorkerOptions(parse_queues("default"), **options)
 
 
 def test_a_choice_that_leaves_nothing_is_refused(shop):
-    with pytest.raises(InvalidOption, match=naming("mail.*")):
+    with pytest.raises(InvalidOption, match=mentioning("mail.*")):
         WorkerOptions(parse_queues("default"), types=("mail.send",), exclude_types=("mail.*",))

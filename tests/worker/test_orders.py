@@ -18,6 +18,8 @@ from django_pgbroker.operations.workers import (
 )
 from tests.maintenance.waiting import wait_until
 
+pytestmark = pytest.mark.slow
+
 QUICK_BEATS = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 120, "HEARTBEAT_SECONDS": 0.5, "DRAIN_SECONDS": 10}
 
 

@@ -3,8 +3,12 @@
 import logging
 from contextlib import contextmanager
 
+import pytest
+
 from django_pgbroker.domain.states import JobState
 from tests.maintenance.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 TURNS = (
     "select pid from pg_stat_activity "

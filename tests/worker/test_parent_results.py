@@ -13,7 +13,7 @@ from django_pgbroker.operations.workflows.send_signal import send_signal
 from django_pgbroker.worker.handlers import parent_results
 from django_pgbroker.worker.handlers.parent_results import read_parent_results
 from tests.factories import ArchivedJobFactory
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 
 pytestmark = pytest.mark.django_db
 
@@ -95,7 +95,7 @@ def test_a_result_that_could_not_be_stored_is_no_none(group):
     lost = completed(None, run_group=group, reason="its result could not be stored: a set has no JSON form")
     depend(CHILD, group=group)
 
-    with pytest.raises(ResultNotStored, match=naming(lost.pk, lost.reason)):
+    with pytest.raises(ResultNotStored, match=mentioning(lost.pk, lost.reason)):
         read_parent_results("default", CHILD)
 
 
@@ -119,7 +119,7 @@ def test_more_than_can_be_given_are_refused_with_the_next_step(group, monkeypatc
         completed(number, run_group=group)
     depend(CHILD, group=group)
 
-    with pytest.raises(TooManyResults, match=naming(2, "ArchivedJob")):
+    with pytest.raises(TooManyResults, match=mentioning(2, "ArchivedJob")):
         read_parent_results("default", CHILD)
 
 

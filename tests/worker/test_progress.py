@@ -18,6 +18,8 @@ from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink
 
+pytestmark = pytest.mark.slow
+
 #: Writes down when the progress of a job is written.
 COUNTER = [
     "create table progress_write (at timestamptz not null default clock_timestamp())",

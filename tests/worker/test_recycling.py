@@ -11,7 +11,9 @@ from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.recycling import HUNG_SECONDS, RECYCLED, Recycling, measure_resident_bytes
 from django_pgbroker.worker.worker import Worker
-from tests.maintenance.messages import naming, numbers_in
+from tests.messages import mentioning, numbers_in
+
+pytestmark = pytest.mark.slow
 
 MEBIBYTE = 1_048_576
 
@@ -30,7 +32,7 @@ def test_no_more_begin_than_are_allowed_and_it_is_enough_when_all_of_them_are_re
     assert recycling.is_spent
     assert not recycling.check(0, holds_nothing=False)
     assert recycling.check(0, holds_nothing=True)
-    assert numbers_in(recycling.reason) == {2}
+    assert set(numbers_in(recycling.reason)) == {2}
     assert not recycling.check(0, holds_nothing=True)
 
 
@@ -72,7 +74,7 @@ def test_too_many_hanging_handlers_are_enough_once_they_have_been_too_many_for_a
 
 @pytest.mark.parametrize("limits", [{"max_jobs": 0}, {"max_memory_mb": -1}])
 def test_limits_that_make_no_sense_are_refused(limits):
-    with pytest.raises(InvalidOption, match=naming(*limits.values())):
+    with pytest.raises(InvalidOption, match=mentioning(*limits.values())):
         WorkerOptions(parse_queues("default"), **limits)
 
 

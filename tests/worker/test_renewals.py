@@ -14,10 +14,12 @@ from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
 from django_pgbroker.worker.lease_trust import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.worker import Worker
-from tests.maintenance.messages import numbers_in
 from tests.maintenance.waiting import wait_until
+from tests.messages import numbers_in
 from tests.worker.test_leases import HEARTBEAT, QUICK_LEASES, events, outcomes
 from tests.worker.timing import ManualClock
+
+pytestmark = pytest.mark.slow
 
 #: No heartbeat comes due by itself during a test.
 HEARTBEAT_SECONDS = 800
@@ -266,5 +268,5 @@ def test_a_job_is_a_dead_letter_when_it_was_interrupted_more_often_than_its_type
         assert handle.status() is expected
     dead = ArchivedJob.objects.get(pk=handle.id)
     assert (dead.interruptions, dead.deaths) == (2, 0)
-    assert numbers_in(dead.reason) == {2, 1}
+    assert set(numbers_in(dead.reason)) == {2, 1}
     assert outcomes(handle) == [Outcome.INTERRUPTED, Outcome.INTERRUPTED]

@@ -2,12 +2,15 @@
 
 import threading
 
+import pytest
 from django.db import connection
 
 from django_pgbroker import set_queue
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from tests.maintenance.waiting import wait_until
+
+pytestmark = pytest.mark.slow
 
 JOBS = 400
 

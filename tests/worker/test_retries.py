@@ -9,8 +9,8 @@ from django_pgbroker import Cancel, Constant, JobFailed, Retry, Snooze, redrive_
 from django_pgbroker.domain.errors import ResultNotStored
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
-from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 
 
 def history(handle):
@@ -41,7 +41,7 @@ def test_a_job_that_fails_for_ever_is_a_dead_letter_with_its_error_and_an_execut
     assert last.traceback.startswith("Traceback (most recent call last):")
     assert 'raise ValueError(f"no such order {order}")' in last.traceback
     assert last.fingerprint == dead.fingerprint
-    with pytest.raises(JobFailed, match=naming("dead", "no such order 7")):
+    with pytest.raises(JobFailed, match=mentioning("dead", "no such order 7")):
         handle.result()
     assert not Job.objects.exists()
 

@@ -10,7 +10,7 @@ from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.session import open_session
-from tests.maintenance.messages import mentions, naming
+from tests.messages import mentioning, mentions
 
 NAMES = ("statement_timeout", "lock_timeout")
 
@@ -141,14 +141,14 @@ def test_a_handler_on_the_event_loop_cannot_have_one(name):
     async def handler():
         """Shares its connections."""
 
-    with pytest.raises(ConfigurationError, match=naming("tests.bad", name)):
+    with pytest.raises(ConfigurationError, match=mentioning("tests.bad", name)):
         job("tests.bad", **{name: 5})(handler)
 
 
 def test_behind_a_pooler_a_worker_with_such_a_type_does_not_start(declare, settings):
     settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": True}
     declare(statement_timeout=5)(read_limits)
-    with pytest.raises(ConfigurationError, match=naming("tests.read_limits", "statement_timeout")):
+    with pytest.raises(ConfigurationError, match=mentioning("tests.read_limits", "statement_timeout")):
         open_session(WorkerOptions((QueueShare("default"),)))
 
 

@@ -12,9 +12,11 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobStep
 from django_pgbroker.worker.handlers.steps import JobMemory, Step
-from tests.maintenance.messages import mentions, naming
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentioning, mentions
 from tests.worker.links import LooseLink
+
+pytestmark = pytest.mark.slow
 
 
 class Log:
@@ -382,7 +384,7 @@ def test_the_result_of_a_step_that_is_done_cannot_be_set(declare, run_until_empt
 @pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", "a\x00b", "\ud800", 7, None])
 def test_a_step_needs_a_printable_name(name):
     memory = JobMemory(7, 70, LooseLink(), "default", 1000)
-    with pytest.raises(InvalidName, match=naming("step", 200)):
+    with pytest.raises(InvalidName, match=mentioning("step", 200)):
         Step(memory, name)
 
 

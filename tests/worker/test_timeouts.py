@@ -9,9 +9,11 @@ from django_pgbroker import JobState, StopKind
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.runtime.database_clock import DatabaseClock
-from tests.maintenance.messages import mentions, numbers_in
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions, numbers_in
 from tests.worker.timing import LONG_GRACE_SECONDS
+
+pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 
 @pytest.fixture(autouse=True)
@@ -40,7 +42,7 @@ def test_an_attempt_that_takes_too_long_is_tried_again_and_then_dead_with_the_re
     assert attempts == [1, 2]
     assert handle.status() is JobState.DEAD
     assert outcomes(handle) == [Outcome.TIMED_OUT] * 2
-    assert numbers_in(ArchivedJob.objects.get().reason) == {1}
+    assert set(numbers_in(ArchivedJob.objects.get().reason)) == {1}
 
 
 def test_the_context_says_when_the_time_is_over_and_the_kind_of_the_stop(declare, run_until_empty):

@@ -24,7 +24,7 @@ from django_pgbroker.operations.job_verbs import (
     set_job_priorities,
 )
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory, JobStepFactory, QueueFactory
-from tests.maintenance.messages import mentions, naming
+from tests.messages import mentioning, mentions
 
 pytestmark = pytest.mark.django_db
 
@@ -80,7 +80,7 @@ def test_a_moved_job_waits_by_the_ageing_of_its_new_queue():
     move_jobs(job.pk, "slow", actor="ada")
     job = reread(job.pk)
     assert (job.queue.name, job.claim_order) == ("slow", order_of(job))
-    with pytest.raises(UnknownQueue, match=naming("slov", "slow")):
+    with pytest.raises(UnknownQueue, match=mentioning("slov", "slow")):
         move_jobs(job.pk, "slov", actor="ada")
 
 
@@ -152,9 +152,9 @@ def test_edited_arguments_are_checked_stored_and_audited_with_those_before(is_de
         if is_dead
         else JobFactory(payload__arguments={"left": 1}, **more)
     )
-    with pytest.raises(InvalidArguments, match=naming("wrong")):
+    with pytest.raises(InvalidArguments, match=mentioning("wrong")):
         edit_job(job.pk, {"left": 1, "wrong": 2}, actor="ada")
-    with pytest.raises(InvalidArguments, match=naming("left", "int")):
+    with pytest.raises(InvalidArguments, match=mentioning("left", "int")):
         edit_job(job.pk, {"left": "1"}, actor="ada")
     assert not AuditEntry.objects.exists()
 

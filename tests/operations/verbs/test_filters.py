@@ -25,7 +25,7 @@ from django_pgbroker.operations.job_verbs import (
 )
 from tests.factories import ArchivedJobFactory, JobFactory, WorkerFactory
 from tests.maintenance.connections import rows
-from tests.maintenance.messages import mentions, naming
+from tests.messages import mentioning, mentions
 from tests.operations.verbs.crowd import add_dead_letters, add_waiting_jobs
 
 __all__ = ["rows"]
@@ -106,36 +106,39 @@ def test_chosen_states_narrow_it():
 @pytest.mark.parametrize(
     ("call", "message"),
     [
-        (lambda: cancel_jobs(JobFilter(states=("dead",)), actor="a"), naming("job.cancel", "dead")),
+        (lambda: cancel_jobs(JobFilter(states=("dead",)), actor="a"), mentioning("job.cancel", "dead")),
         (
             lambda: retry_jobs(JobFilter(states=("dead",)), actor="a"),
-            naming("job.retry", "dead"),
+            mentioning("job.retry", "dead"),
         ),
-        (lambda: redrive_jobs(JobFilter(), actor="a"), naming("states=('dead',)")),
-        (lambda: cancel_jobs(JobFilter(), actor="a"), naming("states=", "pending")),
-        (lambda: cancel_jobs(JobFilter(tried="yes"), actor="a"), naming("tried")),
-        (lambda: cancel_jobs(7), naming("actor")),
-        (lambda: cancel_jobs(JobFilter(error="x"), actor="a"), naming("error", "states")),
-        (lambda: cancel_jobs(JobFilter(states=("pendign",)), actor="a"), naming("pendign", "pending")),
-        (lambda: JobFilter(created_after=timezone.now().replace(tzinfo=None)), naming("created_after", "make_aware")),
-        (lambda: JobFilter(error="a\x00"), naming("error")),
-        (lambda: JobFilter(fingerprint="xyz"), naming("fingerprint", "xyz")),
-        (lambda: JobFilter(fingerprint=77, states=("cancelled",)), naming("fingerprint", "dead")),
-        (lambda: cancel_jobs(JobFilter(fingerprint=77), actor="a"), naming("fingerprint", "states")),
-        (lambda: retry_jobs(JobFilter(fingerprint=77), actor="a"), naming("fingerprint", "states")),
+        (lambda: redrive_jobs(JobFilter(), actor="a"), mentioning("states=('dead',)")),
+        (lambda: cancel_jobs(JobFilter(), actor="a"), mentioning("states=", "pending")),
+        (lambda: cancel_jobs(JobFilter(tried="yes"), actor="a"), mentioning("tried")),
+        (lambda: cancel_jobs(7), mentioning("actor")),
+        (lambda: cancel_jobs(JobFilter(error="x"), actor="a"), mentioning("error", "states")),
+        (lambda: cancel_jobs(JobFilter(states=("pendign",)), actor="a"), mentioning("pendign", "pending")),
+        (
+            lambda: JobFilter(created_after=timezone.now().replace(tzinfo=None)),
+            mentioning("created_after", "make_aware"),
+        ),
+        (lambda: JobFilter(error="a\x00"), mentioning("error")),
+        (lambda: JobFilter(fingerprint="xyz"), mentioning("fingerprint", "xyz")),
+        (lambda: JobFilter(fingerprint=77, states=("cancelled",)), mentioning("fingerprint", "dead")),
+        (lambda: cancel_jobs(JobFilter(fingerprint=77), actor="a"), mentioning("fingerprint", "states")),
+        (lambda: retry_jobs(JobFilter(fingerprint=77), actor="a"), mentioning("fingerprint", "states")),
         (
             lambda: JobFilter(created_after=timezone.now(), created_before=timezone.now() - HOUR),
-            naming("created_after", "created_before"),
+            mentioning("created_after", "created_before"),
         ),
-        (lambda: JobFilter.from_json({"queu": "x"}), naming("queu", "queue")),
-        (lambda: cancel_jobs("7", actor="a"), naming("'7'", "JobFilter")),
-        (lambda: cancel_jobs([1, "2"], actor="a"), naming("job_id", "'2'")),
-        (lambda: cancel_jobs(range(1, 20_000), actor="a"), naming("10,000", "JobFilter")),
-        (lambda: cancel_jobs([1], actor="a", in_background=True), naming("in_background")),
-        (lambda: cancel_jobs(JobFilter(queue="default"), actor=7), naming("actor", 7)),
+        (lambda: JobFilter.from_json({"queu": "x"}), mentioning("queu", "queue")),
+        (lambda: cancel_jobs("7", actor="a"), mentioning("'7'", "JobFilter")),
+        (lambda: cancel_jobs([1, "2"], actor="a"), mentioning("job_id", "'2'")),
+        (lambda: cancel_jobs(range(1, 20_000), actor="a"), mentioning("10,000", "JobFilter")),
+        (lambda: cancel_jobs([1], actor="a", in_background=True), mentioning("in_background")),
+        (lambda: cancel_jobs(JobFilter(queue="default"), actor=7), mentioning("actor", 7)),
         (lambda: redrive_jobs(JobFilter(queue="default"), per_second=0, actor="a"), "per_second"),
-        (lambda: postpone_jobs(1, actor="a"), naming("delay", "run_at")),
-        (lambda: postpone_jobs(1, run_at=timezone.now() - HOUR, actor="a"), naming("run_at", "run_jobs_now")),
+        (lambda: postpone_jobs(1, actor="a"), mentioning("delay", "run_at")),
+        (lambda: postpone_jobs(1, run_at=timezone.now() - HOUR, actor="a"), mentioning("run_at", "run_jobs_now")),
         (lambda: edit_job(JobFilter(), {}, actor="a"), "job_id"),
     ],
 )
@@ -150,7 +153,7 @@ def test_what_is_impossible_is_refused_before_anything_is_changed(call, message)
 @pytest.mark.django_db
 def test_a_queue_that_does_not_exist_is_named_with_the_one_that_was_meant():
     JobFactory(queue__name="mail")
-    with pytest.raises(UnknownQueue, match=naming("mial", "mail")):
+    with pytest.raises(UnknownQueue, match=mentioning("mial", "mail")):
         cancel_jobs(JobFilter(queue="mial"), actor="ada")
     with pytest.raises(UnknownQueue):
         purge_queue("mial", actor="ada")

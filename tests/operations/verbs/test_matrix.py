@@ -6,7 +6,7 @@ from django_pgbroker.domain.states import JobState, is_legal
 from django_pgbroker.domain.verb_report import RefusalKind
 from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, JobPayload
-from tests.maintenance.messages import mentions
+from tests.messages import mentions
 from tests.operations.verbs.acts import ACTS, make_job, state_of
 
 pytestmark = pytest.mark.django_db

@@ -13,7 +13,7 @@ from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from django_pgbroker.operations.job_verbs import cancel_jobs, clone_job, edit_job, move_jobs, redrive_jobs, retry_jobs
 from django_pgbroker.operations.permissions import may
 from tests.factories import ArchivedJobFactory, JobFactory, QueueFactory
-from tests.maintenance.messages import naming
+from tests.messages import mentioning
 from tests.operations.verbs.acts import ACTS, make_job
 
 pytestmark = pytest.mark.django_db
@@ -42,7 +42,7 @@ def test_a_verb_wants_its_own_permission_and_no_other(act, user_with):
     every = {verb.permission for verb in VERBS} | {"change_job", "delete_job", "add_job", "view_job"}
     user = user_with(*every - {act.verb.permission})
     before = list(Job.objects.values()), list(ArchivedJob.objects.values())
-    with pytest.raises(NotPermitted, match=naming(f"django_pgbroker.{act.verb.permission}")):
+    with pytest.raises(NotPermitted, match=mentioning(f"django_pgbroker.{act.verb.permission}")):
         act.call(job_id, actor=user)
     assert (list(Job.objects.values()), list(ArchivedJob.objects.values())) == before
     assert not AuditEntry.objects.exists()
@@ -89,7 +89,7 @@ def test_the_hook_is_asked_for_the_queue_and_the_tenant_of_each_job(settings, us
     ]  # fmt: skip
     report = cancel_jobs(JobFilter(states=("pending",)), actor=user)
     assert (report.changed, report.refused) == (0, 2)
-    with pytest.raises(NotPermitted, match=naming("tenant", "'default'")):
+    with pytest.raises(NotPermitted, match=mentioning("tenant", "'default'")):
         cancel_job(elsewhere, actor=user)
     assert cancel_jobs([elsewhere, secret], actor="code is trusted").changed == 2
 
@@ -98,7 +98,7 @@ def test_the_hook_is_asked_for_the_queue_that_a_job_is_moved_to(settings, user_w
     settings.PGBROKER = {"PERMISSION_HOOK": HERE}
     QueueFactory(name="default")
     job = JobFactory(queue__name="mail")
-    with pytest.raises(NotPermitted, match=naming("'default'")):
+    with pytest.raises(NotPermitted, match=mentioning("'default'")):
         move_jobs(job.pk, "default", actor=user_with("move_job"))
     assert Job.objects.get().queue.name == "mail"
 

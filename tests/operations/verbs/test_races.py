@@ -21,6 +21,8 @@ from tests.maintenance.connections import rival, rows
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.acts import ACTS, make_job, state_of
 
+pytestmark = pytest.mark.slow
+
 __all__ = ["rival", "rows"]
 
 EVERY_ACT = pytest.mark.parametrize("act", ACTS, ids=lambda act: act.verb.name)
