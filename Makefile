@@ -21,19 +21,21 @@ environment: ## Build .venv, or see that it is current
 demo: environment ## Run real jobs until Ctrl-C (ARGS=--once ends by itself; ARGS="'/a folder' --once"; PORT=8001)
 	@$(RUN) manage.py demo $(ARGS)
 
-test: environment ## Run the tests (a part of them: PYTEST_ARGS=tests/domain)
-	@$(RUN) -m pytest $(PYTEST_ARGS)
+test: environment ## Run the fast tests (some of them: PYTEST_ARGS=tests/domain)
+	@$(RUN) -m pytest -n auto -m "not slow and not drill" $(PYTEST_ARGS)
 
-test-slow: environment ## Run the tests that start whole projects and processes
-	@$(RUN) -m tools.halves -m "slow and not drill and not benchmark" $(PYTEST_ARGS)
+test-slow: environment ## Run the tests that start processes or handle much data
+	@$(RUN) -m pytest -n auto -m "slow and not drill" $(PYTEST_ARGS)
 
-drill: environment ## Run the long drills (random histories for longer: DRILL_SECONDS=3600)
-	@$(RUN) -m pytest -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)
+drill: environment ## Run the long drills and all plan tests (longer random histories: DRILL_SECONDS=3600)
+	@$(RUN) -m pytest -n auto --maxprocesses=2 -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)
 
-lint: environment ## Check style and types
+lint: environment ## Check style, types and migrations
 	@$(RUN) -m ruff check .
 	@$(RUN) -m ruff format --check .
 	@$(RUN) -m mypy
+	@$(RUN) manage.py check
+	@$(RUN) manage.py makemigrations --check --dry-run
 
 stop: ## Stop this clone's PostgreSQL
 	@python3 -S -m example_project.embedded stop
