@@ -1,10 +1,14 @@
 """A psycopg connection that gives up a server which says nothing. Opened by ``runtime.connections``."""
 
+import selectors
 import time
 from typing import Any
 
 import psycopg
 from psycopg.abc import RV, PQGen
+
+#: A wait shorter than this was ended by the socket, not by psycopg's poll interval of 0.1 seconds.
+_SHORT_WAIT_SECONDS = 0.05
 
 
 class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
@@ -32,7 +36,7 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
             while True:
                 # psycopg sends "nothing is ready" ten times a second
                 ready = yield wanted
-                if ready:
+                if ready and (time.monotonic() - heard_at < _SHORT_WAIT_SECONDS or self._is_ready(wanted)):
                     heard_at = time.monotonic()
                 else:
                     self._check_silence(time.monotonic() - heard_at)
@@ -40,6 +44,12 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
         except StopIteration as end:
             value: RV = end.value
             return value
+
+    def _is_ready(self, events: int) -> bool:
+        """Check the socket directly: the C extension of psycopg 3.2.2 also reports a poll timeout as ready."""
+        with selectors.DefaultSelector() as selector:
+            selector.register(self.pgconn.socket, events)
+            return bool(selector.select(0))
 
     def _check_silence(self, seconds: float) -> None:
         if self.silence_seconds is not None and seconds > self.silence_seconds:
