@@ -28,7 +28,7 @@ test-slow: environment ## Run the tests that start processes or handle much data
 	@$(RUN) -m pytest -n auto -m "slow and not drill" $(PYTEST_ARGS)
 
 drill: environment ## Run the long drills and all plan tests (longer random histories: DRILL_SECONDS=3600)
-	@$(RUN) -m pytest -n auto --maxprocesses=2 -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)
+	@$(RUN) -m pytest -n auto -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)
 
 lint: environment ## Check style, types and migrations
 	@$(RUN) -m ruff check .

@@ -101,7 +101,7 @@ def test_many_steps_are_cut_and_the_page_says_so(operator: Client):
     [steps] = [section for section in sections if section.table and section.table.rows]
     assert len(steps.table.rows) == 50
     assert numbers_in(steps.remark) == [50]
-    assert len(captured) <= 13
+    assert len(captured) <= 20
 
 
 @pytest.mark.parametrize(

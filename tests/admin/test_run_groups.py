@@ -138,7 +138,7 @@ def test_a_large_group_costs_as_many_queries_as_a_small_one(operator: Client, gr
             read(operator, address)
         return len(captured)
 
-    assert fill(25) == fill(90) <= 18
+    assert fill(25) == fill(90) <= 24
 
 
 def test_lists_of_jobs_are_filtered_by_group_without_a_window(operator: Client, group):

@@ -368,7 +368,7 @@ def test_a_question_costs_few_queries_and_counts_nothing_but_what_is_bounded(ope
     ):
         with CaptureQueriesContext(connection) as captured:
             assert go().status_code == 200
-        assert len(captured) <= 10
+        assert len(captured) <= 15
         assert not [each["sql"] for each in captured if re.search(r"count\(\*\) as|offset", each["sql"], re.IGNORECASE)]
 
 

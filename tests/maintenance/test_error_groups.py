@@ -243,9 +243,9 @@ def test_a_failure_without_an_error_is_no_sample_and_takes_none_away(gateway, ro
 def test_what_was_not_committed_is_counted_later(gateway, rows, shop):
     """The process is killed between the counting and its commit."""
     fail(gateway, shop)
-    with pytest.raises(psycopg.errors.AdminShutdown), gateway.transaction():  # noqa: PT012
+    with pytest.raises(psycopg.OperationalError), gateway.transaction():  # noqa: PT012
         assert fold_error_deltas(gateway, 10) == 1
-        rows.run("select pg_terminate_backend(%s::int)", gateway.connection.info.backend_pid)
+        rows.run("select pg_terminate_backend(%s::int, 60000)", gateway.connection.info.backend_pid)
         gateway.connection.execute("select 1")
     assert counts(rows) == {}
     fold(rows.gateway)

@@ -50,7 +50,9 @@ class Ear:
     def hear_all(self):
         """Everything announced so far: what this process is about to send is sent first."""
         assert flush_announcements(60)
-        self.own.execute("select pg_notify(%s, 'end')", [CHANNEL])
+        # psycopg 3.2.2 drops notifications that arrive while the listening connection runs a statement.
+        with open_connection("default", "end marker") as other:
+            other.execute("select pg_notify(%s, 'end')", [CHANNEL])
         heard = []
         for notify in self.own.notifies(timeout=60):
             if notify.payload == "end":
