@@ -97,10 +97,8 @@ def test_a_killed_child_fails_its_job_and_a_child_left_behind_holds_nothing_up(c
     assert orphaned == [6, 1]
 
 
-@pytest.mark.parametrize(
-    "point", [pytest.param(point, marks=() if point == crash_points.JUDGED else pytest.mark.drill)
-              for point in crash_points.WORKER_POINTS]
-)  # fmt: skip
+@pytest.mark.drill
+@pytest.mark.parametrize("point", crash_points.WORKER_POINTS)
 def test_processes_of_one_supervisor_that_die_again_and_again_at_one_step_lose_nothing(crew, point):
     """Each of them dies at its sixth time there and is started again, ever later."""
     crew.job_ids += [jobs.work.enqueue(milliseconds=20).id for _ in range(60)]

@@ -43,6 +43,7 @@ def test_once_ends_well_and_says_so_in_its_last_line_and_so_does_a_second_run(de
     assert re.fullmatch(r"demo: 12 completed, 4 dead, 0 lost in \d+\.\d s", done.lines()[-1])
     assert any(re.search(r"all folders: 8 files, .*, 3 folders", line) for line in done.lines())
     assert not live_jobs_of_the_batch()
+    check_comparison_finds_every_falsified_row(folder)
 
     # the standard library, when no folder is named
     again = demo("--once", "--limit", "30")
@@ -53,8 +54,7 @@ def test_once_ends_well_and_says_so_in_its_last_line_and_so_does_a_second_run(de
     assert ArchivedJob.objects.filter(job_type__name="documents.summarise_batch", state=JobState.COMPLETED).count() == 2
 
 
-def test_the_comparison_finds_every_falsified_row(demo: StartDemo, folder: Path) -> None:
-    assert demo("--once", str(folder)).process.wait(120) == 0
+def check_comparison_finds_every_falsified_row(folder: Path) -> None:
     batch = Batch.objects.get()
     paths = [*find_sources(folder), *broken_sources()]
     whole = compare(batch, paths)
@@ -95,6 +95,7 @@ def test_the_admin_opens_with_the_printed_password_until_ctrl_c_ends_everything(
     printed = re.search(r"user admin, password (\S+)", running.output.read_text())
     assert printed
     assert authenticate(username="admin", password=printed.group(1)) is not None
+    check_schedules_run()
     family = running.family()
     assert len(family) >= 3
 
@@ -104,10 +105,7 @@ def test_the_admin_opens_with_the_printed_password_until_ctrl_c_ends_everything(
     assert not [process for process in family if process.is_running()]
 
 
-def test_its_schedules_are_declared_and_its_worker_does_what_they_make(demo: StartDemo, folder: Path) -> None:
-    running = demo(str(folder))
-    running.wait_for(RUNS_ON)
-
+def check_schedules_run() -> None:
     assert sorted(Schedule.objects.values_list("name", flat=True)) == list(BY_SCHEDULE)
     look = run_schedule_now(BY_SCHEDULE[0], actor="ada")
     looks = ArchivedJob.objects.filter(pk=look.id, state=JobState.COMPLETED)
@@ -139,6 +137,7 @@ def test_the_demo_ends_when_its_worker_does_and_shows_why(demo: StartDemo, folde
     assert running.output.read_text() == Mentions("worker", -9)
 
 
+@pytest.mark.drill
 def test_a_killed_make_takes_the_demo_with_it(demo: StartDemo, folder: Path, tmp_path: Path) -> None:
     makefile = tmp_path / "Makefile"
     makefile.write_text(f"demo:\n\t@'{sys.executable}' '{MANAGE}' demo '{folder}'\n")

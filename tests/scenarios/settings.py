@@ -3,12 +3,10 @@
 import json
 import os
 
-from example_project.settings import *  # noqa: F403
+from tests.worker_settings import *  # noqa: F403
+from tests.worker_settings import INSTALLED_APPS as _INSTALLED_APPS
 
-# No admin, which is a third of a process's start time, and no example app, whose schedules would add jobs.
-INSTALLED_APPS = ["django.contrib.auth", "django.contrib.contenttypes", "django_pgbroker", "tests.scenarios"]
-ROOT_URLCONF = None
-TEMPLATES = []
+INSTALLED_APPS = [*_INSTALLED_APPS, "tests.scenarios"]
 
 DATABASES = {"default": json.loads(os.environ["SCENARIO_DATABASE"])}
 

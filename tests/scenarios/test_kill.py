@@ -103,6 +103,7 @@ def test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead(s
     assert beside.status() is JobState.COMPLETED, "other jobs keep flowing"
 
 
+@pytest.mark.drill
 def test_under_a_supervisor_such_a_job_is_dead_after_max_attempts_and_the_processes_are_as_many_as_before(
     start, story, rows
 ):

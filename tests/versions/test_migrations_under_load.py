@@ -4,7 +4,7 @@ import pytest
 
 from tests.maintenance.waiting import wait_until
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.drill
 
 
 def run_migrates_at_once(crew, count):

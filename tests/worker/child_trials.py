@@ -55,7 +55,7 @@ class Trial:
         )
         self.pool = ChildPool(
             capacity,
-            write_brief(directory, get_settings())._replace(**brief),
+            write_brief(directory, get_settings())._replace(**{"settings_module": "tests.worker_settings", **brief}),
             directory,
             self.heartbeats,
             link=TrialLink(self.stops),
