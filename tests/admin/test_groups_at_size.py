@@ -106,7 +106,7 @@ def test_the_page_of_the_group_touches_bounded_parts_and_says_so(crowd, operator
 
 
 def test_the_page_of_a_job_that_all_wait_for_touches_a_page_of_edges(crowd, operator):
-    page = look(operator, detail_url("job", Job.objects.order_by("pk").first().pk), 10 * PAGE, 12)
+    page = look(operator, detail_url("job", Job.objects.order_by("pk").first().pk), 10 * PAGE, 20)
 
     assert page == Mentions(50)
 

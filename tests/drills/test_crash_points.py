@@ -126,7 +126,8 @@ def test_thousands_of_jobs_under_workers_that_die_at_random_points(crew, seed):
         alive = [worker for worker in living if worker.lives]
         deaths += len(living) - len(alive)
         while len(alive) < 3:
-            point = draw.choice(crash_points.POINTS)
+            # Every worker passes WORKER_POINTS, but it may never sweep.
+            point = draw.choice(crash_points.POINTS if deaths >= 5 else crash_points.WORKER_POINTS)
             crash = f"{point}:{draw.randint(1, 8)}"
             alive.append(crew.start_worker("--concurrency", str(draw.randint(1, 8)), crash=crash))
         living = alive

@@ -125,7 +125,9 @@ class ManageProcess:
         wait_until(lambda: _state_of(self.pid) == "T", "it is stopped")
         with connections["default"].cursor() as cursor:
             cursor.execute(
-                "select count(*) from pg_stat_activity where application_name like %s and state <> 'idle'",
+                # Also stay clear of a heartbeat: a worker frozen during one counts it as failed, and exits.
+                "select count(*) from pg_stat_activity where application_name like %s and (state <> 'idle'"
+                " or application_name ~ 'heartbeat' and now() - state_change not between '0.15 s' and '0.3 s')",
                 [f"pgbroker %:{self.pid}"],
             )
             is_at_rest = cursor.fetchone() == (0,)

@@ -39,7 +39,8 @@ def test_many_dead_letters_are_redriven_at_a_pace_with_flat_memory(start, rows, 
     runner = start("--queues", "mail", "--concurrency", "4")
     limit = 120 + 4 * count / per_second
 
-    wait_until(lambda: ended(rows, JobState.DEAD) <= count * 0.9, "a tenth is redriven", seconds=limit)
+    redriven = "select coalesce(sum(count), 0) from pgbroker.audit_entry"
+    wait_until(lambda: rows.one(redriven) >= count / 10, "a tenth is redriven", seconds=limit)
     early = {process: resident_mb(process.pid) for process in (mover, runner)}
     wait_until(lambda: bulk.status() is JobState.COMPLETED, "all are redriven", seconds=limit)
     late = resident_mb(mover.pid)
