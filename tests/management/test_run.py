@@ -13,8 +13,9 @@ from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
 from tests.worker.handlers import declare
+from tests.worker.timing import tolerate_late_heartbeats
 
-__all__ = ["declare"]
+__all__ = ["declare", "tolerate_late_heartbeats"]
 
 
 @pytest.fixture
@@ -151,6 +152,7 @@ def test_the_first_signal_asks_and_the_second_hands_the_job_back_without_an_atte
     assert signal.getsignal(signal.SIGINT) is before
 
 
+@pytest.mark.usefixtures("tolerate_late_heartbeats")
 def test_the_lease_is_kept_and_the_time_out_is_not_minded(declare, broker_database, run, settings, rows):
     settings.PGBROKER = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 0.5}
 
