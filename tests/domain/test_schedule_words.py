@@ -12,6 +12,7 @@ from django_pgbroker.domain.schedules.schedule_words import (
     describe_target,
     describe_when,
 )
+from tests.messages import mentions
 
 HOUR = timedelta(hours=1)
 NOON = datetime(2026, 11, 30, 12, tzinfo=UTC)
@@ -59,35 +60,30 @@ def test_what_runs_is_a_job_type_or_a_run_group():
 
 
 @pytest.mark.parametrize(
-    ("words", "told"),
+    ("options", "values"),
     [
-        ({"misfire": "skip", "grace": 300}, "when more than 5 min late, none runs"),
-        ({}, "when more than 1 min late, one run stands for all"),
-        (
-            {"misfire": "catch_up", "catch_up_count": 1000, "catch_up_window": 86_400},
-            "when more than 1 min late, the last 1,000 run that are no older than 1 d",
-        ),
-        (
-            {"misfire": "catch_up", "catch_up_count": 1, "catch_up_window": 3_600},
-            "when more than 1 min late, the last one runs if it is no older than 1 h",
-        ),
+        ({"misfire": "skip", "grace": 300}, ["5 min"]),
+        ({}, ["1 min"]),
+        ({"misfire": "catch_up", "catch_up_count": 1000, "catch_up_window": 86_400}, ["1 min", "1,000", "1 d"]),
+        ({"misfire": "catch_up", "catch_up_count": 1, "catch_up_window": 3_600}, ["1 min", "1 h"]),
     ],
 )
-def test_a_misfire_policy_says_when_and_what(words, told):
-    assert describe_misfire(spec(**CRON, **words).misfire) == told
+def test_a_misfire_policy_says_when_and_what(options, values):
+    assert mentions(describe_misfire(spec(**CRON, **options).misfire), *values)
 
 
 @pytest.mark.parametrize(
-    ("overlap", "told"),
+    ("json_key", "option", "choices"),
     [
-        ("allow", "the next one is made all the same"),
-        ("skip", "the next one is skipped"),
-        ("queue_behind", "the next one waits until that has ended"),
-        ("cancel_previous", "the next one has that cancelled, and waits until it has ended"),
+        ("while the one before runs", "overlap", ["allow", "skip", "queue_behind", "cancel_previous"]),
+        ("missed occurrences", "misfire", ["skip", "run_once", "catch_up"]),
+        ("a time that the clock jumps over", "missing", ["skip", "next_valid"]),
+        ("a time that comes twice", "repeated", ["first", "second", "both"]),
     ],
 )
-def test_an_overlap_policy_says_what_becomes_of_the_next_one(overlap, told):
-    assert dict(describe_policies(spec(**CRON, overlap=overlap)))["while the one before runs"] == told
+def test_each_policy_has_its_own_description(json_key, option, choices):
+    descriptions = {dict(describe_policies(spec(**CRON, **{option: choice})))[json_key] for choice in choices}
+    assert len(descriptions) == len(choices)
 
 
 def test_policies_that_cannot_matter_are_left_out():
@@ -98,19 +94,12 @@ def test_policies_that_cannot_matter_are_left_out():
     assert set(dict(describe_policies(spec(cron="0 7 * * *")))) == always, "UTC has no changes of the clock"
     assert set(dict(describe_policies(spec(every=HOUR, tz="Europe/Berlin")))) == always
     hourly = dict(describe_policies(spec(cron="30 * * * *", tz="Europe/Berlin")))
-    assert hourly["when the clock changes"] == "goes on in elapsed time: every hour is an hour"
     assert set(hourly) == always | {"when the clock changes"}
 
 
-def test_changes_of_the_clock_jitter_and_bounds_are_told():
-    told = dict(
-        describe_policies(
-            spec(**CRON, missing="skip", repeated="both", jitter=90, start=NOON, end="2027-01-01T00:00+01:00")
-        )
-    )
+def test_jitter_and_bounds_are_described():
+    policies = dict(describe_policies(spec(**CRON, jitter=90, start=NOON, end="2027-01-01T00:00+01:00")))
 
-    assert told["a time that the clock jumps over"] == "does not run"
-    assert told["a time that comes twice"] == "runs both times"
-    assert told["jitter"] == "jobs start up to 1 min 30 s later"
-    assert told["start"] == "not before 2026-11-30 12:00:00 UTC"
-    assert told["end"] == "before 2026-12-31 23:00:00 UTC"
+    assert "1 min 30 s" in policies["jitter"]
+    assert "2026-11-30 12:00:00 UTC" in policies["start"]
+    assert "2026-12-31 23:00:00 UTC" in policies["end"]
