@@ -13,6 +13,8 @@ from django_pgbroker.checks import check_admin, check_settings
 from django_pgbroker.registry import registry
 from tests.migrations.conftest import SQLITE, as_alias
 
+pytestmark = pytest.mark.oldest
+
 
 def test_the_settings_of_the_example_project_pass() -> None:
     assert check_settings(None) == []

@@ -11,6 +11,8 @@ def wait_until(is_reached: Callable[[], object], what: str, seconds: float = 60)
         AssertionError: it was not within ``seconds``.
     """
     deadline = time.monotonic() + seconds
+    pause = 0.01
     while not is_reached():
         assert time.monotonic() < deadline, f"not within {seconds} s: {what}"
-        time.sleep(0.01)
+        time.sleep(pause)
+        pause = min(pause * 1.05, 0.05)  # Polling competes for CPU with the process under test.

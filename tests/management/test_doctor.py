@@ -26,6 +26,8 @@ from tests import factories
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
 
+pytestmark = pytest.mark.oldest
+
 
 @pytest.fixture
 def subject(broker_database):

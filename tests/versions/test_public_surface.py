@@ -16,7 +16,7 @@ from tests.scenarios.test_health import ask, ports_of
 from tests.versions.release import ROOT
 from tests.versions.shop.key_paths import keys
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 SNAPSHOT = Path(__file__).with_name("public_surface.txt")
 
