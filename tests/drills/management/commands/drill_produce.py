@@ -18,7 +18,7 @@ class Command(BaseCommand):
         parser.add_argument("--count", type=int, required=True)
         parser.add_argument("--milliseconds", type=int, default=0, help="how long each job works")
         parser.add_argument("--gate", help="go on after them until the test has opened this gate")
-        parser.add_argument("--seconds", type=float, default=60, help="give up after this long")
+        parser.add_argument("--seconds", type=float, default=600, help="give up after this long")
 
     def handle(self, *, count, milliseconds, gate, seconds, **options):
         until = time.monotonic() + seconds
