@@ -32,7 +32,8 @@ def ended(rows, state):
     ("count", "per_second"), [(20_000, 5_000), pytest.param(1_000_000, 10_000, marks=pytest.mark.drill)]
 )
 def test_many_dead_letters_are_redriven_at_a_pace_with_flat_memory(start, rows, count, per_second):
-    add_dead_letters(rows, count, queue="mail", job_type="scenario.mended")
+    for _ in range(count // 10_000):  # One large insert can exceed the statement timeout.
+        add_dead_letters(rows, 10_000, queue="mail", job_type="scenario.mended")
     report = redrive_jobs(JobFilter(queue="mail"), per_second=per_second, actor="ada", reason="mended")
     bulk = JobHandle(report.background_job_id)
     mover = start("--queues", "default", "--concurrency", "1", "--no-maintenance")
