@@ -7,7 +7,7 @@ import pytest
 from django_pgbroker import JobHandle
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import AuditEntry
+from django_pgbroker.models import ArchivedJob, AuditEntry, Job
 from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters
@@ -22,10 +22,6 @@ def resident_mb(pid):
     """The memory of a process."""
     status = Path(f"/proc/{pid}/status").read_text()
     return int(status.split("VmRSS:")[1].split()[0]) / 1024
-
-
-def ended(rows, state):
-    return rows.one("select count(*) from pgbroker.archived_job where state = %s", state)
 
 
 @pytest.mark.parametrize(
@@ -45,8 +41,9 @@ def test_many_dead_letters_are_redriven_at_a_pace_with_flat_memory(start, rows, 
     early = {process: resident_mb(process.pid) for process in (mover, runner)}
     wait_until(lambda: bulk.status() is JobState.COMPLETED, "all are redriven", seconds=limit)
     late = resident_mb(mover.pid)
-    wait_until(lambda: ended(rows, JobState.COMPLETED) == count + 1, "all ran", seconds=limit)
+    wait_until(lambda: not Job.objects.exists(), "all ran", seconds=limit)
 
+    assert ArchivedJob.objects.filter(state=JobState.COMPLETED).count() == count + 1
     assert bulk.result() == {"changed": count, "refused": 0}
     assert sum(AuditEntry.objects.values_list("count", flat=True)) == count
     assert late - early[mover] < MOST_GROWTH_MB
