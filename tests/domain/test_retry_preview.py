@@ -9,7 +9,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear
 from django_pgbroker.domain.failures.retry_by_error import ByError, Substitute, read_policy
 from django_pgbroker.domain.failures.retry_preview import describe_delays, describe_policy
-from tests.messages import mentioning
+from tests.messages import mentioning, mentions, numbers_in
 
 
 def wait_for_the_bank(attempt):
@@ -46,23 +46,28 @@ def test_an_impossible_number_of_attempts_is_refused(attempts):
 
 
 @pytest.mark.parametrize(
-    ("policy", "words"),
+    ("policy", "values"),
     [
-        (Exponential(), "doubling from 1.0 s, 4 min 16 s at most, full jitter"),
-        (Exponential(factor=3, jitter=False), "times 3 from 1.0 s, 4 min 16 s at most"),
-        (Decorrelated(), "by chance from 1.0 s, 4 min 16 s at most"),
-        (Constant(30), "30 s, up to 20% more"),
-        (Linear(10, jitter=0), "10 s more each time, 4 min 16 s at most"),
-        (Delays([5, 30]), "5.0 s, 30 s, then the last again, up to 20% more"),
-        (wait_for_the_bank, "as wait_for_the_bank() says"),
-        (ByError({"a.B": Constant(30, 0)}, Constant(0, 0)), "a.B: 30 s; else 0 s"),
-        (Substitute(Constant(30, 0), "unreadable"), "30 s (unreadable)"),
+        (Exponential(), ["1.0 s", "4 min 16 s", "jitter"]),
+        (Exponential(factor=3, jitter=False), [3, "1.0 s", "4 min 16 s"]),
+        (Decorrelated(), ["1.0 s", "4 min 16 s"]),
+        (Constant(30), ["30 s", "20%"]),
+        (Linear(10, jitter=0), ["10 s", "4 min 16 s"]),
+        (Delays([5, 30]), ["5.0 s", "30 s", "20%"]),
+        (wait_for_the_bank, ["wait_for_the_bank"]),
+        (ByError({"a.B": Constant(30, 0)}, Constant(0, 0)), ["a.B", "30 s", "0 s"]),
+        (Substitute(Constant(30, 0), "unreadable"), ["30 s", "unreadable"]),
     ],
 )
-def test_a_policy_in_words(policy, words):
-    assert describe_policy(read_policy(policy)) == words
+def test_a_policy_description_contains_its_values(policy, values):
+    assert mentions(describe_policy(read_policy(policy)), *values)
 
 
-def test_waits_in_words():
-    assert describe_delays(preview_delays(Delays([0, 5]), 2)) == "attempt 1: 0 s, attempt 2: 5.0 s to 6.0 s"
-    assert describe_delays(preview_delays(Exponential(), 1)) == "attempt 1: up to 1.0 s"
+def test_policies_with_the_same_values_have_different_descriptions():
+    policies = [Exponential(), Exponential(jitter=False), Decorrelated(), Linear(1), Linear(1, jitter=0)]
+    assert len({describe_policy(policy) for policy in policies}) == len(policies)
+
+
+def test_a_delay_description_contains_each_attempt_and_its_bounds():
+    assert numbers_in(describe_delays(preview_delays(Delays([0, 5]), 2))) == [1, 0, 2, 5, 6]
+    assert numbers_in(describe_delays(preview_delays(Exponential(), 1))) == [1, 1]

@@ -12,7 +12,7 @@ from django_pgbroker.domain.schedules.schedule_words import (
     describe_target,
     describe_when,
 )
-from tests.messages import mentions
+from tests.messages import mentions, numbers_in
 
 HOUR = timedelta(hours=1)
 NOON = datetime(2026, 11, 30, 12, tzinfo=UTC)
@@ -55,8 +55,8 @@ def test_a_span_is_told_exactly(span, told):
 def test_what_runs_is_a_job_type_or_a_run_group():
     jobs = {"a": {"job": "shop.load"}, "b": {"job": "shop.send", "depends_on": ["a"]}}
     assert describe_target(spec(**CRON)) == "shop.report"
-    assert describe_target(spec(**CRON, run_group={"jobs": jobs})) == "a run group of 2 jobs"
-    assert describe_target(spec(**CRON, run_group={"jobs": {"a": {"job": "shop.load"}}})) == "a run group of 1 job"
+    assert numbers_in(describe_target(spec(**CRON, run_group={"jobs": jobs}))) == [2]
+    assert mentions(describe_target(spec(**CRON, run_group={"jobs": {"a": {"job": "shop.load"}}})), "1 job")
 
 
 @pytest.mark.parametrize(

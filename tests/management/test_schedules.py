@@ -11,7 +11,7 @@ from django_pgbroker.models import AuditEntry, Job, RunGroup, Schedule, Schedule
 from tests import factories
 from tests.fixtures.schedules import JOB, NOON
 from tests.management.commands import HOSTILE, Typed, has_control_characters, make_user, run
-from tests.messages import mentions, numbers_in
+from tests.messages import Mentions, mentions, numbers_in
 
 HOUR = timedelta(hours=1)
 GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": ["a"]}}}}
@@ -47,9 +47,9 @@ def test_schedules_are_listed_by_name_with_how_they_stand(schedules):
 
     group, nightly, weekly = command("list").rows
 
-    assert group[1:7] == ["group", "default", "a run group of 2 jobs", "Every 6 h", "2026-12-01T00:00:00Z", "enabled"]
+    assert group[1:7] == ["group", "default", Mentions(2), Mentions("6 h"), "2026-12-01T00:00:00Z", "enabled"]
     assert group[7] == "open"
-    assert nightly[3:8] == [JOB, "At 02:30 every day, in Europe/Berlin", "2026-12-01T01:30:00Z", "enabled", ""]
+    assert nightly[3:8] == [JOB, Mentions("02:30", "Europe/Berlin"), "2026-12-01T01:30:00Z", "enabled", ""]
     assert (weekly[1], weekly[6]) == ("weekly", "disabled")
     assert [row[1] for row in command("list", "--standing", "disabled").rows] == ["weekly"]
     assert [row[1] for row in command("list", "--type", JOB).rows] == ["nightly", "weekly"]

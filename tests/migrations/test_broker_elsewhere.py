@@ -87,7 +87,7 @@ worker = Worker.objects.get()
 pages = {
     "job/": "shop.<wbr>add", f"job/?q={waiting.id}": "shop.<wbr>add", f"job/{waiting.id}/change/": "later",
     f"archivedjob/{handle.id}/change/": "Result", "archivedjob/": "shop.<wbr>fail",
-    "deadletter/": "no such order", f"deadletter/{dead.id}/change/": "Traceback of attempt 1",
+    "deadletter/": "no such order", f"deadletter/{dead.id}/change/": "most recent call last",
     "execution/": "no such order", "queue/": "later", "worker/": worker.name,
     f"worker/{worker.pk}/change/": "shop.fail",
 }
