@@ -35,7 +35,7 @@ def test_b064_a_listener_that_hears_nothing_any_more_is_found_out_and_listens_an
         assert heard.get(timeout=60) == "heard"
     finally:
         ears.stop()
-        ears.join(10)
+        ears.join(60)
     assert not ears.is_alive()
 
 

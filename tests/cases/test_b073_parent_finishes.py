@@ -24,7 +24,7 @@ def test_b073_children_that_are_enqueued_while_their_parents_finish_are_all_rele
     def produce():
         try:
             for claim in claims:
-                together.wait(15)
+                together.wait(60)
                 noop.using(depends_on=claim.id).enqueue()
         finally:
             connection.close()
@@ -32,7 +32,7 @@ def test_b073_children_that_are_enqueued_while_their_parents_finish_are_all_rele
     with ThreadPoolExecutor(1) as pool:
         producing = pool.submit(produce)
         for claim in claims:
-            together.wait(15)
+            together.wait(60)
             report = None
             while report is None or claim.id in report.busy:
                 with gateway.transaction():

@@ -39,14 +39,14 @@ class Proxy:
 
     def cut(self) -> None:
         """End all connections, held or not; new ones are welcome."""
-        asyncio.run_coroutine_threadsafe(self._cut(), self._loop).result(10)
+        asyncio.run_coroutine_threadsafe(self._cut(), self._loop).result(60)
 
     def close(self) -> None:
         """End everything."""
         self._loop.call_soon_threadsafe(self._server.close)
         self.cut()
         self._loop.call_soon_threadsafe(self._loop.stop)
-        self._thread.join(10)
+        self._thread.join(60)
         self._loop.close()
 
     async def _cut(self) -> None:

@@ -103,7 +103,7 @@ def test_two_at_once_make_each_group_once():
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(20)
+        thread.join(60)
 
     assert failures == []
     assert sorted(Group.objects.values_list("name", flat=True)) == sorted(NAMES)

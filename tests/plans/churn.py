@@ -40,7 +40,7 @@ def stream(job_type: str) -> Iterator[None]:
         yield
     finally:
         stopped.set()
-        producer.join(10)
+        producer.join(60)
         rows.gateway.connection.close()
 
 

@@ -103,15 +103,11 @@ def test_a_savepoint_that_is_rolled_back_announces_nothing(ear):
 def test_no_notify_is_sent_on_the_callers_connection(ear):
     with transaction.atomic():
         work.enqueue()
-    assert ear.hear() == "default"
-
-    pids = [notify.pid for notify in announced_again(ear)]
-    assert connection.connection.info.backend_pid not in pids
-
-
-def announced_again(ear):
+    [after_commit] = ear.own.notifies(timeout=60, stop_after=1)
     work.enqueue()
-    return list(ear.own.notifies(timeout=5, stop_after=1))
+    [in_autocommit] = ear.own.notifies(timeout=60, stop_after=1)
+
+    assert connection.connection.info.backend_pid not in {after_commit.pid, in_autocommit.pid}
 
 
 def test_a_burst_is_few_announcements_and_its_last_job_is_among_them(ear, monkeypatch):

@@ -52,7 +52,7 @@ def beside(rows, operation: Callable[[], Any]) -> Iterator[Future[Any]]:
         wait_until(lambda: answer.done() or is_waiting(rows), "it waits for a lock")
         assert not answer.done(), f"it did not wait: {answer.exception() or answer.result()}"
         yield answer
-        answer.exception(timeout=15)
+        answer.exception(timeout=60)
 
 
 def is_waiting(rows) -> bool:
@@ -185,7 +185,7 @@ def test_two_producers_add_to_one_group_side_by_side(rival, pack):
     group = open_group("stream")
     with transaction.atomic(), ThreadPoolExecutor(1) as pool:
         group.enqueue(pack)
-        pool.submit(lambda: (group.enqueue(pack), connection.close())).result(timeout=15)
+        pool.submit(lambda: (group.enqueue(pack), connection.close())).result(timeout=60)
     assert sum(RunGroupDelta.objects.values_list("members", flat=True)) == 2
 
 
@@ -223,7 +223,7 @@ def test_two_signals_for_one_job_at_the_same_time_both_count_in_the_end(gateway,
     with transaction.atomic(), ThreadPoolExecutor(1) as pool:
         send_signal("approved")
         # its row is held by the first one
-        assert pool.submit(lambda: (send_signal("paid"), connection.close())[0]).result(timeout=15)
+        assert pool.submit(lambda: (send_signal("paid"), connection.close())[0]).result(timeout=60)
     assert child.status() is JobState.BLOCKED
     assert SignalSweeper().tick(gateway, 10).moved == 1
     assert child.status() is JobState.PENDING

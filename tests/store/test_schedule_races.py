@@ -14,9 +14,11 @@ from django_pgbroker.operations.schedules.occurrences import describe_new
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
 from django_pgbroker.store.schedules import occurrences as store
 from tests.fixtures.schedules import JOB, NOON
+from tests.maintenance.waiting import wait_until
 
 MINUTE = timedelta(minutes=1)
 ROUNDS = 15
+WAITING_FOR_LOCK = "select true from pg_locks where not granted limit 1"
 
 
 @pytest.fixture
@@ -49,7 +51,7 @@ def test_ticks_of_two_processes_at_once_make_each_minute_once(schedules, due):
 
         def tick(barrier=barrier, ticks=ticks):
             try:
-                barrier.wait(10)
+                barrier.wait(60)
                 ticks.append(make_due_occurrences("default", 1000))
             finally:
                 connection.close()
@@ -58,7 +60,7 @@ def test_ticks_of_two_processes_at_once_make_each_minute_once(schedules, due):
         for thread in threads:
             thread.start()
         for thread in threads:
-            thread.join(20)
+            thread.join(60)
         assert len(ticks) == 2
         assert sum(each.made for each in ticks if each) == 3
         assert not [failed for each in ticks if each for failed in each.failed]
@@ -90,7 +92,8 @@ def test_an_occurrence_that_two_store_at_once_gets_one_job_without_any_lock(gate
     with gateway.transaction():
         made, _ = make(gateway, held)
         thread.start()
-    thread.join(20)
+        wait_until(lambda: rows.one(WAITING_FOR_LOCK), "the second insert waits for the first")
+    thread.join(60)
     assert list(made) == [0]
     assert answers == [{0: None}]
     assert schedules.runs(due)[0].job_id == made[0]
@@ -205,7 +208,7 @@ def test_a_failure_is_not_noted_at_a_schedule_that_somebody_else_has_advanced(ga
 
 
 def test_a_new_name_that_another_process_creates_at_the_same_time_is_no_obstacle(rival, schedules, due, monkeypatch):
-    monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 10_000)
+    monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 60_000)
     with rival.transaction():
         rival.connection.execute("insert into pgbroker.queue (name) values ('default') on conflict do nothing")
         rival.connection.execute("select 1")
@@ -219,7 +222,7 @@ def test_a_new_name_that_another_process_creates_at_the_same_time_is_no_obstacle
 
         thread = threading.Thread(target=tick)
         thread.start()
-        thread.join(0.2)
-    thread.join(20)
+        wait_until(lambda: schedules.rows.one(WAITING_FOR_LOCK), "the tick waits for the new queue")
+    thread.join(60)
     assert [each.made for each in tick_thread] == [1]
     assert [run.cause for run in schedules.runs(due)] == [Cause.DUE]

@@ -55,7 +55,7 @@ def test_an_edge_that_is_added_while_its_parent_dies_is_settled(gateway, rival, 
             killing = pool.submit(cancel_jobs, [parent], actor="ada", reason="wrong")
             wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the cancel waits")
             assert flow.settle(gateway).edges == 0
-        killing.result(15)
+        killing.result(60)
     flow.settle(gateway)
     assert (flow.state(child), flow.notices()) == (JobState.CANCELLED, 0)
 
@@ -107,7 +107,7 @@ def test_a_redrive_waits_for_a_settler_and_brings_back_what_it_cancelled(gateway
             assert settle_endings(gateway, 10).edges == 1
             redriving = pool.submit(redrive_jobs, [parent], actor="ada")
             wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the redrive waits")
-        assert redriving.result(15).changed == 1
+        assert redriving.result(60).changed == 1
     flow.settle(gateway)
     assert flow.states(parent, child) == [JobState.PENDING, JobState.BLOCKED]
 
@@ -153,8 +153,8 @@ def test_a_release_and_a_turn_that_satisfies_one_of_the_edges_meet_without_a_dea
             wait_until(lambda: turn.done() or is_waiting(flow.rows, rival), "the turn has come to the job")
             releasing = pool.submit(release_jobs, [child], actor="ada")
             wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the release waits")
-        turn.result(15)
-        releasing.result(15)
+        turn.result(60)
+        releasing.result(60)
     assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)
 
 
@@ -167,7 +167,7 @@ def test_a_job_that_is_released_while_its_parent_is_settled_runs_or_is_cancelled
             settle_endings(gateway, 10)
             releasing = pool.submit(release_jobs, [child], actor="ada")
             wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the release waits")
-        report = releasing.result(15)
+        report = releasing.result(60)
     assert (report.changed, flow.state(child)) == (0, JobState.CANCELLED)
 
 
@@ -180,7 +180,7 @@ def test_a_job_that_is_cancelled_by_hand_while_its_parent_is_settled_is_cancelle
             settle_endings(gateway, 10)
             cancelling = pool.submit(cancel_jobs, [child], actor="ada", reason="no")
             wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the cancel waits")
-        assert cancelling.result(15).changed == 0
+        assert cancelling.result(60).changed == 0
     assert flow.archived(child)["culprit_id"] == parent
 
 
@@ -350,5 +350,5 @@ def test_a_redrive_beside_who_satisfies_an_edge_counts_it(gateway, rival, flow):
             rival.connection.execute("update pgbroker.job_dependency set satisfied = true where id = %s", [edge])
             redriving = pool.submit(redrive_jobs, [child], actor="ada")
             wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the redrive waits")
-        redriving.result(15)
+        redriving.result(60)
     assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)

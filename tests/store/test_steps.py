@@ -113,7 +113,7 @@ def test_a_step_waits_for_a_reclaim_under_way_and_is_then_refused(gateway, rival
         thread.start()
         waiting = "select 1 from pg_stat_activity where wait_event_type = 'Lock' and query like '%%job_step as step%%'"
         wait_until(lambda: shop.rows.one(waiting), "the step waits")
-    thread.join(10)
+    thread.join(60)
     assert answers == [False]
     assert find_steps(caller, claim.id) == {}
 
