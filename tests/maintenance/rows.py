@@ -17,6 +17,9 @@ class Rows:
         row = self.gateway.connection.execute(text, params).fetchone()
         return row[0] if row else None
 
+    def has_lock_waiter(self) -> bool:
+        return self.one("select exists (select from pg_locks where not granted)")
+
     def run(self, text: str, *params: Any) -> None:
         self.gateway.connection.execute(text, params)
 

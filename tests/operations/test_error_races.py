@@ -19,7 +19,7 @@ def test_a_mute_waits_for_another_one_and_is_none_where_that_said_the_same(broke
     with beside(lambda: mute_error(42, actor="grace", reason=reason)) as (thread, answers), transaction.atomic():
         assert mute_error(42, actor="ada", reason="the bank is down")
         thread.start()
-        wait_until(lambda: is_somebody_waiting(rows), "the second mute waits for the first")
+        wait_until(rows.has_lock_waiter, "the second mute waits for the first")
     assert answers == [is_changed]
     assert AuditEntry.objects.count() == 1 + is_changed
     assert ErrorGroup.objects.get().mute_reason == reason
@@ -30,11 +30,7 @@ def test_two_notes_at_once_are_written_one_after_the_other_and_both_are_in_the_a
     with beside(lambda: note_error(42, "of grace", actor="grace")) as (thread, answers), transaction.atomic():
         note_error(42, "of ada", actor="ada")
         thread.start()
-        wait_until(lambda: is_somebody_waiting(rows), "the second note waits for the first")
+        wait_until(rows.has_lock_waiter, "the second note waits for the first")
     assert answers == [True]
     last = AuditEntry.objects.order_by("-pk").first()
     assert (last.before, last.after) == ({"note": "of ada"}, {"note": "of grace"})
-
-
-def is_somebody_waiting(rows):
-    return rows.one("select true from pg_locks where not granted limit 1")

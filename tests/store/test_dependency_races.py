@@ -49,14 +49,10 @@ def beside(rows, operation: Callable[[], Any]) -> Iterator[Future[Any]]:
 
     with ThreadPoolExecutor(1) as pool:
         answer = pool.submit(run)
-        wait_until(lambda: answer.done() or is_waiting(rows), "it waits for a lock")
+        wait_until(lambda: answer.done() or rows.has_lock_waiter(), "it waits for a lock")
         assert not answer.done(), f"it did not wait: {answer.exception() or answer.result()}"
         yield answer
         answer.exception(timeout=60)
-
-
-def is_waiting(rows) -> bool:
-    return bool(rows.one("select count(*) from pg_locks where not granted"))
 
 
 def end_with(verdict: str) -> None:

@@ -18,7 +18,6 @@ from tests.maintenance.waiting import wait_until
 
 MINUTE = timedelta(minutes=1)
 ROUNDS = 15
-WAITING_FOR_LOCK = "select true from pg_locks where not granted limit 1"
 
 
 @pytest.fixture
@@ -92,7 +91,7 @@ def test_an_occurrence_that_two_store_at_once_gets_one_job_without_any_lock(gate
     with gateway.transaction():
         made, _ = make(gateway, held)
         thread.start()
-        wait_until(lambda: rows.one(WAITING_FOR_LOCK), "the second insert waits for the first")
+        wait_until(rows.has_lock_waiter, "the second insert waits for the first")
     thread.join(60)
     assert list(made) == [0]
     assert answers == [{0: None}]
@@ -222,7 +221,7 @@ def test_a_new_name_that_another_process_creates_at_the_same_time_is_no_obstacle
 
         thread = threading.Thread(target=tick)
         thread.start()
-        wait_until(lambda: schedules.rows.one(WAITING_FOR_LOCK), "the tick waits for the new queue")
+        wait_until(schedules.rows.has_lock_waiter, "the tick waits for the new queue")
     thread.join(60)
     assert [each.made for each in tick_thread] == [1]
     assert [run.cause for run in schedules.runs(due)] == [Cause.DUE]

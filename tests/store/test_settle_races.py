@@ -53,7 +53,7 @@ def test_an_edge_that_is_added_while_its_parent_dies_is_settled(gateway, rival, 
                 "insert into pgbroker.job_dependency (job_id, depends_on_job_id) values (%s, %s)", [child, parent]
             )
             killing = pool.submit(cancel_jobs, [parent], actor="ada", reason="wrong")
-            wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the cancel waits")
+            wait_until(flow.rows.has_lock_waiter, "the cancel waits")
             assert flow.settle(gateway).edges == 0
         killing.result(60)
     flow.settle(gateway)
@@ -106,7 +106,7 @@ def test_a_redrive_waits_for_a_settler_and_brings_back_what_it_cancelled(gateway
         with gateway.transaction():
             assert settle_endings(gateway, 10).edges == 1
             redriving = pool.submit(redrive_jobs, [parent], actor="ada")
-            wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the redrive waits")
+            wait_until(flow.rows.has_lock_waiter, "the redrive waits")
         assert redriving.result(60).changed == 1
     flow.settle(gateway)
     assert flow.states(parent, child) == [JobState.PENDING, JobState.BLOCKED]
@@ -152,7 +152,7 @@ def test_a_release_and_a_turn_that_satisfies_one_of_the_edges_meet_without_a_dea
             turn = pool.submit(acknowledge, rival, [claim])
             wait_until(lambda: turn.done() or is_waiting(flow.rows, rival), "the turn has come to the job")
             releasing = pool.submit(release_jobs, [child], actor="ada")
-            wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the release waits")
+            wait_until(flow.rows.has_lock_waiter, "the release waits")
         turn.result(60)
         releasing.result(60)
     assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)
@@ -166,7 +166,7 @@ def test_a_job_that_is_released_while_its_parent_is_settled_runs_or_is_cancelled
         with gateway.transaction():
             settle_endings(gateway, 10)
             releasing = pool.submit(release_jobs, [child], actor="ada")
-            wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the release waits")
+            wait_until(flow.rows.has_lock_waiter, "the release waits")
         report = releasing.result(60)
     assert (report.changed, flow.state(child)) == (0, JobState.CANCELLED)
 
@@ -179,7 +179,7 @@ def test_a_job_that_is_cancelled_by_hand_while_its_parent_is_settled_is_cancelle
         with gateway.transaction():
             settle_endings(gateway, 10)
             cancelling = pool.submit(cancel_jobs, [child], actor="ada", reason="no")
-            wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the cancel waits")
+            wait_until(flow.rows.has_lock_waiter, "the cancel waits")
         assert cancelling.result(60).changed == 0
     assert flow.archived(child)["culprit_id"] == parent
 
@@ -349,6 +349,6 @@ def test_a_redrive_beside_who_satisfies_an_edge_counts_it(gateway, rival, flow):
         with rival.transaction():
             rival.connection.execute("update pgbroker.job_dependency set satisfied = true where id = %s", [edge])
             redriving = pool.submit(redrive_jobs, [child], actor="ada")
-            wait_until(lambda: flow.rows.one("select count(*) from pg_locks where not granted"), "the redrive waits")
+            wait_until(flow.rows.has_lock_waiter, "the redrive waits")
         redriving.result(60)
     assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)
