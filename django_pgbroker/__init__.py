@@ -1,4 +1,7 @@
-"""PostgreSQL as a job broker for Django. The public names; none of them imports a model."""
+"""A job queue for Django that stores its jobs in PostgreSQL.
+
+You can import every name in this package before Django's app registry is ready.
+"""
 
 from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
 from django_pgbroker.domain.errors import (
@@ -112,7 +115,15 @@ from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict
 from django_pgbroker.worker.handlers.chunk import ChunkJob
 from django_pgbroker.worker.handlers.context import JobContext, current_job
 
+ActionRefused = VerbRefused
+"""Raised when an action is not possible in the current state. The same class as `VerbRefused`."""
+
+ActionReport = VerbReport
+"""The result of an action on jobs. The same class as `VerbReport`."""
+
 __all__ = [
+    "ActionRefused",
+    "ActionReport",
     "AmbiguousDependency",
     "Backfill",
     "BrokerDatabaseError",

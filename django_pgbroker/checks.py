@@ -20,10 +20,11 @@ from django_pgbroker.worker.handlers.middleware import is_able, load_chain
 
 #: Options of an alias that keep something on a server connection, which a pooler then hands to others.
 _KEPT = {
-    "options": "The pooler refuses startup options, or drops them. Set them for the role: ALTER ROLE … SET ….",
-    "assume_role": "Django sets the role once a session, so that other clients of the pool get it. Have the pooler "
-    "log in as a user for whom ALTER ROLE … SET role has been said.",
-    "prepare_threshold": "Prepared statements need PgBouncer 1.21 or newer with max_prepared_statements. Leave it out.",
+    "options": "The pooler rejects or ignores startup options. Set them on the role with ALTER ROLE ... SET instead.",
+    "assume_role": "Django sets the role once per session, so it leaks to other clients of the pool. Set it on the "
+    "pooler's database user with ALTER ROLE ... SET role instead.",
+    "prepare_threshold": "Remove this option. Prepared statements require PgBouncer 1.21 or later with "
+    "max_prepared_statements.",
 }
 
 
@@ -33,7 +34,7 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     try:
         settings = get_settings()
     except ConfigurationError as error:
-        return [Error(str(error), hint="Correct settings.PGBROKER.", id="django_pgbroker.E001")]
+        return [Error(str(error), hint="Fix the PGBROKER setting.", id="django_pgbroker.E001")]
     messages: list[CheckMessage] = _check_vendor("DATABASE", settings.database)
     if settings.listen_database is not None:
         messages += _check_vendor("LISTEN_DATABASE", settings.listen_database)
@@ -49,8 +50,8 @@ def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
         return []
     return [
         Error(
-            "The screens of the broker in Django's admin need the app 'admin_extra_buttons', which is not installed.",
-            hint="Add 'admin_extra_buttons' to INSTALLED_APPS; the package came along with django_pgbroker.",
+            "'admin_extra_buttons' must be in INSTALLED_APPS in order to use the django_pgbroker admin pages.",
+            hint="Add 'admin_extra_buttons' to INSTALLED_APPS. The package is installed with django_pgbroker.",
             id="django_pgbroker.E004",
         )
     ]
@@ -68,14 +69,14 @@ def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:
             if not unable:
                 chain.require(needing)
         except ConfigurationError as error:
-            return [Error(str(error), hint="Correct PGBROKER['MIDDLEWARE'].", id="django_pgbroker.E003")]
+            return [Error(str(error), hint="Fix PGBROKER['MIDDLEWARE'].", id="django_pgbroker.E003")]
         if unable:
             kind = "async" if is_async else "sync"
             return [
                 Concern(
-                    f"PGBROKER['MIDDLEWARE'] has {unable[0]!r}, which is not made for {kind} handlers; no worker that "
-                    f"takes the job type {needing[0].name!r} will start.",
-                    hint=f"Set its {kind}_capable, or start workers with --exclude-types.",
+                    f"{unable[0]!r} in PGBROKER['MIDDLEWARE'] does not support {kind} handlers. Workers that run job "
+                    f"type {needing[0].name!r} will not start.",
+                    hint=f"Set {kind}_capable = True on the middleware, or start workers with --exclude-types.",
                     id="django_pgbroker.W003",
                 )
             ]
@@ -87,7 +88,7 @@ def _check_schedules() -> list[CheckMessage]:
     try:
         declared = list_declared()
     except ConfigurationError as error:
-        return [Error(str(error), hint="Every schedule of a tenant has its own name.", id="django_pgbroker.E005")]
+        return [Error(str(error), hint="Schedule names must be unique within a tenant.", id="django_pgbroker.E005")]
     messages: list[CheckMessage] = []
     for each in declared:
         try:
@@ -96,7 +97,7 @@ def _check_schedules() -> list[CheckMessage]:
             messages.append(
                 Concern(
                     f"{each.place} cannot be synced: {error}",
-                    hint="A sync leaves it out, or as it was, and syncs the others.",
+                    hint="This schedule is skipped until you fix it. Other schedules are still synced.",
                     id="django_pgbroker.W004",
                 )
             )
@@ -113,9 +114,9 @@ def _check_error_names() -> list[CheckMessage]:
         places[f"ByError of job type {each.name!r}"] = tuple(name for name, _ in walk_choices(each.retry_policy))
     return [
         Concern(
-            f"{place} names {name!r}, which {fault}.",
-            hint="Correct the name, or give the class itself. If the class is made at run time, or installed for "
-            "workers alone, add this id to SILENCED_SYSTEM_CHECKS.",
+            f"{place} refers to {name!r}, which {fault}.",
+            hint="Fix the dotted path or use the class itself. If the class is created at run time or only installed "
+            "on workers, add this check's ID to SILENCED_SYSTEM_CHECKS.",
             id="django_pgbroker.W005",
         )
         for place, names in places.items()
@@ -128,8 +129,8 @@ def _find_fault(error_name: str) -> str | None:
     try:
         found = resolve_name(error_name)
     except Exception as error:  # a module may raise anything while it is imported
-        return f"cannot be imported: {error}"
-    return None if isinstance(found, type) and issubclass(found, BaseException) else "is no class of exceptions"
+        return f"cannot be imported ({error})"
+    return None if isinstance(found, type) and issubclass(found, BaseException) else "is not an exception class"
 
 
 def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
@@ -138,8 +139,9 @@ def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
         return []
     return [
         Error(
-            f"PGBROKER[{key!r}] is {alias!r}, whose backend is {vendor}; the broker runs on PostgreSQL only.",
-            hint="Name an alias of DATABASES whose ENGINE is django.db.backends.postgresql, or one built on it.",
+            f"PGBROKER[{key!r}] refers to database {alias!r}, which uses {vendor}. django_pgbroker requires "
+            "PostgreSQL.",
+            hint="Use a database whose ENGINE is 'django.db.backends.postgresql' or a backend based on it.",
             id="django_pgbroker.E002",
         )
     ]
@@ -150,8 +152,8 @@ def _check_pooled(alias: str) -> list[CheckMessage]:
     given = connections[alias].settings_dict
     messages: list[CheckMessage] = [
         Concern(
-            f"DATABASES[{alias!r}]['OPTIONS'] has {option!r}, and PGBROKER['TRANSACTION_POOLER'] says that the alias "
-            "is behind a pooler in transaction mode.",
+            f"{option!r} in DATABASES[{alias!r}]['OPTIONS'] is not safe behind a pooler in transaction mode, and "
+            "PGBROKER['TRANSACTION_POOLER'] is True.",
             hint=hint,
             id="django_pgbroker.W001",
         )
@@ -161,8 +163,8 @@ def _check_pooled(alias: str) -> list[CheckMessage]:
     if not given.get("DISABLE_SERVER_SIDE_CURSORS"):
         messages.append(
             Concern(
-                f"DATABASES[{alias!r}] is behind a pooler in transaction mode, where iterator() of a queryset "
-                "loses its cursor.",
+                f"DATABASES[{alias!r}] is behind a pooler in transaction mode, which breaks the server-side cursors "
+                "used by QuerySet.iterator().",
                 hint=f"Set DATABASES[{alias!r}]['DISABLE_SERVER_SIDE_CURSORS'] to True.",
                 id="django_pgbroker.W002",
             )

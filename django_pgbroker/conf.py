@@ -47,140 +47,164 @@ class Settings:
 
     database: str = _setting(
         "default",
-        "Alias in `DATABASES` of the database that holds the jobs. A job commits with your writes only when their "
-        "transaction is on this alias too.",
+        "The alias in `DATABASES` of the database that stores jobs. A job commits together with your own writes "
+        "only if they use this alias.",
     )
     queues: Mapping[str, QueueSettings] | None = _setting(
         None,
-        "The queues that exist: a list of names, or a dict of name to options (`ageing_seconds`, `executor`, "
-        "`retry_share`, `breaker`). Where it is given, enqueueing to another queue is an error; where not, a queue "
-        "begins with its first job.",
+        "The allowed queues, as a list of names or a dict that maps names to options (`ageing_seconds`, `executor`, "
+        "`retry_share`, `breaker`). If set, enqueueing to any other queue is an error. If `None`, queues are "
+        "created on first use.",
     )
     routes: Mapping[str, str] = _setting(
         {},
-        "Job type, or pattern with `*`, to queue; stronger than the queue in `@job`. An exact name wins, then order.",
+        "A dict that maps job types, or patterns with `*`, to queues. Overrides the queue in `@job`. An exact name "
+        "is used first, then the first matching pattern.",
     )
-    default_queue: str = _setting("default", "Queue of jobs for which nothing else names one.")
-    default_priority: int = _setting(
-        0, "Priority of jobs for which nothing else names one; higher runs first.", -100, 100
-    )
+    default_queue: str = _setting("default", "The queue for jobs that do not specify one.")
+    default_priority: int = _setting(0, "The priority for jobs that do not specify one. Higher runs first.", -100, 100)
     priority_levels: Mapping[str, int] = _setting(
-        {"user": 50, "normal": 0, "backfill": -50}, "Names for priorities; replaces the default names."
+        {"user": 50, "normal": 0, "backfill": -50}, "A dict that maps names to priorities. Replaces the default names."
     )
-    default_max_attempts: int = _setting(3, "Attempts before a failing job is a dead letter.", 1, MOST_ATTEMPTS)
+    default_max_attempts: int = _setting(
+        3, "The number of attempts before a failing job becomes a dead letter.", 1, MOST_ATTEMPTS
+    )
     retry_share: float = _setting(
-        0.25, "Retries are at most this share of what a queue gives while as many fresh jobs wait; 1 sets no limit.",
+        0.25,
+        "The largest fraction of the jobs started from a queue that can be retries while enough new jobs are waiting. "
+        "1 removes the limit.",
         0.01, 1,
     )  # fmt: skip
     max_snoozes: int = _setting(
-        10_000, "How often a job may be put off by `Snooze`; once more, and it is a dead letter.", 1, MOST_SNOOZES
+        10_000,
+        "The number of times a job can raise `Snooze`. The next time, it becomes a dead letter.",
+        1,
+        MOST_SNOOZES,
     )
     retry_on: tuple[ErrorName, ...] = _setting(
         (),
-        "Exception classes, or their dotted names, that are retried; where some are given, no others are "
-        "(docs/how-to/retries.md).",
+        "Exception classes, or their dotted paths, to retry. If set, other exceptions are not retried.",
     )
     no_retry_on: tuple[ErrorName, ...] = _setting(
-        (), "Exception classes, or their dotted names, that are not retried: the job is a dead letter at once."
+        (), "Exception classes, or their dotted paths, that make a job a dead letter without a retry."
     )
     default_timeout_seconds: int = _setting(
-        300, "Longest attempt of a job for which nothing else names one.", 1, LONGEST_TIMEOUT_SECONDS
+        300, "The time limit per attempt for jobs that do not specify one.", 1, LONGEST_TIMEOUT_SECONDS
     )
     atomic_timeout_seconds: int = _setting(
-        30, "Longest attempt of a transactional job (`atomic=True`) that names none.", 1, LONGEST_ATOMIC_SECONDS
+        30, "The time limit per attempt for `atomic=True` jobs that do not specify one.", 1, LONGEST_ATOMIC_SECONDS
     )
     ageing_seconds: int = _setting(
-        60, "Waiting this long is worth one step of priority; 0 turns priority off. Used when a queue is created.",
+        60,
+        "The waiting time that counts as one priority point. 0 ignores priorities. Applied when a queue is created.",
         0, LONGEST_AGEING_SECONDS,
     )  # fmt: skip
-    payload_limit_bytes: int = _setting(65_536, "Largest arguments of a job, as JSON in UTF-8.", 256, 16_777_216)
-    result_limit_bytes: int = _setting(65_536, "Largest result of a job, as JSON in UTF-8.", 256, 16_777_216)
-    lease_seconds: float = _setting(60, "A job whose worker has been silent for this long is taken back.", 2, 86_400)
-    heartbeat_seconds: float = _setting(
-        12, "A worker reports and renews its leases this often; at most half of `LEASE_SECONDS`.", 0.5, 3_600
+    payload_limit_bytes: int = _setting(65_536, "The maximum size of a job's arguments as UTF-8 JSON.", 256, 16_777_216)
+    result_limit_bytes: int = _setting(65_536, "The maximum size of a job's result as UTF-8 JSON.", 256, 16_777_216)
+    lease_seconds: float = _setting(
+        60,
+        "How long a job's lease lasts without a heartbeat. When it expires, the job is reclaimed from its worker.",
+        2,
+        86_400,
     )
-    reclaim_interval_seconds: float = _setting(5, "Lapsed leases are looked for this often.", 0.1, 3_600)
+    heartbeat_seconds: float = _setting(
+        12, "How often a worker sends a heartbeat and renews its leases. At most half of `LEASE_SECONDS`.", 0.5, 3_600
+    )
+    reclaim_interval_seconds: float = _setting(5, "How often to check for expired leases.", 0.1, 3_600)
     stop_grace_seconds: float = _setting(
         10,
-        "A handler that was cancelled or timed out has this long to end: after half of it `JobStopped` is raised in "
-        "its thread, after all of it the handler is given up.",
+        "How long a handler has to stop after it is cancelled or times out. After half this time, `JobStopped` is "
+        "raised in its thread. After the full time, the handler is abandoned.",
         0.1, 3_600,
     )  # fmt: skip
     take_back_overdue: bool = _setting(
         True,
-        "Whether a running job that its worker does not stop, long after its time-out, is taken back from it; else it "
-        "is only told in the log.",
+        "Whether to reclaim a job that is still running long after its timeout because its worker did not stop it. "
+        "If `False`, the job is only logged.",
     )
     async_database_threads: int = _setting(
-        5, "The jobs on a worker's event loop share so many threads, each with connections of its own, for sync code "
-        "and Django's `a…` methods.",
+        5,
+        "The number of threads that a worker's async jobs share for sync code and async ORM calls. Each thread has "
+        "its own database connections.",
         1, 100,
     )  # fmt: skip
     child_memory_limit_mb: int | None = _setting(
         None,
-        "Most memory (`RLIMIT_DATA`) of a child process; a handler that wants more fails with `MemoryError`, and the "
-        "child is replaced. `None` sets no limit.",
+        "The memory limit (`RLIMIT_DATA`) of a child process. A handler that exceeds it fails with `MemoryError`, "
+        "and the process is replaced. `None` means no limit.",
         64, 1_048_576, is_optional=True,
     )  # fmt: skip
     child_max_jobs: int | None = _setting(
-        None, "A child process is replaced after so many jobs. `None`: never.", 1, 1_000_000_000, is_optional=True
+        None,
+        "The number of jobs after which a child process is replaced. `None` means no limit.",
+        1,
+        1_000_000_000,
+        is_optional=True,
     )
     quarantine_after_deaths: int | None = _setting(
         3,
-        "A job under which so many workers or child processes died waits in quarantine if attempts are left; `@job` "
-        "may say another number. `None`: never.",
+        "Quarantine a job that has attempts left after this many workers or child processes have died while running "
+        "it. `@job(quarantine_after=...)` overrides it. `None` disables it.",
         1, MOST_ATTEMPTS, is_optional=True,
     )  # fmt: skip
     quarantine_type_after_deaths: int | None = _setting(
         10,
-        "A job type whose handlers died with their process so often within `QUARANTINE_WINDOW_SECONDS` is quarantined; "
-        "many lost at once count once. `None`: never.",
+        "Quarantine a job type after this many process deaths within `QUARANTINE_WINDOW_SECONDS`. Jobs lost "
+        "together count as one death. `None` disables it.",
         1, 1_000_000, is_optional=True,
     )  # fmt: skip
-    quarantine_window_seconds: float = _setting(3600, "Over how long the deaths of a job type are counted.", 1, 86_400)
-    drain_seconds: float = _setting(30, "A stopping worker lets its jobs run for this long.", 0, 86_400)
-    poll_min_seconds: float = _setting(0.01, "Shortest pause between two looks for work.", 0.001, 60)
-    poll_max_seconds: float = _setting(5, "Longest pause between two looks for work.", 0.01, 3_600)
-    prefetch_limit: int = _setting(1000, "Most jobs that a worker claims ahead of its free slots.", 0, 10_000)
-    partition_period: str = _setting("week", "How much history one partition holds: `day`, `week` or `month`.")
-    partition_days_ahead: int = _setting(7, "Partitions exist this many days ahead.", 1, 366)
+    quarantine_window_seconds: float = _setting(
+        3600, "The period in which process deaths are counted for a job type.", 1, 86_400
+    )
+    drain_seconds: float = _setting(
+        30, "How long a worker that is shutting down waits for running jobs to finish.", 0, 86_400
+    )
+    poll_min_seconds: float = _setting(0.01, "The minimum interval between polls for jobs.", 0.001, 60)
+    poll_max_seconds: float = _setting(5, "The maximum interval between polls for jobs.", 0.01, 3_600)
+    prefetch_limit: int = _setting(
+        1000, "The maximum number of jobs a worker claims in advance, beyond those it can run now.", 0, 10_000
+    )
+    partition_period: str = _setting("week", "The period that one history partition covers: `day`, `week` or `month`.")
+    partition_days_ahead: int = _setting(7, "The number of days to create partitions in advance.", 1, 366)
     retention_days: int | None = _setting(
         90,
-        "History older than this goes, a whole partition at a time; dead letters never go by age. `None` keeps all.",
+        "The number of days to keep history. Older history is deleted one partition at a time. Dead letters are "
+        "never deleted automatically. `None` keeps everything.",
         1, 3_650, is_optional=True,
     )  # fmt: skip
     middleware: tuple[str, ...] = _setting(
-        (), "Dotted paths of what is called around every handler, the outermost first (docs/how-to/middleware.md)."
+        (), "The dotted paths of the middleware that wraps every handler, outermost first."
     )
     permission_hook: str | None = _setting(
         None,
-        "Dotted path of a function that is asked as well whether a user may do something: `hook(user, verb, queue=…, "
-        "tenant=…)`, each `None` where the question is general (docs/how-to/permissions.md).",
+        "The dotted path of an additional permission check, called as `hook(user, action, queue=..., tenant=...)`. "
+        "`queue` and `tenant` are `None` if the check is not about a specific one.",
     )
     bulk_queue: str | None = _setting(
         None,
-        "Queue of the broker's own jobs, which carry out verbs on very many jobs. `None`: `DEFAULT_QUEUE`. Choose one "
-        "that is rarely paused.",
+        "The queue for the background jobs that perform large bulk actions. Choose one that is rarely paused. "
+        "`None` means `DEFAULT_QUEUE`.",
     )
     schedules: tuple[DeclaredSchedule, ...] = _setting(
         (),
-        "Schedules that the project declares: a dict of name to definition (docs/how-to/schedules.md). They are synced "
-        "after migrate, and by `pgbroker_schedules sync`.",
+        "A dict that maps schedule names to definitions. `migrate` and `pgbroker_schedules sync` sync them to the "
+        "database.",
     )
     schedule_owner: str = _setting(
         "code",
-        "Name of this code base as the owner of the schedules that it declares. Two projects on one database need two.",
+        "The owner recorded on schedules declared in this project's code. Projects that share a database need "
+        "different values.",
     )
     listen: bool = _setting(
-        True, "Whether new jobs are announced by NOTIFY and workers LISTEN; polling finds them either way."
+        True, "Whether to wake workers with `LISTEN`/`NOTIFY` when jobs are enqueued. Workers also poll in either case."
     )
     transaction_pooler: bool = _setting(
-        False, "Whether `DATABASE` is reached through a pooler in transaction mode, such as PgBouncer."
+        False, "Whether `DATABASE` connects through a pooler in transaction mode, such as PgBouncer."
     )
     listen_database: str | None = _setting(
         None,
-        "Alias in `DATABASES` of a direct connection to the same database, on which workers LISTEN. `None`: on "
-        "`DATABASE`, or not at all where that is behind a pooler in transaction mode.",
+        "The alias in `DATABASES` of a direct connection to the same database, used for `LISTEN`. If `None`, "
+        "workers listen on `DATABASE`, or only poll if `TRANSACTION_POOLER` is `True`.",
     )
 
     @cached_property
@@ -225,11 +249,11 @@ def read_settings(given: Any, databases: Iterable[str]) -> Settings:
         ConfigurationError: as ``get_settings`` says.
     """
     if not isinstance(given, Mapping):
-        raise ConfigurationError(f"PGBROKER must be a dict, not {type(given).__name__}")
+        raise ConfigurationError(f"PGBROKER must be a dict, got {type(given).__name__}.")
     known = {each.name.upper(): each for each in fields(Settings)}
     for key in given:
         if key not in known:
-            raise ConfigurationError(f"PGBROKER has no key {key!r}. {suggest(str(key), known)}".rstrip())
+            raise ConfigurationError(f"Unknown key {key!r} in PGBROKER. {suggest(str(key), known)}".rstrip())
     checked = {known[key].name: _check_value(key, known[key], value) for key, value in given.items()}
     ageing = checked.get("ageing_seconds", Settings.ageing_seconds)
     for key, read in _READERS.items():
@@ -249,29 +273,31 @@ def _check_value(key: str, declared: Field[Any], value: Any) -> Any:
             raise _bad(key, value, "must be True or False")
     elif isinstance(default, str) or (declared.type == str | None and value is not None):
         if not isinstance(value, str) or not value:
-            raise _bad(key, value, "must be a text")
+            raise _bad(key, value, "must be a non-empty string")
     elif low is not None:
         is_whole = declared.type in (int, int | None)
         kinds = (int,) if is_whole else (int, float)
         if type(value) not in kinds or not low <= value <= high:
             way_out = ", or None" if declared.metadata["is_optional"] else ""
-            raise _bad(key, value, f"must be a {'whole ' if is_whole else ''}number from {low:,} to {high:,}{way_out}")
+            raise _bad(
+                key, value, f"must be {'an integer' if is_whole else 'a number'} between {low:,} and {high:,}{way_out}"
+            )
     return value
 
 
 def _bad(key: str, value: object, rule: str) -> ConfigurationError:
-    return ConfigurationError(f"PGBROKER[{key!r}] {rule}, not {show_value(value)}")
+    return ConfigurationError(f"PGBROKER[{key!r}] {rule}, got {show_value(value)}.")
 
 
 def _read_routes(value: Any, _: int) -> Mapping[str, str]:
     if not isinstance(value, Mapping) or not all(isinstance(pattern, str) and pattern for pattern in value):
-        raise _bad("ROUTES", value, "must be a dict of job type or pattern to queue")
+        raise _bad("ROUTES", value, "must be a dict that maps job types or patterns to queues")
     return MappingProxyType({pattern: _queue("ROUTES", queue) for pattern, queue in value.items()})
 
 
 def _read_levels(value: Any, _: int) -> Mapping[str, int]:
     if not isinstance(value, Mapping) or not all(isinstance(name, str) and name for name in value):
-        raise _bad("PRIORITY_LEVELS", value, "must be a dict of name to number")
+        raise _bad("PRIORITY_LEVELS", value, "must be a dict that maps names to integers")
     try:
         return MappingProxyType({name: resolve_priority(number, {}) for name, number in value.items()})
     except InvalidOption as error:
@@ -282,7 +308,9 @@ def _read_middleware(value: Any, _: int) -> tuple[str, ...]:
     if not isinstance(value, list | tuple) or not all(isinstance(path, str) and "." in path for path in value):
         raise _bad("MIDDLEWARE", value, "must be a list of dotted paths to classes or functions")
     if repeated := {path for path in value if value.count(path) > 1}:
-        raise ConfigurationError(f"PGBROKER['MIDDLEWARE'] names {min(repeated)!r} twice; once is enough")
+        raise ConfigurationError(
+            f"PGBROKER['MIDDLEWARE'] contains {min(repeated)!r} more than once. Remove the duplicate."
+        )
     return tuple(value)
 
 
@@ -309,12 +337,14 @@ def _check_aliases(chosen: Settings, databases: Iterable[str]) -> None:
     for key, alias in [("DATABASE", chosen.database), ("LISTEN_DATABASE", chosen.listen_database)]:
         if alias is not None and alias not in databases:
             raise ConfigurationError(
-                f"PGBROKER[{key!r}] is {alias!r}, which is no alias in DATABASES. {suggest(alias, databases)}".rstrip()
+                f"PGBROKER[{key!r}] refers to {alias!r}, which is not defined in DATABASES. "
+                f"{suggest(alias, databases)}".rstrip()
             )
     if chosen.transaction_pooler and chosen.listen_database == chosen.database:
         raise ConfigurationError(
-            f"PGBROKER['LISTEN_DATABASE'] is {chosen.listen_database!r}, the alias that 'TRANSACTION_POOLER' says is "
-            "behind a pooler, where nobody can LISTEN; name an alias that goes to the server itself, or leave it out"
+            f"PGBROKER['LISTEN_DATABASE'] cannot be {chosen.listen_database!r} when 'TRANSACTION_POOLER' is True, "
+            "because LISTEN does not work through the pooler. Use an alias that connects directly to the server, or "
+            "remove the setting."
         )
 
 
@@ -326,19 +356,19 @@ def _check_together(chosen: Settings, databases: Iterable[str]) -> None:
     partitions = (chosen.retention_days or 0) // PARTITION_PERIODS[chosen.partition_period]
     if partitions > MOST_PARTITIONS:
         raise ConfigurationError(
-            f"PGBROKER['RETENTION_DAYS'] ({chosen.retention_days}) is {partitions:,} partitions of a "
-            f"{chosen.partition_period}, more than {MOST_PARTITIONS}: every look-up visits each of them. Lower it, or "
-            "use a longer 'PARTITION_PERIOD'"
+            f"PGBROKER['RETENTION_DAYS'] ({chosen.retention_days}) requires {partitions:,} partitions of one "
+            f"{chosen.partition_period}, but the limit is {MOST_PARTITIONS} because job lookups check every "
+            "partition. Lower it or use a longer 'PARTITION_PERIOD'."
         )
     if chosen.heartbeat_seconds * 2 > chosen.lease_seconds:
         raise ConfigurationError(
-            f"PGBROKER['HEARTBEAT_SECONDS'] ({chosen.heartbeat_seconds}) is more than half of 'LEASE_SECONDS' "
-            f"({chosen.lease_seconds}): one late heartbeat would cost the lease. Use a fifth of it"
+            f"PGBROKER['HEARTBEAT_SECONDS'] ({chosen.heartbeat_seconds}) must be at most half of 'LEASE_SECONDS' "
+            f"({chosen.lease_seconds}), or one late heartbeat would let leases expire. One fifth is recommended."
         )
     if chosen.poll_min_seconds > chosen.poll_max_seconds:
         raise ConfigurationError(
-            f"PGBROKER['POLL_MIN_SECONDS'] ({chosen.poll_min_seconds}) is more than 'POLL_MAX_SECONDS' "
-            f"({chosen.poll_max_seconds}); lower the one or raise the other"
+            f"PGBROKER['POLL_MIN_SECONDS'] ({chosen.poll_min_seconds}) must not exceed 'POLL_MAX_SECONDS' "
+            f"({chosen.poll_max_seconds})."
         )
     _queue("DEFAULT_QUEUE", chosen.default_queue)
     if chosen.bulk_queue is not None:
@@ -351,7 +381,7 @@ def _check_together(chosen: Settings, databases: Iterable[str]) -> None:
         ]:
             if name not in chosen.queues:
                 raise ConfigurationError(
-                    f"PGBROKER[{key!r}] names the queue {name!r}, which PGBROKER['QUEUES'] lacks; add it there"
+                    f"PGBROKER[{key!r}] refers to queue {name!r}, which is not declared. Add it to PGBROKER['QUEUES']."
                 )
 
 

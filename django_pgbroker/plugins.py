@@ -20,10 +20,10 @@ def import_middleware(path: str) -> Callable[[Any], Any]:
         factory = import_string(path)
     except Exception as error:
         raise ConfigurationError(
-            f"PGBROKER['MIDDLEWARE']: {path!r} cannot be imported: {type(error).__name__}: {error}"
+            f"{path!r} in PGBROKER['MIDDLEWARE'] cannot be imported ({type(error).__name__}: {error})."
         ) from error
     if not callable(factory):
-        raise ConfigurationError(f"PGBROKER['MIDDLEWARE']: {path!r} is {factory!r}, no class and no function")
+        raise ConfigurationError(f"{path!r} in PGBROKER['MIDDLEWARE'] must be a class or a function, got {factory!r}.")
     return factory  # type: ignore[no-any-return]
 
 

@@ -108,11 +108,14 @@ class JobType:
             except InvalidName as error:
                 raise ConfigurationError(str(error)) from None
         if type(self.version) is not int or not 1 <= self.version <= 32_767:
-            raise ConfigurationError(f"job type {self.name!r}: version must be a whole number from 1 to 32,767")
+            raise ConfigurationError(
+                f"Job type {self.name!r}: version must be an integer between 1 and 32,767, got "
+                f"{show_value(self.version)}."
+            )
         if inspect.isgeneratorfunction(self.handler) or inspect.isasyncgenfunction(self.handler):
             raise ConfigurationError(
-                f"job type {self.name!r}: {self.place} is a generator function, and calling one runs nothing. "
-                "Remove the yield, or iterate it inside an ordinary function"
+                f"Job type {self.name!r}: {self.place} is a generator function, so calling it would not run its code. "
+                "Remove the yield or iterate over it in a regular function."
             )
         object.__setattr__(self, "is_async", _is_async(self.handler))
         self._check_chunk()
@@ -133,7 +136,7 @@ class JobType:
             policy = read_policy(self.retry_policy)
             rules = read_error_rules("the job type", self.retry_on, self.no_retry_on)
         except ConfigurationError as error:
-            raise ConfigurationError(f"job type {self.name!r}: {error}") from None
+            raise ConfigurationError(f"Job type {self.name!r}: {error}") from None
         object.__setattr__(self, "retry_policy", policy)
         object.__setattr__(self, "error_rules", rules)
         for option in HOOKS:
@@ -147,35 +150,37 @@ class JobType:
         on_loop = self.is_async and self.executor in (None, ExecutorKind.ASYNC)
         if on_loop and self.session_limits:
             raise ConfigurationError(
-                f"job type {self.name!r}: {next(iter(self.session_limits))} needs a connection that no other job uses, "
-                "and jobs on the event loop share theirs: add executor='thread'"
+                f"Job type {self.name!r}: {next(iter(self.session_limits))} requires a dedicated database connection, "
+                "but async jobs share connections. Add executor='thread'."
             )
         if self.is_atomic and self.is_async:
             raise ConfigurationError(
-                f"job type {self.name!r}: atomic=True needs an ordinary function, for Django has no transaction "
-                f"over an await, and {self.place} is async def"
+                f"Job type {self.name!r}: atomic=True requires a sync handler because Django does not support "
+                f"transactions in async code, but {self.place} is async def."
             )
         if self.executor is ExecutorKind.ASYNC and not self.is_async:
             raise ConfigurationError(
-                f"job type {self.name!r}: executor='async' needs a handler that is declared async def, and "
-                f"{self.place} is not: it would hold up every other job of the event loop"
+                f"Job type {self.name!r}: executor='async' requires an async def handler. {self.place} is sync and "
+                "would block the event loop."
             )
 
     def _check_chunk(self) -> None:
         if self.chunk is None:
             if self.arguments is not None:
                 raise ConfigurationError(
-                    f"job type {self.name!r}: arguments= belongs to a chunked handler: add chunk=100"
+                    f"Job type {self.name!r}: arguments= only applies to chunked handlers. Remove it or set chunk, "
+                    "such as chunk=100."
                 )
             return
         if type(self.chunk) is not int or not 2 <= self.chunk <= LARGEST_CHUNK:
             raise ConfigurationError(
-                f"job type {self.name!r}: chunk must be a whole number from 2 to {LARGEST_CHUNK:,}"
+                f"Job type {self.name!r}: chunk must be an integer between 2 and {LARGEST_CHUNK:,}, got "
+                f"{show_value(self.chunk)}."
             )
         if not callable(self.arguments):
             raise ConfigurationError(
-                f"job type {self.name!r}: a chunked handler gets a list of jobs, so say what the arguments of one job "
-                "are: arguments= takes a dataclass, a function with these parameters, or dict for whatever is given"
+                f"Job type {self.name!r}: chunk= requires arguments= to describe the arguments of one job. Pass a "
+                "dataclass, a function with those parameters, or dict to accept any arguments."
             )
         for is_chosen, option in (
             (self.is_async, "async def"),
@@ -185,12 +190,13 @@ class JobType:
         ):
             if is_chosen:
                 raise ConfigurationError(
-                    f"job type {self.name!r}: chunk= is for an ordinary function in a thread, which {option} rules out"
+                    f"Job type {self.name!r}: chunk= cannot be combined with {option}. A chunked handler must be a "
+                    "regular function that runs in a thread."
                 )
         if not _takes_one_argument(self.handler, without=CONTEXT_ARGUMENT):
             raise ConfigurationError(
-                f"job type {self.name!r}: a chunked handler is given the list of jobs and nothing else, so let "
-                f"{self.place} take (jobs); each of them has its own .ctx and .arguments"
+                f"Job type {self.name!r}: The chunked handler {self.place} must accept a single argument (jobs). Each "
+                "job in the list has its own .ctx and .arguments."
             )
         object.__setattr__(self, "executor", ExecutorKind.THREAD)
 
@@ -232,11 +238,13 @@ class Registry:
         for name in names:
             if taken := self._by_name.get(name):
                 raise DuplicateJobType(
-                    f"{name!r} is the name or an alias of two job types: {taken.place} and {job_type.place}. "
-                    "Rename one of them"
+                    f"The job type name or alias {name!r} is used by both {taken.place} and {job_type.place}. Rename "
+                    "one of them."
                 )
         if len(set(names)) < len(names):
-            raise DuplicateJobType(f"job type {job_type.name!r} at {job_type.place} repeats a name in its aliases")
+            raise DuplicateJobType(
+                f"Job type {job_type.name!r} at {job_type.place} has a duplicate name in its aliases."
+            )
         self._check_resource(job_type)
         self._by_name.update(dict.fromkeys(names, job_type))
         return job_type
@@ -250,8 +258,8 @@ class Registry:
             theirs = other.breaker
             if theirs is not None and theirs.resource == rules.resource and theirs != rules:
                 raise ConfigurationError(
-                    f"job types {other.name!r} and {job_type.name!r} give the resource {rules.resource!r} different "
-                    f"rules: {theirs} and {rules}. They share one breaker: declare it once and name it in both"
+                    f"Job types {other.name!r} and {job_type.name!r} define different circuit breakers for resource "
+                    f"{rules.resource!r}: {theirs} and {rules}. Define the breaker once and use it for both."
                 )
 
     def get(self, name: str) -> JobType:
@@ -263,9 +271,9 @@ class Registry:
         try:
             return self._by_name[name]
         except KeyError:
+            hint = f"{suggest(name, self._by_name)} ".lstrip()
             raise UnknownJobType(
-                f"no job type is registered as {name!r}. {suggest(name, self._by_name)} "
-                "Job types are found in the module jobs.py of each installed app"
+                f"Unknown job type {name!r}. {hint}Job types are loaded from the jobs.py module of each installed app."
             ) from None
 
     def find(self, name: str) -> JobType | None:
@@ -308,16 +316,16 @@ def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryP
     try:
         return find_stored_policy(headers) or policy
     except ConfigurationError as error:
-        return Substitute(policy, f"{error}; waits as by its job type")
+        return Substitute(policy, f"using the job type's retry policy ({str(error).removesuffix('.')})")
 
 
 def _check_hook(name: str, option: str, hook: object) -> None:
     if hook is None:
         return
     if not callable(hook) or _is_async(hook):
-        raise ConfigurationError(f"job type {name!r}: {option} must be an ordinary function, not {show_value(hook)}")
+        raise ConfigurationError(f"Job type {name!r}: {option} must be a sync function, got {show_value(hook)}.")
     if not _takes_one_argument(hook):
-        raise ConfigurationError(f"job type {name!r}: {option} must take one argument, a JobFailure")
+        raise ConfigurationError(f"Job type {name!r}: {option} must accept one argument, a JobFailure.")
 
 
 def _takes_one_argument(function: Callable[..., Any], without: str | None = None) -> bool:

@@ -4,7 +4,7 @@ from datetime import UTC, datetime
 
 import pytest
 
-from django_pgbroker import InvalidArguments, InvalidOption, Snooze, chain
+from django_pgbroker import InvalidArguments, InvalidOption, Snooze, chain, enqueue
 from django_pgbroker.operations.job_types import DeclaredJob
 
 add = DeclaredJob("tests.add", lambda first, second: first + second)
@@ -19,6 +19,9 @@ add = DeclaredJob("tests.add", lambda first, second: first + second)
         (lambda: Snooze(datetime(2026, 1, 1, tzinfo=UTC)), ValueError, "Snooze(until=...)"),
         (lambda: add.using(on_failure="hold"), InvalidOption, "Dependency(other, on_failure=...)"),
         (lambda: add.using().using(atomic=True), InvalidOption, "@job(atomic=...)"),
+        (lambda: add.using(eta=1), InvalidOption, "Unknown option 'eta'. Did you mean 'run_at'?"),
+        (lambda: add.using(countdown=1), InvalidOption, "'delay'"),
+        (lambda: enqueue(add, eta=1), InvalidOption, "'run_at'"),
         (lambda: add.using(depends_on=add), InvalidOption, "<job type 'tests.add'>"),
     ],
 )

@@ -11,48 +11,53 @@ def show_value(value: object, limit: int = 100) -> str:
 
 
 class PgbrokerError(Exception):
-    """The root of all errors that this package raises on purpose."""
+    """Base class of the exceptions that django_pgbroker raises.
+
+    Attributes:
+        code: A stable identifier for the kind of error, such as `"job_not_found"`. Match on this or on the class rather
+            than on the message.
+    """
 
     code = "pgbroker_error"
 
 
 class ConfigurationError(PgbrokerError):
-    """``settings.PGBROKER`` or a declaration in code is wrong; the message says what to write instead."""
+    """The `PGBROKER` setting or a declaration in code, such as `@job`, is invalid."""
 
     code = "configuration_error"
 
 
 class DuplicateJobType(ConfigurationError):
-    """Two handlers claim one name or alias."""
+    """Two handlers are registered with the same name or alias."""
 
     code = "duplicate_job_type"
 
 
 class UnknownJobType(PgbrokerError):
-    """No handler is registered under this name."""
+    """No job type with this name exists."""
 
     code = "unknown_job_type"
 
 
 class UnknownQueue(PgbrokerError):
-    """The queue is not among those that the settings declare, or has no row where one is needed."""
+    """The queue is not declared in the `QUEUES` setting, or does not exist in the database."""
 
     code = "unknown_queue"
 
 
 class InvalidName(PgbrokerError):
-    """A name of a queue, job type or tenant has characters or a length that names may not have."""
+    """A queue, job type or tenant name is empty, too long or contains invalid characters."""
 
     code = "invalid_name"
 
 
 class InvalidArguments(PgbrokerError):
-    """The arguments do not fit the handler.
+    """The job's arguments do not match the handler's signature.
 
-    Args:
-        job_type: the name of the job type.
-        argument: the argument at fault; empty when the fault is no single argument's.
-        reason: what is wrong and what to do.
+    Attributes:
+        job_type: The name of the job type.
+        argument: The name of the invalid argument, or `""` if the error is not about a single argument.
+        reason: A description of the problem.
     """
 
     code = "invalid_arguments"
@@ -69,11 +74,11 @@ class InvalidArguments(PgbrokerError):
 
 
 class InvalidPayload(PgbrokerError):
-    """A value is no strict JSON, so it would not arrive as it was sent.
+    """A value cannot be stored as JSON without changing it.
 
-    Args:
-        path: where the value is, as in ``arguments.items[3].price``.
-        hint: what is wrong and what to send instead.
+    Attributes:
+        path: The location of the value, such as `arguments.items[3].price`.
+        hint: A description of the problem and how to fix it.
     """
 
     code = "invalid_payload"
@@ -88,23 +93,23 @@ class InvalidPayload(PgbrokerError):
 
 
 class PayloadTooLarge(InvalidPayload):
-    """The encoded value has more bytes than its limit."""
+    """A value exceeds its size limit when encoded as JSON."""
 
     code = "payload_too_large"
 
 
 class InvalidOption(PgbrokerError):
-    """An option of one job is impossible: a naive time, an absurd number, two options that contradict each other."""
+    """An option is unknown, has an invalid value or conflicts with another option."""
 
     code = "invalid_option"
 
 
 class InvalidSchedule(PgbrokerError):
-    """A schedule cannot be: an expression that is no cron, a time zone that does not exist, an end before its start.
+    """A schedule definition is invalid.
 
-    Args:
-        field: what is at fault: ``minute``, ``day of month``, ``zone``, ``end`` …
-        reason: what is wrong and what to write instead.
+    Attributes:
+        field: The invalid option or cron field, such as `"end"` or `"day of month"`.
+        reason: A description of the problem and how to fix it.
     """
 
     code = "invalid_schedule"
@@ -119,79 +124,82 @@ class InvalidSchedule(PgbrokerError):
 
 
 class JobNotFound(PgbrokerError):
-    """There is no such job: it was never committed, or its history has been pruned."""
+    """The job does not exist. It was never committed or has been deleted by retention."""
 
     code = "job_not_found"
 
 
 class ErrorGroupNotFound(PgbrokerError):
-    """There is no such group of errors: none with this fingerprint was seen, or it is forgotten."""
+    """No error group has this fingerprint."""
 
     code = "error_group_not_found"
 
 
 class JobFinished(PgbrokerError):
-    """The job has ended already, and what was asked is only possible before."""
+    """The action is not possible because the job has already finished."""
 
     code = "job_finished"
 
 
 class VerbRefused(PgbrokerError):
-    """The job is in a state in which this cannot be done to it; the message says which states can."""
+    """The action is not possible in the current state of the job, run group or schedule.
+
+    Import it as `ActionRefused`. Both names refer to the same class.
+    """
 
     code = "verb_refused"
 
 
 class NotPermitted(PgbrokerError):
-    """The user may not do this, or not to this queue or tenant."""
+    """The user does not have permission for this action, queue or tenant."""
 
     code = "not_permitted"
 
 
 class WorkerNotFound(PgbrokerError):
-    """There is no such worker, or it has stopped."""
+    """The worker does not exist or has stopped."""
 
     code = "worker_not_found"
 
 
 class UnknownBreaker(PgbrokerError):
-    """There is no circuit breaker of this name; the message names similar ones."""
+    """No circuit breaker with this name exists."""
 
     code = "unknown_breaker"
 
 
 class QueueNotServed(InvalidOption):
-    """The worker does not serve this queue; the message names those that it does."""
+    """The worker does not serve this queue."""
 
     code = "queue_not_served"
 
 
 class JobNotFinished(PgbrokerError):
-    """The result was asked for while the job still waits or runs."""
+    """The job has no result yet because it is still waiting or running."""
 
     code = "job_not_finished"
 
 
 class ResultNotStored(PgbrokerError):
-    """The job completed, but its result was not kept, or is no longer in the history."""
+    """The job completed, but its result was not stored or has been deleted by retention."""
 
     code = "result_not_stored"
 
 
 class TooManyResults(PgbrokerError):
-    """More parents completed than a handler can be given the results of."""
+    """There are more than 10,000 results, too many to load at once."""
 
     code = "too_many_results"
 
 
 class JobFailed(PgbrokerError):
-    """The job ended without a result.
+    """The job has no result because it is dead, cancelled or expired.
 
-    Args:
-        job_id: the job.
-        state: the word for its final state: ``dead``, ``cancelled`` or ``expired``.
-        error_class: dotted name of the last exception, if one was raised.
-        message: the last error's text, or the reason of the end.
+    Attributes:
+        job_id: The job's ID.
+        state: `"dead"`, `"cancelled"` or `"expired"`.
+        error_class: The dotted name of the last exception, if there was one.
+        message: The message of the last exception, or the reason the job finished.
     """
 
     code = "job_failed"
@@ -209,66 +217,66 @@ class JobFailed(PgbrokerError):
 
 
 class DependencyRefused(PgbrokerError):
-    """A job cannot be tied to others as asked: the root of the errors below. Nothing has been stored."""
+    """Base class of errors about dependencies and run groups. Nothing was stored."""
 
     code = "dependency_refused"
 
 
 class MissingDependency(DependencyRefused):
-    """What a job is to wait for does not exist: never committed, misspelt, or its history is pruned."""
+    """A job or run group in `depends_on` does not exist."""
 
     code = "missing_dependency"
 
 
 class AmbiguousDependency(DependencyRefused):
-    """A plain name means several things; the message lists them all as references to choose from."""
+    """A name in `depends_on` matches more than one job or run group. The message lists the references to use."""
 
     code = "ambiguous_dependency"
 
 
 class ForeignDependency(DependencyRefused):
-    """A job is to wait for, or be a member of, what belongs to another tenant or another database."""
+    """A dependency or run group belongs to a different tenant or database."""
 
     code = "foreign_dependency"
 
 
 class SelfDependency(DependencyRefused):
-    """A member is to wait for its own run group, or for one that this group is a part of."""
+    """A job depends on its own run group, or on a run group that contains it."""
 
     code = "self_dependency"
 
 
 class CyclicDependency(DependencyRefused):
-    """A job is to wait for something that waits for the job's own run group already."""
+    """A job depends on something that already depends on the job's run group."""
 
     code = "cyclic_dependency"
 
 
 class NameTaken(DependencyRefused):
-    """A name of a run group, a name within one, or a key is given to another already; names are given once."""
+    """A run group name, a job name within a run group or a job key is already in use."""
 
     code = "name_taken"
 
 
 class GroupSealed(DependencyRefused):
-    """A sealed run group takes no more members."""
+    """The run group is sealed and does not accept new members."""
 
     code = "group_sealed"
 
 
 class GroupNotFound(DependencyRefused):
-    """There is no such run group."""
+    """The run group does not exist."""
 
     code = "group_not_found"
 
 
 class ScheduleNotFound(PgbrokerError):
-    """There is no such schedule."""
+    """The schedule does not exist."""
 
     code = "schedule_not_found"
 
 
 class ScheduleExists(PgbrokerError):
-    """The tenant has a schedule of this name already."""
+    """The tenant already has a schedule with this name."""
 
     code = "schedule_exists"

@@ -23,7 +23,7 @@ def read_executor(value: object) -> ExecutorKind | None:
         return None if value is None else ExecutorKind(value)  # type: ignore[arg-type]
     except ValueError:
         names = ", ".join(repr(kind.value) for kind in ExecutorKind)
-        raise InvalidOption(f"must be one of {names}, not {show_value(value)}") from None
+        raise InvalidOption(f"executor must be one of {names}, got {show_value(value)}.") from None
 
 
 def choose_executor(own: ExecutorKind | None, of_queue: ExecutorKind | None, *, is_async: bool) -> ExecutorKind:

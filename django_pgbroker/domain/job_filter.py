@@ -16,17 +16,33 @@ _TIMES = ("created_after", "created_before", "finished_after", "finished_before"
 
 @dataclass(frozen=True)
 class JobFilter:
-    """All that is given must hold; nothing given means every job that the verb applies to.
+    """Select jobs for a bulk action such as `cancel_jobs()` or `redrive_jobs()`.
 
-    Args:
-        states: words, as in ``("dead",)``; by default all that the verb applies to.
-        queue, job_type, tenant: exact names.
-        tried: True for those that have had an attempt, False for those that have not.
-        error_class: name of the exception's class, with its module or without.
-        error: a text that the error's message contains, in whatever case; up to 200 characters.
-        fingerprint: of the error that the job died of, 16 hexadecimal digits or the number; finds dead letters only.
-        created_after, created_before: bounds on when the job was enqueued; aware.
-        finished_after, finished_before: bounds on when it ended; aware, for finished jobs only.
+    A job must match every condition you set. Actions reject an empty filter, so set `states` to select all jobs. The
+    error and `finished_*` conditions apply only to finished jobs.
+
+    Attributes:
+        states: State names, such as `("dead",)`. The default depends on the action.
+        queue: The name of a queue.
+        job_type: The name of a job type.
+        tenant: The name of a tenant.
+        tried: `True` for jobs with at least one attempt, `False` for jobs with none.
+        error_class: The name of the exception class, with or without its module.
+        error: Text that the error message contains, case-insensitive, up to 200 characters.
+        fingerprint: An error group's fingerprint, as 16 hexadecimal digits or an integer. Matches only dead letters.
+        created_after: Only jobs enqueued at or after this aware datetime.
+        created_before: Only jobs enqueued before this aware datetime.
+        finished_after: Only jobs finished at or after this aware datetime.
+        finished_before: Only jobs finished before this aware datetime.
+
+    Raises:
+        InvalidOption: A value is invalid, or the conditions contradict each other.
+        InvalidName: A queue, job type or tenant name is invalid.
+
+    Examples:
+        ```python
+        cancel_jobs(JobFilter(states=("pending", "scheduled"), queue="emails"), actor="ada")
+        ```
     """
 
     states: tuple[str, ...] = ()
@@ -60,7 +76,7 @@ class JobFilter:
             if getattr(self, name) is not None:
                 check(getattr(self, name))
         if not isinstance(self.tried, bool | None):
-            raise InvalidOption(f"tried must be True, False or None, not {show_value(self.tried)}")
+            raise InvalidOption(f"tried must be True, False or None, got {show_value(self.tried)}.")
         for name in ("error_class", "error"):
             read_text(name, getattr(self, name))
         if self.fingerprint is not None:
@@ -71,29 +87,25 @@ class JobFilter:
         for begin, end in (_TIMES[:2], _TIMES[2:]):
             after, before = getattr(self, begin), getattr(self, end)
             if after is not None and before is not None and after >= before:
-                raise InvalidOption(f"{begin} must be earlier than {end}: no job could match")
+                raise InvalidOption(f"{begin} must be earlier than {end}.")
 
     def _check_fingerprint(self, fingerprint: str | int) -> None:
         object.__setattr__(self, "fingerprint", write_fingerprint(read_fingerprint(fingerprint)))
         if self.chosen_states - {JobState.DEAD}:
-            raise InvalidOption("fingerprint finds dead letters only: leave states out, or say states=('dead',)")
+            raise InvalidOption("fingerprint only matches dead letters. Omit states or use states=('dead',).")
 
     @property
     def chosen_states(self) -> frozenset[JobState]:
-        """The states as members; empty when none was chosen.
-
-        Raises:
-            InvalidOption: a word that is no state.
-        """
+        """The values of `states` as a set of `JobState` members."""
         return frozenset(read_state(word) for word in self.states)
 
     @property
     def is_about_the_end(self) -> bool:
-        """Whether it asks for what only finished jobs have."""
+        """Whether the filter has a condition that only finished jobs can match."""
         return any((self.error_class, self.error, self.fingerprint, self.finished_after, self.finished_before))
 
     def as_json(self) -> dict[str, Any]:
-        """What is given, as strict JSON; ``from_json`` reads it."""
+        """Return the conditions as a JSON-serializable dict."""
         given = {each.name: getattr(self, each.name) for each in fields(self)}
         return {
             name: value.isoformat() if isinstance(value, datetime) else list(value) if name == "states" else value
@@ -103,15 +115,15 @@ class JobFilter:
 
     @classmethod
     def from_json(cls, value: Mapping[str, Any]) -> Self:
-        """The filter that ``as_json`` wrote.
+        """Create a filter from a dict returned by `as_json()`.
 
         Raises:
-            InvalidOption: a key or value that no filter has.
+            InvalidOption: A key or value is invalid.
         """
         known = [each.name for each in fields(cls)]
         for name in value:
             if name not in known:
-                raise InvalidOption(f"{name!r} is no filter. {suggest(name, known)}".rstrip())
+                raise InvalidOption(f"Unknown filter {name!r}. {suggest(name, known)}".rstrip())
         times = {name: datetime.fromisoformat(value[name]) for name in _TIMES if name in value}
         return cls(**{**value, **times})
 
@@ -124,5 +136,5 @@ def read_state(word: str) -> JobState:
     """
     labels = {state.label: state for state in JobState}
     if word not in labels:
-        raise InvalidOption(f"{word!r} is no state. {suggest(str(word), labels) or 'States: ' + ', '.join(labels)}")
+        raise InvalidOption(f"Unknown job state {word!r}. {suggest(str(word), labels)}")
     return labels[word]

@@ -31,8 +31,8 @@ def check_job_type_name(name: object) -> str:
     if type(name) is str and _JOB_TYPE.fullmatch(name):
         return name
     raise InvalidName(
-        f"{show_value(name)} cannot be the name of a job type: use 1 to 200 of the characters A-Z a-z 0-9 _ . : - "
-        "and begin with a letter, a digit or _"
+        f"Invalid job type name {show_value(name)}. Use 1 to 200 characters from A-Z a-z 0-9 _ . : - and start with a "
+        "letter, digit or underscore."
     )
 
 
@@ -47,8 +47,8 @@ def check_queue_name(name: object) -> str:
     if type(name) is str and _QUEUE.fullmatch(name):
         return name
     raise InvalidName(
-        f"{show_value(name)} cannot be the name of a queue: use 1 to 100 of the characters A-Z a-z 0-9 _ . - "
-        "and begin with a letter, a digit or _"
+        f"Invalid queue name {show_value(name)}. Use 1 to 100 characters from A-Z a-z 0-9 _ . - and start with a "
+        "letter, digit or underscore."
     )
 
 
@@ -61,7 +61,7 @@ def check_tenant_name(name: object) -> str:
     if type(name) is str and 0 < len(name) <= _TENANT_LENGTH and name.isprintable() and name == name.strip():
         return name
     raise InvalidName(
-        f"{show_value(name)} cannot be the name of a tenant: use 1 to 100 printable characters, no space at either end"
+        f"Invalid tenant name {show_value(name)}. Use 1 to 100 printable characters without leading or trailing spaces."
     )
 
 
@@ -75,5 +75,5 @@ def suggest(name: str, known: Iterable[str]) -> str:
     if close:
         return f"Did you mean {' or '.join(map(repr, close))}?"
     if names and len(names) <= 10:
-        return f"Known: {', '.join(map(repr, names))}."
+        return f"Choices are: {', '.join(map(repr, names))}."
     return ""

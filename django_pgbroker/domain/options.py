@@ -79,7 +79,7 @@ class JobOptions:
 
     def __post_init__(self) -> None:
         if self.delay is not None and self.run_at is not None:
-            raise InvalidOption("give either delay or run_at, not both")
+            raise InvalidOption("delay and run_at cannot be used together.")
         if self.expires is None and self.deadline is None:
             return
         begin = self.delay if self.delay is not None else self.run_at
@@ -103,7 +103,7 @@ def describe_unknown(name: str, known: Iterable[str]) -> str:
     options = sorted(known)
     meant = _OTHER_WORDS.get(name)
     hint = f"Did you mean {meant!r}?" if meant in options else suggest(name, options)
-    return f"{name!r} is no option. {hint or 'Options: ' + ', '.join(options) + '.'}"
+    return f"Unknown option {name!r}. {hint or 'Choices are: ' + ', '.join(map(repr, options)) + '.'}"
 
 
 @dataclass(frozen=True)
@@ -129,9 +129,9 @@ def read_duration(name: str, value: Any) -> float:
     """
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     if isinstance(seconds, bool) or not isinstance(seconds, int | float):
-        raise InvalidOption(f"{name} must be a timedelta or a number of seconds, not {show_value(value)}")
+        raise InvalidOption(f"{name} must be a timedelta or a number of seconds, got {show_value(value)}.")
     if not 0 <= seconds <= LONGEST_DELAY.total_seconds():
-        raise InvalidOption(f"{name} must be from 0 seconds to 100 years, not {show_value(value)}")
+        raise InvalidOption(f"{name} must be between 0 seconds and 100 years, got {show_value(value)}.")
     return float(seconds)
 
 
@@ -142,16 +142,19 @@ def read_time(name: str, value: Any) -> datetime:
         InvalidOption: it is naive, no datetime, or too far away.
     """
     if not isinstance(value, datetime):
-        raise InvalidOption(f"{name} must be an aware datetime, not {show_value(value)}")
+        raise InvalidOption(f"{name} must be an aware datetime, got {show_value(value)}.")
     if value.utcoffset() is None:
-        raise InvalidOption(f"{name} {value.isoformat()} has no time zone; use django.utils.timezone.make_aware(...)")
+        raise InvalidOption(
+            f"{name} must be an aware datetime, but {value.isoformat()} has no time zone. Use "
+            "django.utils.timezone.make_aware()."
+        )
     try:
         instant = value.astimezone(UTC)
         is_near = instant <= datetime.now(UTC) + LONGEST_DELAY
     except OverflowError:
         is_near = False
     if not is_near:
-        raise InvalidOption(f"{name} {value.isoformat()} is more than 100 years ahead")
+        raise InvalidOption(f"{name} must be at most 100 years in the future, got {value.isoformat()}.")
     return instant
 
 
@@ -179,7 +182,7 @@ def read_seconds(name: str, value: Any, low: int, high: int) -> int:
     number = value.total_seconds() if isinstance(value, timedelta) else value
     if not _is_whole(number) or not low <= number <= high:
         raise InvalidOption(
-            f"{name} must be a whole number of seconds from {low:,} to {high:,}, not {show_value(value)}"
+            f"{name} must be a whole number of seconds between {low:,} and {high:,}, got {show_value(value)}."
         )
     return int(number)
 
@@ -193,7 +196,7 @@ def read_whole(name: str, value: Any, low: int, high: int) -> int:
     if type(value) is int and low <= value <= high:
         return value
     if not _is_whole(value) or not low <= value <= high:
-        raise InvalidOption(f"{name} must be a whole number from {low:,} to {high:,}, not {show_value(value)}")
+        raise InvalidOption(f"{name} must be an integer between {low:,} and {high:,}, got {show_value(value)}.")
     return int(value)
 
 
@@ -210,7 +213,9 @@ def read_text(name: str, value: Any) -> str | None:
     if value is None:
         return None
     if not isinstance(value, str) or not 0 < len(value) <= LONGEST_TEXT or not value.isprintable():
-        raise InvalidOption(f"{name} must be 1 to {LONGEST_TEXT} printable characters, not {show_value(value)}")
+        raise InvalidOption(
+            f"{name} must be a string of 1 to {LONGEST_TEXT} printable characters, got {show_value(value)}."
+        )
     return str.__str__(value)
 
 
@@ -222,7 +227,7 @@ def read_required_text(name: str, value: Any) -> str:
     """
     text = read_text(name, value)
     if text is None:
-        raise InvalidOption(f"{name} must be 1 to {LONGEST_TEXT} printable characters, not None")
+        raise InvalidOption(f"{name} must be a string of 1 to {LONGEST_TEXT} printable characters, got None.")
     return text
 
 
@@ -237,7 +242,9 @@ def _check_after(name: str, limit: Any, begin: Any) -> None:
     else:
         is_late = read_duration(name, limit) <= read_duration("delay", begin)
     if is_late:
-        raise InvalidOption(f"{name} ({limit!r}) is not after the earliest start ({begin!r}): the job could never run")
+        raise InvalidOption(
+            f"{name} ({limit!r}) must be later than the job's earliest start ({begin!r}), or the job could never run."
+        )
 
 
 def read_number(meant: int | str) -> int | None:

@@ -24,20 +24,20 @@ _PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
 _TRUNCATED = " … [truncated, {length} characters in all]"
 
 _HINTS = {
-    "tuple": "a tuple would arrive as a list; send list(value)",
-    "set": "a set has no JSON form; send sorted(value)",
-    "frozenset": "a frozenset has no JSON form; send sorted(value)",
-    "bytes": "bytes have no JSON form; send text, or base64.b64encode(value).decode()",
-    "bytearray": "bytes have no JSON form; send text, or base64.b64encode(value).decode()",
-    "memoryview": "bytes have no JSON form; send text, or base64.b64encode(value).decode()",
-    "Decimal": "a Decimal would lose its type; send str(value) and read it with Decimal(...)",
-    "Fraction": "a Fraction has no JSON form; send its numerator and denominator",
-    "complex": "a complex number has no JSON form; send its real and imaginary part",
-    "datetime": "a datetime would lose its type; send value.isoformat() and read it with datetime.fromisoformat(...)",
-    "date": "a date would lose its type; send value.isoformat() and read it with date.fromisoformat(...)",
-    "time": "a time would lose its type; send value.isoformat() and read it with time.fromisoformat(...)",
-    "timedelta": "a timedelta would lose its type; send value.total_seconds()",
-    "UUID": "a UUID would lose its type; send str(value) and read it with UUID(...)",
+    "tuple": "A tuple would arrive as a list. Use list(value).",
+    "set": "A set is not JSON serializable. Use sorted(value).",
+    "frozenset": "A frozenset is not JSON serializable. Use sorted(value).",
+    "bytes": "Bytes are not JSON serializable. Use a string or base64.b64encode(value).decode().",
+    "bytearray": "Bytes are not JSON serializable. Use a string or base64.b64encode(value).decode().",
+    "memoryview": "Bytes are not JSON serializable. Use a string or base64.b64encode(value).decode().",
+    "Decimal": "A Decimal is not JSON serializable. Use str(value) and parse it with Decimal().",
+    "Fraction": "A Fraction is not JSON serializable. Use its numerator and denominator.",
+    "complex": "A complex number is not JSON serializable. Use its real and imaginary parts.",
+    "datetime": "A datetime is not JSON serializable. Use value.isoformat() and parse it with fromisoformat().",
+    "date": "A date is not JSON serializable. Use value.isoformat() and parse it with date.fromisoformat().",
+    "time": "A time is not JSON serializable. Use value.isoformat() and parse it with time.fromisoformat().",
+    "timedelta": "A timedelta is not JSON serializable. Use value.total_seconds().",
+    "UUID": "A UUID is not JSON serializable. Use str(value) and parse it with UUID().",
 }
 
 
@@ -103,7 +103,9 @@ def _encode_within(value: object, root: str, limit: int) -> str:
     size = len(text) if text.isascii() else len(text.encode("utf-8"))
     if size > limit:
         raise PayloadTooLarge(
-            root, f"{size:,} bytes as JSON exceed the limit of {limit:,}; store the data and send a reference to it"
+            root,
+            f"The JSON is {size:,} bytes, which exceeds the limit of {limit:,}. Store the data elsewhere and pass a "
+            "reference to it.",
         )
     return text
 
@@ -157,9 +159,9 @@ def _encode(value: object, path: str, ancestors: tuple[int, ...]) -> Iterator[st
         yield encode(value, path)
     elif kind in (list, dict, MappingProxyType) or isinstance(value, JsonList):
         if id(value) in ancestors:
-            raise InvalidPayload(path, "the value contains itself; send a tree")
+            raise InvalidPayload(path, "The value contains itself. Remove the circular reference.")
         if len(ancestors) >= DEEPEST_LEVEL:
-            raise InvalidPayload(path, f"nested deeper than {DEEPEST_LEVEL} levels; flatten it")
+            raise InvalidPayload(path, f"The value is nested more than {DEEPEST_LEVEL} levels deep. Flatten it.")
         inside = (*ancestors, id(value))
         yield from _encode_list(value, path, inside) if isinstance(value, list) else _encode_dict(value, path, inside)  # type: ignore[arg-type]
     elif isinstance(value, str) and not isinstance(value, Enum):
@@ -181,9 +183,7 @@ def _encode_dict(members: Mapping[object, object], path: str, ancestors: tuple[i
     separator = "{"
     for key, member in members.items():
         if not isinstance(key, str) or isinstance(key, Enum):
-            raise InvalidPayload(
-                f"{path}[{_show(key)}]", "a key must be a str, or it would arrive as another one; send str(key)"
-            )
+            raise InvalidPayload(f"{path}[{_show(key)}]", "Dict keys must be strings. Use str(key).")
         inner = f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{_show(key)}]"
         yield separator
         yield _encode_text(str.__str__(key), inner)
@@ -195,27 +195,25 @@ def _encode_dict(members: Mapping[object, object], path: str, ancestors: tuple[i
 
 def _encode_text(value: str, path: str) -> str:
     if "\x00" in value:
-        raise InvalidPayload(path, "PostgreSQL cannot store the NUL character; remove it or encode the text")
+        raise InvalidPayload(path, "PostgreSQL cannot store the NUL character. Remove it or encode the string.")
     try:
         value.encode("utf-8")
     except UnicodeEncodeError:
-        raise InvalidPayload(
-            path, "the text has a lone surrogate, which is no character; decode it with errors='replace'"
-        ) from None
+        raise InvalidPayload(path, "The string contains a lone surrogate. Decode it with errors='replace'.") from None
     return encode_basestring(value)
 
 
 def _encode_integer(value: int, path: str) -> str:
     if value.bit_length() > LARGEST_INTEGER_BITS:
-        raise InvalidPayload(path, f"the integer has more than {LARGEST_INTEGER_BITS:,} bits; send hex(value)")
+        raise InvalidPayload(path, f"The integer has more than {LARGEST_INTEGER_BITS:,} bits. Use hex(value).")
     return str(value)
 
 
 def _encode_float(value: float, path: str) -> str:
     if not math.isfinite(value):
-        raise InvalidPayload(path, f"{value!r} is no JSON number; send None or a text")
+        raise InvalidPayload(path, f"JSON cannot represent {value!r}. Use None or a string.")
     if value == 0 and math.copysign(1, value) < 0:
-        raise InvalidPayload(path, "-0.0 would arrive as 0.0; send 0.0")
+        raise InvalidPayload(path, "-0.0 would arrive as 0.0. Use 0.0.")
     text = repr(value)
     if "e" not in text:
         return text
@@ -226,20 +224,23 @@ def _encode_float(value: float, path: str) -> str:
 
 def _explain(value: object) -> str:
     if isinstance(value, Enum):
-        return f"a member of {type(value).__name__} would lose its type; send value.value"
+        return f"Members of {type(value).__name__} would lose their type. Use value.value."
     for base in type(value).__mro__:
         if hint := _HINTS.get(base.__name__):
             return hint
         if base in (int, float, list, dict):
-            return f"{type(value).__name__} would arrive as a plain {base.__name__}; send {base.__name__}(value)"
+            return f"{type(value).__name__} would arrive as a plain {base.__name__}. Use {base.__name__}(value)."
     if hasattr(value, "_meta") and hasattr(value, "pk"):
-        return f"a {type(value).__name__} instance would be stale by then; send its pk and load it in the handler"
+        return (
+            f"{type(value).__name__} instances are not JSON serializable. Pass the pk and load the instance in the "
+            "handler."
+        )
     if type(value).__name__ == "__proxy__":
-        return "a lazy translation depends on the reader's language; send str(value)"
+        return "A lazy translation depends on the active language. Use str(value)."
     if hasattr(value, "__next__"):
-        return "a generator can be read only once; send list(value)"
+        return "A generator or iterator is not JSON serializable. Use list(value)."
     name = f"{type(value).__module__}.{type(value).__qualname__}"
-    return f"{name} has no JSON form; send plain dict, list, str, int, float, bool or None"
+    return f"{name} is not JSON serializable. Use a plain dict, list, str, int, float, bool or None."
 
 
 def _show(key: object) -> str:

@@ -22,14 +22,14 @@ def resolve_priority(priority: int | str, levels: Mapping[str, int]) -> int:
     if isinstance(priority, str):
         if priority not in levels:
             raise InvalidOption(
-                f"priority {priority!r} is not a level of PGBROKER['PRIORITY_LEVELS']. "
+                f"priority {priority!r} is not defined in PGBROKER['PRIORITY_LEVELS']. "
                 f"{suggest(priority, levels)}".rstrip()
             )
         return levels[priority]
     if type(priority) is not int or not LOWEST_PRIORITY <= priority <= HIGHEST_PRIORITY:
-        named = f", or one of the levels {', '.join(map(repr, sorted(levels)))}" if levels else ""
+        named = f" or one of the levels {', '.join(map(repr, sorted(levels)))}" if levels else ""
         raise InvalidOption(
-            f"priority {show_value(priority)} must be a whole number from {LOWEST_PRIORITY} to {HIGHEST_PRIORITY}"
-            f"{named}"
+            f"priority must be an integer between {LOWEST_PRIORITY} and {HIGHEST_PRIORITY}{named}, got "
+            f"{show_value(priority)}."
         )
     return priority

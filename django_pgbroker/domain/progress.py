@@ -44,10 +44,10 @@ def make_progress(done: object, total: object = None, stage: object = None) -> P
         InvalidOption: a value is none of these; the message names it.
     """
     if stage is not None and not isinstance(stage, str):
-        raise InvalidOption(f"progress(stage={show_value(stage)}): give a text or None")
+        raise InvalidOption(f"progress(): stage must be a string or None, got {show_value(stage)}.")
     wanted = None if total is None else _read_number("total", total)
     if wanted == 0:
-        raise InvalidOption("progress(total=0): give a number above 0, or None while the total is not known")
+        raise InvalidOption("progress(): total must be greater than 0, got 0. Use None if the total is unknown.")
     return Progress(_read_number("done", done), wanted, stage and sanitise_text(stage, STAGE_LIMIT))
 
 
@@ -57,5 +57,5 @@ def _read_number(name: str, value: object) -> float:
     except (TypeError, ValueError, OverflowError):
         number = math.nan
     if not (math.isfinite(number) and number >= 0):
-        raise InvalidOption(f"progress({name}={show_value(value)}): give a finite number, 0 or more")
+        raise InvalidOption(f"progress(): {name} must be a finite, non-negative number, got {show_value(value)}.")
     return number

@@ -43,34 +43,38 @@ def read_queues(value: Any, ageing: int) -> Mapping[str, QueueSettings] | None:
     if isinstance(value, list | tuple | set | frozenset):
         value = {name: {} for name in value}
     if not isinstance(value, Mapping) or not value:
-        raise _bad(value, "must be None, a list of names, or a dict of name to options")
+        raise _bad(value, " must be None, a non-empty list of names, or a non-empty dict that maps names to options")
     return MappingProxyType({_check_name(name): _read_queue(name, options, ageing) for name, options in value.items()})
 
 
 def _read_queue(name: str, options: Any, ageing: int) -> QueueSettings:
     if not isinstance(options, Mapping):
-        raise _bad(options, f"must give a dict of options for {name!r}")
+        raise _bad(options, f"[{name!r}] must be a dict of options")
     for option in options:
         if option not in _QUEUE_OPTIONS:
             known = ", ".join(map(repr, _QUEUE_OPTIONS))
-            raise ConfigurationError(f"PGBROKER['QUEUES'][{name!r}] has no option {option!r}. Known: {known}.")
+            raise ConfigurationError(
+                f"Unknown option {option!r} in PGBROKER['QUEUES'][{name!r}]. Choices are: {known}."
+            )
     seconds = options.get("ageing_seconds", ageing)
     if type(seconds) is not int or not 0 <= seconds <= LONGEST_AGEING_SECONDS:
         raise _bad(
             seconds,
-            f"[{name!r}]['ageing_seconds'] must be a whole number from 0 to {LONGEST_AGEING_SECONDS:,}",
+            f"[{name!r}]['ageing_seconds'] must be an integer between 0 and {LONGEST_AGEING_SECONDS:,}",
         )
     share = options.get("retry_share")
     if share is not None and (type(share) not in (int, float) or not 0.01 <= share <= 1):
-        raise _bad(share, f"[{name!r}]['retry_share'] must be a number from 0.01 to 1")
+        raise _bad(share, f"[{name!r}]['retry_share'] must be a number between 0.01 and 1")
     owner = f"PGBROKER['QUEUES'][{name!r}]['breaker']"
     breaker = read_breaker(owner, options.get("breaker"))
     if breaker is not None and breaker.resource is not None:
-        raise ConfigurationError(f"{owner} guards the queue: leave out its resource, which job types share by @job")
+        raise ConfigurationError(
+            f"{owner} cannot have a resource. To share a breaker between job types, use @job(breaker=...)."
+        )
     try:
         return QueueSettings(seconds, read_executor(options.get("executor")), share, breaker)
     except InvalidOption as error:
-        raise ConfigurationError(f"PGBROKER['QUEUES'][{name!r}]['executor']: {error}") from None
+        raise ConfigurationError(f"PGBROKER['QUEUES'][{name!r}]: {error}") from None
 
 
 def _check_name(name: object) -> str:
@@ -81,4 +85,4 @@ def _check_name(name: object) -> str:
 
 
 def _bad(value: object, rule: str) -> ConfigurationError:
-    return ConfigurationError(f"PGBROKER['QUEUES'] {rule}, not {show_value(value)}")
+    return ConfigurationError(f"PGBROKER['QUEUES']{rule}, got {show_value(value)}.")

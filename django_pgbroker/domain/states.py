@@ -4,7 +4,20 @@ from enum import IntEnum
 
 
 class JobState(IntEnum):
-    """Where a job stands. Values below 10 live in ``pgbroker.job``, the others in ``pgbroker.archived_job``."""
+    """The state of a job.
+
+    Attributes:
+        PENDING: Ready to run and waiting for a worker.
+        RUNNING: Claimed by a worker.
+        SCHEDULED: Waiting for its start time or its next retry.
+        BLOCKED: Waiting for its dependencies.
+        PARKED: Held back, for example by a quarantine or an open circuit breaker, or because no worker knows its job
+            type.
+        COMPLETED: Finished successfully.
+        CANCELLED: Cancelled, or discarded as a dead letter.
+        EXPIRED: Not started in time.
+        DEAD: Failed and will not be retried automatically. Also called a dead letter.
+    """
 
     PENDING = 0
     RUNNING = 1
@@ -18,7 +31,7 @@ class JobState(IntEnum):
 
     @property
     def label(self) -> str:
-        """The state as a word, the same in commands, admin and docs."""
+        """The state's name in lower case, such as `"pending"`."""
         return self.name.lower()
 
     def __str__(self) -> str:
@@ -26,7 +39,7 @@ class JobState(IntEnum):
 
     @property
     def is_finished(self) -> bool:
-        """Whether the job has left the live table."""
+        """Whether the state is completed, cancelled, expired or dead."""
         return self >= JobState.COMPLETED
 
 

@@ -8,22 +8,32 @@ MOST_NAMED = 1_000
 
 
 class RefusalKind(Enum):
-    """Why a verb did not change a job."""
+    """The reason an action did not change a job.
+
+    Attributes:
+        NOT_FOUND: The job does not exist.
+        FINISHED: The job has finished in a state that the action does not apply to.
+        WRONG_STATE: The job is waiting or running in a state that the action does not apply to.
+        NOT_PERMITTED: The user does not have permission for the job's queue or tenant.
+        UNCHANGED: There was nothing to change, or the change would have no effect.
+    """
 
     NOT_FOUND = "not found"
-    #: The job has ended, and the verb is for jobs that have not, or have ended otherwise.
     FINISHED = "finished"
-    #: The job is in a live state that the verb cannot take it from.
     WRONG_STATE = "wrong state"
-    #: The user may not do this to this queue or tenant.
     NOT_PERMITTED = "not permitted"
-    #: There was nothing to change, or the change would be of no use.
     UNCHANGED = "unchanged"
 
 
 @dataclass(frozen=True, slots=True)
 class Refusal:
-    """One job that a verb did not change, and why, in words."""
+    """A job that an action did not change.
+
+    Attributes:
+        job_id: The job's ID.
+        kind: The reason, for use in code.
+        why: The reason as a short description, for display.
+    """
 
     job_id: int
     kind: RefusalKind
@@ -32,18 +42,20 @@ class Refusal:
 
 @dataclass(frozen=True, slots=True)
 class VerbReport:
-    """What a verb did.
+    """The result of an action on jobs, such as `cancel_jobs()`.
 
-    Args:
-        verb: its name, as in ``job.cancel``.
-        changed: how many jobs it changed.
-        requested: how many of those run on and were asked to end (only for a cancel).
-        ids: the first of the changed ones (``MOST_NAMED``).
-        created: ids of new jobs (only for a clone).
-        refused: how many it did not change although they were meant.
-        refusals: the first of those (``MOST_NAMED``).
-        background_job_id: the broker's own job that does it, where it is too much to do at once.
-        obstacle: why nobody would carry that job out now, in words; empty where somebody will.
+    Import it as `ActionReport`. Both names refer to the same class.
+
+    Attributes:
+        verb: The action's name, such as `"job.cancel"`.
+        changed: The number of jobs changed.
+        requested: The number of running jobs that were asked to stop. Only set when cancelling.
+        ids: The IDs of the first 1,000 changed jobs.
+        created: The IDs of new jobs. Only set when cloning.
+        refused: The number of selected jobs that were not changed.
+        refusals: Details of the first 1,000 jobs that were not changed.
+        background_job_id: The ID of the job that performs the action, if it runs in the background.
+        obstacle: Why the background job cannot start now, such as a paused queue. Empty if it can start.
     """
 
     verb: str
@@ -57,7 +69,7 @@ class VerbReport:
     obstacle: str = ""
 
     def __add__(self, other: "VerbReport") -> "VerbReport":
-        """Both together."""
+        """Combine two reports."""
         return VerbReport(
             self.verb,
             self.changed + other.changed,

@@ -57,8 +57,8 @@ def read_actor(actor: Acting, source: str, reason: str | None) -> Actor:
     elif hasattr(actor, "has_perm"):
         user, name = actor, str(actor.get_username()) or "anonymous"
     else:
-        raise InvalidOption(f"actor must be a user of Django or a name, not {show_value(actor)}")
+        raise InvalidOption(f"actor must be a Django user or a name, got {show_value(actor)}.")
     named, placed = read_text("actor", name), read_text("source", source)
     if named is None or placed is None:
-        raise InvalidOption("actor and source must say who acts and from where")
+        raise InvalidOption("actor and source are required.")
     return Actor(named, placed, read_text("reason", reason or None), user)

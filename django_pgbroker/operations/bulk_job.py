@@ -108,8 +108,8 @@ def describe_obstacle(gateway: CallerGateway) -> str:
     queue = name_bulk_queue()
     is_paused, is_served = find_queue_service(gateway, queue)
     if is_paused:
-        return f"its queue {queue!r} is paused"
-    return "" if is_served else f"no live worker serves its queue {queue!r}"
+        return f"queue {queue!r} is paused"
+    return "" if is_served else f"no running worker serves queue {queue!r}"
 
 
 #: Registered under its name.
@@ -142,7 +142,7 @@ class _Request:
 
     def run(self, cutoff: Cutoff) -> dict[str, int]:
         if not is_allowed(self._change.actor, self._change.verb):
-            raise Cancel(f"{self._change.actor.name} may not do this any more")
+            raise Cancel(f"{self._change.actor.name} no longer has permission for this action")
         reached, changed = find_bulk_progress(self._change.gateway, json.dumps({"bulk": self._ctx.id}))
         left, _ = count_matching(self._change.gateway, self._chosen, self._change.origins, most=_COUNTED, rows=_COUNTED)
         total = changed + left
@@ -184,5 +184,5 @@ def read_stored_actor(stored: Mapping[str, Any]) -> Actor:
     if stored["user"] is not None:
         user = get_user_model()._default_manager.filter(pk=stored["user"]).first()
         if user is None:
-            raise Cancel(f"the user {stored['name']!r}, who asked for this, is gone")
+            raise Cancel(f"requested by user {stored['name']!r}, who no longer exists")
     return Actor(stored["name"], stored["source"], stored["reason"], user)

@@ -8,39 +8,48 @@ from django_pgbroker.operations.named_changes import change_job, raise_refusal
 
 
 class CancelResult(Enum):
-    """What came of a cancel."""
+    """The result of `cancel_job()`.
 
-    #: The job had not begun; it has ended.
+    Attributes:
+        CANCELLED: The job was not running and is now cancelled.
+        REQUESTED: The job is running and its handler has been asked to stop. The job will be cancelled regardless of
+            how the handler finishes.
+    """
+
     CANCELLED = "cancelled"
-    #: The job runs. Its handler is asked to end, and it ends as cancelled whatever the handler comes to.
     REQUESTED = "requested"
 
 
 def cancel_job(
     job_id: int, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> CancelResult:
-    """Cancel one job, in the caller's transaction if there is one; its worker is told after the commit.
+    """Cancel a job and return whether it was cancelled immediately or asked to stop.
 
-    A running handler hears of it at once where workers listen, else with the next heartbeat: ``ctx.should_stop()``
-    turns true, a coroutine is cancelled, in a thread its SQL statement ends and ``JobStopped`` is raised at last; after
-    ``STOP_GRACE_SECONDS`` it is given up. Asking again changes nothing; the first reason stays.
+    The change is part of your current transaction, if there is one. After the commit, a running job's worker is
+    notified immediately, or at its next heartbeat if it does not use `LISTEN`. `ctx.should_stop()` then returns `True`.
+    An async handler is cancelled. In a thread, the current SQL statement is cancelled and `JobStopped` is raised if the
+    handler keeps running. After `STOP_GRACE_SECONDS`, the handler is abandoned.
+
+    Cancelling a running job a second time has no effect and keeps the first reason.
 
     Args:
-        job_id: of the job.
-        actor: who asks: a user of Django, whose permissions are checked, or a name for the audit and the reason.
-        reason: why, up to 200 characters.
-        source: where the wish came from, such as ``ui`` or ``command``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        Whether it has ended or is still asked to.
+        job_id: The job's ID.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        JobFinished: it has ended already, and stays as it is.
-        JobNotFound: there is no such job.
-        NotPermitted: the user may not cancel it.
-        InvalidOption: an id, actor, reason or source that no job or audit can have.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        JobFinished: The job has already finished.
+        JobNotFound: The job does not exist.
+        NotPermitted: The user does not have permission for this action.
+        InvalidOption: An argument is invalid.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
+
+    Examples:
+        ```python
+        cancel_job(job_id, actor=request.user, reason="Order withdrawn")
+        ```
     """
     report = change_job(verbs.CANCEL_JOB, job_id, actor=actor, reason=reason, source=source, using=using)
     raise_refusal(report)

@@ -17,10 +17,14 @@ def open_caller_gateway(alias: str) -> CallerGateway:
         ConfigurationError: there is no such alias, or it is not PostgreSQL.
     """
     if alias not in connections.settings:
-        raise ConfigurationError(f"{alias!r} is no alias in DATABASES. {suggest(alias, connections.settings)}".rstrip())
+        raise ConfigurationError(
+            f"The database {alias!r} is not defined in DATABASES. {suggest(alias, connections.settings)}".rstrip()
+        )
     connection = connections[alias]
     if connection.vendor != "postgresql":
-        raise ConfigurationError(f"the database {alias!r} is {connection.vendor}; jobs are stored in PostgreSQL only")
+        raise ConfigurationError(
+            f"The database {alias!r} uses {connection.vendor}. django_pgbroker requires PostgreSQL."
+        )
     return CallerGateway(alias, connection)
 
 

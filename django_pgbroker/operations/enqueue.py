@@ -79,30 +79,55 @@ def enqueue(
     using: str | None = None,
     **unknown: Never,
 ) -> JobHandle:
-    """Store a job on the caller's connection: it exists if and only if the caller's transaction commits.
+    """Enqueue a job and return its handle.
+
+    The job is stored in your current transaction, if there is one, and exists only if that transaction commits. Options
+    you omit default to the values in `@job`, then to the settings.
 
     Args:
-        job_type: a registered name or alias, or the decorated function.
-        arguments: the handler's arguments by name; strict JSON (docs/reference/payload.md).
-        queue, priority, delay, run_at, expires, timeout, deadline, max_attempts, retry, tenant, correlation_id,
-            created_by, depends_on, group, name, key: as in ``JobOptions``; ``None`` leaves it to the job type and the
-            settings.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        A handle with the job's id.
+        job_type: The name or alias of a job type, or a function decorated with `@job`.
+        arguments: The handler's arguments by name. Values must be plain JSON types.
+        queue: The name of the queue. Overrides the `ROUTES` setting.
+        priority: An integer from -100 to 100, or a name from `PRIORITY_LEVELS`. Higher runs first.
+        delay: How long to wait before the job can start, as a timedelta or seconds.
+        run_at: The earliest start, as an aware datetime. Cannot be combined with `delay`.
+        expires: The latest start, as a timedelta or seconds from now, or an aware datetime. A job that has not started
+            by then expires.
+        timeout: The time limit for each attempt, as a timedelta or whole seconds.
+        deadline: The latest finish, as a timedelta or seconds from now, or an aware datetime.
+        max_attempts: The maximum number of attempts, from 1 to 1,000.
+        retry: One of the built-in retry policies. Functions and custom policies can only be set in `@job`.
+        tenant: The tenant that owns the job.
+        correlation_id: An identifier of up to 200 characters that appears in the job's logs and history.
+        created_by: Who requested the job, up to 200 characters.
+        depends_on: What must complete before the job can run. Pass a handle, job ID, name, reference or `Dependency`,
+            or a list of up to 1,000 of them.
+        group: The `RunGroupHandle` of a run group to add the job to.
+        name: A name that is unique within `group`, up to 200 characters.
+        key: A name that is unique within the tenant, up to 200 characters.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        UnknownJobType, UnknownQueue, InvalidName, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption:
-            before any SQL.
-        DependencyRefused: what it is to wait for or be a member of is missing, sealed, another tenant's, waits for it
-            already, or its name is taken; nothing is stored, and the caller's transaction goes on.
-        EnqueueConflict: a concurrent transaction is in the way; run the caller's transaction again.
-        BrokerDatabaseError: the database refused; a ``django.db.DatabaseError``, and the caller's writes are untouched.
+        UnknownJobType: The job type is not registered.
+        UnknownQueue: The queue is not declared in the `QUEUES` setting.
+        InvalidArguments: The arguments do not match the handler's signature.
+        InvalidPayload: An argument cannot be stored as JSON, or the arguments are too large (`PayloadTooLarge`).
+        InvalidOption: An option is unknown or invalid.
+        InvalidName: The queue or tenant name is invalid.
+        DependencyRefused: A dependency, run group, name or key was rejected. Your transaction is still usable.
+        EnqueueConflict: A concurrent transaction conflicts with this one. Retry your transaction.
+        BrokerDatabaseError: A database error occurred. This is a subclass of `django.db.DatabaseError`.
+
+    Examples:
+        ```python
+        with transaction.atomic():
+            order = Order.objects.create(customer=customer)
+            enqueue("shop.send_receipt", {"order_id": order.pk}, delay=60)
+        ```
     """
     for word in unknown:
         raise InvalidOption(
-            f"{describe_unknown(word, OPTION_NAMES)} The handler's arguments go into the dict before it"
+            f"{describe_unknown(word, OPTION_NAMES)} Pass the handler's arguments in the arguments dict."
         )
     given = (
         queue, priority, delay, run_at, expires, timeout, deadline, max_attempts, retry, tenant, correlation_id,
@@ -111,9 +136,7 @@ def enqueue(
     options = NO_OPTIONS if given == _NONE_GIVEN else JobOptions(*given)
     known = job_type if isinstance(job_type, JobType) else registry.get(job_type)
     if not isinstance(arguments, Mapping):
-        raise InvalidPayload(
-            "arguments", f"must be a mapping of the handler's arguments by name, not {show_value(arguments)}"
-        )
+        raise InvalidPayload("arguments", f"Expected a dict of the handler's arguments, got {show_value(arguments)}.")
     return store_job(known, known.bind((), arguments), options, using)
 
 
@@ -140,7 +163,10 @@ async def aenqueue(
     using: str | None = None,
     **unknown: Never,
 ) -> JobHandle:
-    """``enqueue`` for async code: runs in the thread of Django's synchronous connection, as the async ORM does."""
+    """Enqueue a job from async code. See `enqueue()`.
+
+    Like the async ORM methods, this runs in the thread that holds Django's database connection.
+    """
     return await sync_to_async(enqueue, thread_sensitive=True)(
         job_type, arguments, queue=queue, priority=priority, delay=delay, run_at=run_at, expires=expires,
         timeout=timeout, deadline=deadline, max_attempts=max_attempts, retry=retry, tenant=tenant,
@@ -183,7 +209,7 @@ def store_job(
         else:
             job_id = store_linked_job(gateway, spec, text, headers, links)
     except SynchronousOnlyOperation as error:
-        raise SynchronousOnlyOperation(f"{error} In async code write: await aenqueue(...)") from error
+        raise SynchronousOnlyOperation(f"{error} In async code, use 'await aenqueue(...)'.") from error
     except BrokerDatabaseError:
         raise
     except (DatabaseError, InterfaceError) as error:
@@ -218,7 +244,9 @@ def collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping[
     place = "headers of PGBROKER['MIDDLEWARE']"
     for name in OWN_HEADERS:
         if name in headers:
-            raise InvalidPayload(f"{place}[{name!r}]", "is the broker's own; give it another name")
+            raise InvalidPayload(
+                f"{place}[{name!r}]", "This header name is reserved by django_pgbroker. Use a different name."
+            )
     if retry is not None:
         headers[RETRY_HEADER] = write_retry(retry)
     headers |= own
@@ -277,7 +305,7 @@ def _decide_queue(job_type: JobType, asked: str | None, settings: Settings) -> s
     )
     if settings.queues is not None and queue not in settings.queues:
         raise UnknownQueue(
-            f"the queue {queue!r} is not declared in PGBROKER['QUEUES']. {suggest(queue, settings.queues)}".rstrip()
+            f"The queue {queue!r} is not declared in PGBROKER['QUEUES']. {suggest(queue, settings.queues)}".rstrip()
         )
     return queue
 
@@ -305,4 +333,4 @@ def _first[T](*candidates: T | None) -> T:
     for candidate in candidates:
         if candidate is not None:
             return candidate
-    raise LookupError("the last candidate comes from the settings and is always there")
+    raise LookupError("The last candidate must not be None.")

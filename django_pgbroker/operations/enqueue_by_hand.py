@@ -58,13 +58,13 @@ def enqueue_by_name(
         if name not in OPTIONS_BY_HAND:
             raise InvalidOption(describe_unknown(name, OPTIONS_BY_HAND))
     if not isinstance(arguments, Mapping):
-        raise InvalidPayload("arguments", f"must be a mapping of arguments by name, not {show_value(arguments)}")
+        raise InvalidPayload("arguments", f"Expected a dict of the handler's arguments, got {show_value(arguments)}.")
     settings = get_settings()
     # before anything is told about job types
     require(who, ENQUEUE_JOB)
     known = registry.get(job_type)
     if not is_for_hands(known):
-        raise InvalidOption(f"{known.name!r} is a job type of the broker itself: the verbs that need it enqueue it")
+        raise InvalidOption(f"Job type {known.name!r} is internal and cannot be enqueued manually.")
     asked = JobOptions(**options, created_by=who.name)
     spec = decide(known, asked, settings)
     require(who, ENQUEUE_JOB, queue=spec.queue, tenant=spec.tenant)
@@ -88,7 +88,7 @@ def enqueue_by_name(
                 },
             )
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"enqueue a job of type {spec.job_type!r} by hand") from error
+        raise wrap_database_error(error, f"enqueue a job of type {spec.job_type!r}") from error
     return handle
 
 

@@ -10,7 +10,7 @@ from enum import Enum
 from typing import Annotated, Any, Literal, Union, get_args, get_origin
 from uuid import UUID
 
-from django_pgbroker.domain.arguments import Parameter
+from django_pgbroker.domain.arguments import MISSING, Parameter
 from django_pgbroker.domain.errors import InvalidArguments
 from django_pgbroker.registry import JobType
 
@@ -69,7 +69,7 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
     filled = [_fill(field, stored[field.name]) if field.name in stored else field for field in found]
     others = {name: value for name, value in stored.items() if name not in job_type.signature.names}
     if others or job_type.signature.is_open:
-        hint = "A JSON object of further arguments by name."
+        hint = "Additional arguments as a JSON object."
         field = ArgumentField(job_type.name, OTHER_ARGUMENTS, FieldKind.JSON, is_required=False, hint=hint)
         filled.append(replace(field, initial=_write_json(others)) if others else field)
     return tuple(filled)
@@ -101,10 +101,7 @@ def read_argument(field: ArgumentField, text: str) -> Any:
     try:
         return _READERS[field.kind](field, text)
     except (LookupError, ValueError, RecursionError):
-        expected = f"is no {field.kind.value}"
-        is_said = field.hint == f"A {field.kind.value}."
-        words = expected if is_said else f"{expected}. {field.hint}".rstrip()
-        raise InvalidArguments(field.job_type, field.name, words) from None
+        raise InvalidArguments(field.job_type, field.name, _INVALID[field.kind]) from None
 
 
 def text_of(choice: Any) -> str:
@@ -117,7 +114,7 @@ def _read_each(fields: tuple[ArgumentField, ...], given: Mapping[str, str]) -> I
         text = given.get(field.name, "")
         if not text:
             if field.is_required:
-                raise InvalidArguments(field.job_type, field.name, "is missing and has no default")
+                raise InvalidArguments(field.job_type, field.name, MISSING)
             continue
         value = read_argument(field, text)
         if field.name != OTHER_ARGUMENTS:
@@ -125,7 +122,7 @@ def _read_each(fields: tuple[ArgumentField, ...], given: Mapping[str, str]) -> I
         elif isinstance(value, dict):
             yield from value.items()
         else:
-            raise InvalidArguments(field.job_type, field.name, f"must be an object. {field.hint}")
+            raise InvalidArguments(field.job_type, field.name, "Enter a JSON object.")
 
 
 def _describe(job_type: JobType, parameter: Parameter) -> ArgumentField:
@@ -144,7 +141,11 @@ def _judge(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
         return FieldKind.CHOICE, "", parts
     if annotation in _BY_ANNOTATION:
         return *_BY_ANNOTATION[annotation], ()
-    return FieldKind.JSON, _JSON_HINTS.get(origin or annotation, 'JSON; a text stands in quotes, as in "this".'), ()
+    return (
+        FieldKind.JSON,
+        _JSON_HINTS.get(origin or annotation, 'JSON. Put strings in double quotes, such as "text".'),
+        (),
+    )
 
 
 def _begin(field: ArgumentField, default: Any) -> ArgumentField:
@@ -206,6 +207,14 @@ def _read_json(_: ArgumentField, text: str) -> Any:
     return json.loads(text)
 
 
+_INVALID = {
+    FieldKind.TEXT: "Enter a string.",
+    FieldKind.WHOLE: "Enter an integer.",
+    FieldKind.NUMBER: "Enter a number.",
+    FieldKind.FLAG: "Select yes or no.",
+    FieldKind.CHOICE: "Select a valid choice.",
+    FieldKind.JSON: "Enter valid JSON.",
+}
 _READERS = {
     FieldKind.TEXT: _read_text,
     FieldKind.WHOLE: _read_whole,
@@ -217,18 +226,18 @@ _READERS = {
 
 _BY_ANNOTATION: dict[Any, tuple[FieldKind, str]] = {
     str: (FieldKind.TEXT, ""),
-    int: (FieldKind.WHOLE, "A whole number."),
+    int: (FieldKind.WHOLE, "An integer."),
     float: (FieldKind.NUMBER, "A number."),
     bool: (FieldKind.FLAG, ""),
     # no JSON kinds: the handler is given the text
-    datetime: (FieldKind.TEXT, "A text, as in 2027-01-31T08:30:00+00:00."),
-    date: (FieldKind.TEXT, "A text, as in 2027-01-31."),
-    time: (FieldKind.TEXT, "A text, as in 08:30."),
-    Decimal: (FieldKind.TEXT, "A text, as in 19.90."),
-    UUID: (FieldKind.TEXT, "A text."),
+    datetime: (FieldKind.TEXT, "A date and time, such as 2027-01-31T08:30:00+00:00. Passed as a string."),
+    date: (FieldKind.TEXT, "A date, such as 2027-01-31. Passed as a string."),
+    time: (FieldKind.TEXT, "A time, such as 08:30. Passed as a string."),
+    Decimal: (FieldKind.TEXT, "A decimal, such as 19.90. Passed as a string."),
+    UUID: (FieldKind.TEXT, "A UUID. Passed as a string."),
 }
 
 _JSON_HINTS: dict[Any, str] = {
-    list: "A JSON list, as in [1, 2].",
-    dict: 'A JSON object, as in {"key": 1}.',
+    list: "A JSON list, such as [1, 2].",
+    dict: 'A JSON object, such as {"key": 1}.',
 }

@@ -21,11 +21,23 @@ from django_pgbroker.store.lookup import FoundJob, find_job
 
 @dataclass(frozen=True, slots=True)
 class JobHandle:
-    """One job by its id; cheap, and may be made anew from a stored id.
+    """A reference to a job, returned by `enqueue()`.
 
-    Args:
-        id: of the job.
-        using: alias of its database; by default ``PGBROKER["DATABASE"]``.
+    A handle holds no state, and each method queries the database. To get a handle later, store its `id` and call
+    `JobHandle(id)`.
+
+    Attributes:
+        id: The job's ID.
+        using: The database alias. Defaults to the `DATABASE` setting.
+
+    Examples:
+        ```python
+        job_id = build_report.enqueue(month="2026-01").id
+
+        handle = JobHandle(job_id)
+        if handle.status() is JobState.COMPLETED:
+            report = handle.result()
+        ```
     """
 
     #: What it stands for in ``depends_on``.
@@ -35,57 +47,63 @@ class JobHandle:
     using: str = field(default_factory=lambda: get_settings().database)
 
     def status(self) -> JobState:
-        """How the job stands now, as the caller's transaction sees it.
+        """Return the job's current state.
 
         Raises:
-            JobNotFound: there is no such job.
+            JobNotFound: The job does not exist.
         """
         return self._find().state
 
     def job_type(self) -> str:
-        """The name of its job type.
+        """Return the name of the job's type.
 
         Raises:
-            JobNotFound: there is no such job.
+            JobNotFound: The job does not exist.
         """
         return self._find().job_type
 
     def result(self) -> Any:
-        """What the handler returned.
+        """Return the handler's return value. This does not wait for the job to finish.
 
         Raises:
-            JobNotFinished: it still waits or runs.
-            JobFailed: it is dead, cancelled or expired.
-            ResultNotStored: it completed, but its result was not kept.
-            JobNotFound: there is no such job.
+            JobNotFinished: The job is still waiting or running.
+            JobFailed: The job is dead, cancelled or expired.
+            ResultNotStored: The job completed, but its result was not stored.
+            JobNotFound: The job does not exist.
         """
         found = self._find()
         if not found.state.is_finished:
-            raise JobNotFinished(f"job {self.id} is {found.state.label}; ask for the result when it has finished")
+            raise JobNotFinished(
+                f"Job {self.id} is {found.state.label} and has no result yet. Try again when it has finished."
+            )
         if found.state is not JobState.COMPLETED:
             raise JobFailed(self.id, found.state.label, found.error_class, found.error_message or found.reason)
         if found.result is not None:
             return json.loads(found.result)
         if found.reason:
-            raise ResultNotStored(f"job {self.id} completed, {found.reason}")
+            raise ResultNotStored(
+                f"Job {self.id} completed, but its result is unavailable ({found.reason.removesuffix('.')})."
+            )
         if _keeps_no_result(found.job_type):
-            raise ResultNotStored(f"job {self.id} completed; {found.job_type!r} is declared with store_result=False")
+            raise ResultNotStored(
+                f"Job {self.id} completed, but job type {found.job_type!r} is declared with store_result=False."
+            )
         return None
 
     def cancel(self, *, actor: str, reason: str | None = None) -> CancelResult:
-        """Cancel the job, or have its running handler end; see ``cancel_job``."""
+        """Cancel the job. See `cancel_job()`."""
         return cancel_job(self.id, actor=actor, reason=reason, using=self.using)
 
     async def acancel(self, *, actor: str, reason: str | None = None) -> CancelResult:
-        """``cancel`` for async code."""
+        """Async version of `cancel()`."""
         return await sync_to_async(self.cancel, thread_sensitive=True)(actor=actor, reason=reason)
 
     async def astatus(self) -> JobState:
-        """``status`` for async code."""
+        """Async version of `status()`."""
         return await sync_to_async(self.status, thread_sensitive=True)()
 
     async def aresult(self) -> Any:
-        """``result`` for async code."""
+        """Async version of `result()`."""
         return await sync_to_async(self.result, thread_sensitive=True)()
 
     def _find(self) -> FoundJob:
@@ -93,13 +111,14 @@ class JobHandle:
             found = find_job(open_caller_gateway(self.using), self.id)
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(
-                f"{error} In async code write: await handle.astatus() or handle.aresult()"
+                f"{error} In async code, use 'await handle.astatus()' or 'await handle.aresult()'."
             ) from error
         except (DatabaseError, InterfaceError) as error:
             raise wrap_database_error(error, f"look up job {self.id}") from error
         if found is None:
             raise JobNotFound(
-                f"there is no job {self.id} in database {self.using!r}: never committed, or its history is pruned"
+                f"Job {self.id} does not exist in database {self.using!r}. It was never committed or has been deleted "
+                "by retention."
             )
         return found
 

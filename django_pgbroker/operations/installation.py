@@ -28,8 +28,7 @@ def require_installed(alias: str) -> None:
     open_caller_gateway(alias)
     if not is_installed(alias):
         raise ConfigurationError(
-            f"the database {alias!r} cannot be used: it has no tables of the broker. Run manage.py migrate "
-            f"--database {alias} first"
+            f"The database {alias!r} has no django_pgbroker tables. Run 'manage.py migrate --database {alias}' first."
         )
 
 
@@ -53,7 +52,7 @@ def _sync_schedules(alias: str) -> SyncReport:
     try:
         return sync_schedules(using=alias)
     except (PgbrokerError, DatabaseError) as error:
-        telemetry.warning("schedule.not_synced", f"the schedules of the code were not synced: {error}", database=alias)
+        telemetry.warning("schedule.not_synced", f"Schedules declared in code were not synced: {error}", database=alias)
         return SyncReport()
 
 
@@ -66,6 +65,7 @@ def _prepare_partitions(alias: str) -> None:
     except LockNotAvailable:
         telemetry.warning(
             "partitions.delayed",
-            "a long transaction reads the history, so partitions were not created now; the workers will create them",
+            "Partitions were not created because a long transaction is using the history tables. Workers will "
+            "create them later.",
             database=alias,
         )

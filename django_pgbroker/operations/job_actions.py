@@ -46,7 +46,7 @@ class Outcome:
     woken: frozenset[str] = frozenset()
     requested: Sequence[int] = ()
     created: Sequence[int] = ()
-    unchanged: str = "it has changed meanwhile"
+    unchanged: str = "changed concurrently"
     reasons: Mapping[int, str] = field(default_factory=dict)
 
 
@@ -70,7 +70,7 @@ def _cancel(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, 
     if asked:
         after["cancel_requested"] = len(asked)
     return Outcome(
-        sorted(ended + asked), after, requested=running, unchanged="its cancel was requested before; it still runs"
+        sorted(ended + asked), after, requested=running, unchanged="cancellation already requested, still running"
     )
 
 
@@ -130,23 +130,19 @@ def _discard(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options,
 def _postpone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     changed = store.postpone_jobs(gateway, [job.id for job in held], datetime.fromisoformat(options["run_at"]))
     after = {"state": JobState.SCHEDULED.label, "available_at": options["run_at"]}
-    return Outcome(changed, after, unchanged="it would expire before it could start")
+    return Outcome(changed, after, unchanged="would expire before the new start time")
 
 
 def _set_priority(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     priority = options["priority"]
     changed = store.set_job_priorities(gateway, [job.id for job in held], priority)
-    return Outcome(
-        changed, {"priority": priority}, woken=_queues_of(held), unchanged=f"its priority is {priority} already"
-    )
+    return Outcome(changed, {"priority": priority}, woken=_queues_of(held), unchanged=f"priority is already {priority}")
 
 
 def _move(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     queue = options["queue"]
     changed = store.move_jobs(gateway, [job.id for job in held], queue)
-    return Outcome(
-        changed, {"queue": queue}, woken=frozenset({queue}), unchanged=f"it waits in queue {queue!r} already"
-    )
+    return Outcome(changed, {"queue": queue}, woken=frozenset({queue}), unchanged=f"already in queue {queue!r}")
 
 
 def _release(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
@@ -163,7 +159,7 @@ def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _ac
     arguments, version = _encode(job.job_type, options["arguments"])
     before = store.edit_job(gateway, job.id, arguments, version, is_dead_letter=job.state.is_finished)
     if before is None:
-        return Outcome([], {}, unchanged="its payload is gone")
+        return Outcome([], {}, unchanged="payload no longer exists")
     return Outcome([job.id], {"arguments": json.loads(arguments)}, before={"arguments": json.loads(before)})
 
 
@@ -183,7 +179,7 @@ def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, ac
         timeout_seconds=get_settings().default_timeout_seconds,
     )
     if new_id is None:
-        return Outcome([], {}, unchanged="its payload is gone")
+        return Outcome([], {}, unchanged="payload no longer exists")
     queue = options.get("queue") or job.queue
     return Outcome([job.id], {"clone": new_id, "queue": queue}, woken=frozenset({queue}), created=[new_id])
 

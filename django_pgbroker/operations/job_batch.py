@@ -77,7 +77,7 @@ class JobChange:
             if not moved:
                 return report
             left = moved
-        refusals = tuple(Refusal(job_id, RefusalKind.UNCHANGED, "it came and went at every look") for job_id in left)
+        refusals = tuple(Refusal(job_id, RefusalKind.UNCHANGED, "state kept changing, try again") for job_id in left)
         return report + VerbReport(self.verb.name, refused=len(refusals), refusals=refusals)
 
     def change_held(
@@ -150,17 +150,17 @@ class JobChange:
     def _sort_out(self, held: Sequence[HeldJob], ids: Iterable[int]) -> tuple[list[HeldJob], list[Refusal]]:
         known = {job.id for job in held}
         refusals = [
-            Refusal(job_id, RefusalKind.NOT_FOUND, "there is no such job: never committed, or its history is pruned")
+            Refusal(job_id, RefusalKind.NOT_FOUND, "does not exist (never committed, or deleted by retention)")
             for job_id in ids
             if job_id not in known
         ]
         fit = []
         for job in held:
             if not self._is_permitted(job):
-                why = f"not permitted in queue {job.queue!r} of tenant {job.tenant!r}"
+                why = f"no permission for queue {job.queue!r} of tenant {job.tenant!r}"
                 refusals.append(Refusal(job.id, RefusalKind.NOT_PERMITTED, why))
             elif self._is_out_of_reach(job):
-                why = "it is a job of the broker itself: ask for what it does once more"
+                why = "internal job, repeat the original action instead"
                 refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, why))
             elif job.state not in self.origins:
                 kind = RefusalKind.FINISHED if job.state.is_finished else RefusalKind.WRONG_STATE
@@ -221,6 +221,7 @@ def _without(ids: Sequence[int], moved: Sequence[int]) -> list[int]:
 
 def describe_wrong_state(verb: Verb, state: JobState) -> str:
     """Why a verb cannot take a job from this state, and from which it can."""
-    possible = " or ".join(sorted(each.label for each in verb.states))
-    when = "already" if state.is_finished else "now"
-    return f"it is {state.label} {when}; {verb.label.lower()!r} is for jobs that are {possible}"
+    *others, last = sorted(each.label for each in verb.states)
+    possible = f"{', '.join(others)} or {last}" if others else last
+    when = "already" if state.is_finished else "currently"
+    return f"{when} {state.label} (this action applies to {possible} jobs)"

@@ -34,14 +34,14 @@ MOST_COUNTED_ROWS = 200_000
 
 
 class Asking(TypedDict, total=False):
-    """Who asks for a verb, and how.
+    """The keyword arguments shared by all actions on jobs.
 
-    Args:
-        actor: a user of Django, whose permissions are checked, or a name for the audit, which is trusted.
-        reason: why, up to 200 characters.
-        source: ``code``, ``command``, ``ui`` or ``duty``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-        in_background: True leaves a filter to a job of the broker, False never does; by default large ones are.
+    Attributes:
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
+        in_background: Whether a background job applies a filter. By default, it does for more than 2,000 jobs.
     """
 
     actor: Required[Acting]
@@ -77,7 +77,7 @@ def change_jobs(
 ) -> VerbReport:
     """Carry out a verb; see ``cancel_jobs`` for arguments, answer and errors."""
     if actor is None:
-        raise InvalidOption(f"{verb.name} needs actor=, a user of Django or a name for the audit")
+        raise InvalidOption(f"{verb.name} requires actor=, either a Django user or a name for the audit log.")
     asked = read_actor(actor, source, reason)
     require(asked, verb)
     gateway = open_caller_gateway(using or get_settings().database)
@@ -90,7 +90,9 @@ def change_jobs(
         if isinstance(chosen, JobFilter):
             return _change_matching(change, chosen, in_background)
         if in_background:
-            raise InvalidOption("in_background is for a filter; jobs that are named by id are changed at once")
+            raise InvalidOption(
+                "in_background requires a JobFilter. Jobs selected by ID are always changed immediately."
+            )
         return change_named(change, chosen)
 
 
@@ -128,18 +130,19 @@ def read_states(verb: Verb, chosen: JobFilter) -> frozenset[JobState]:
     """
     states = chosen.chosen_states or verb.matched_states
     if not verb.filter_states:
-        raise InvalidOption(f"{verb.name} is for one job, by its id")
+        raise InvalidOption(f"{verb.name} requires a single job ID and does not accept a filter.")
     if not chosen.as_json():
         words = ", ".join(repr(state.label) for state in sorted(states))
-        raise InvalidOption(f"an empty filter would mean every job; if that is meant, say states=({words},)")
+        raise InvalidOption(f"An empty filter would match every job. If you intend that, pass states=({words},).")
     for state in sorted(states - verb.filter_states):
         possible = ", ".join(sorted(each.label for each in verb.filter_states))
-        raise InvalidOption(f"{verb.name} by a filter cannot take jobs that are {state.label}, only {possible} ones")
+        raise InvalidOption(f"{verb.name} cannot select {state.label} jobs with a filter. Allowed states: {possible}.")
     if states & LIVE_STATES and states & FINISHED_STATES:
-        raise InvalidOption("one filter is for jobs that wait or run, or for finished ones: name states of one kind")
+        raise InvalidOption("A filter cannot mix finished and unfinished states. Use a separate filter for each.")
     if states <= LIVE_STATES and chosen.is_about_the_end:
         raise InvalidOption(
-            "error, error_class, fingerprint and finished_… are for finished jobs, and these states are not"
+            "error, error_class, fingerprint, finished_after and finished_before only apply to finished jobs. Remove "
+            "them or choose finished states."
         )
     return states
 
@@ -183,13 +186,13 @@ def check_names(gateway: CallerGateway, chosen: JobFilter | list[int], target: s
     known = find_queue_names(gateway) if queues else []
     for queue in sorted(filter(None, queues)):
         if queue not in known:
-            raise UnknownQueue(f"there is no queue {queue!r}. {suggest(queue, known)}".rstrip())
+            raise UnknownQueue(f"Unknown queue {queue!r}. {suggest(queue, known)}".rstrip())
     if isinstance(chosen, JobFilter) and (chosen.job_type or chosen.tenant):
         _, no_type, no_tenant = find_missing_names(gateway, "", chosen.job_type or "", chosen.tenant or "")
         if chosen.job_type and no_type:
-            raise UnknownJobType(f"no job of a type {chosen.job_type!r} was ever enqueued in this database")
+            raise UnknownJobType(f"Job type {chosen.job_type!r} does not exist in the database.")
         if chosen.tenant and no_tenant:
-            raise InvalidOption(f"there is no tenant {chosen.tenant!r} in this database")
+            raise InvalidOption(f"Unknown tenant {chosen.tenant!r}.")
 
 
 def _settle_times(gateway: CallerGateway, options: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -200,5 +203,7 @@ def _settle_times(gateway: CallerGateway, options: Mapping[str, Any]) -> Mapping
     if "delay_seconds" in options:
         return {"run_at": (now + timedelta(seconds=options["delay_seconds"])).isoformat()}
     if datetime.fromisoformat(options["run_at"]) <= now:
-        raise InvalidOption(f"run_at {options['run_at']} has passed; to make jobs due use run_jobs_now")
+        raise InvalidOption(
+            f"run_at must be in the future, got {options['run_at']}. To run jobs immediately, use run_jobs_now()."
+        )
     return options

@@ -82,7 +82,10 @@ def _find_job(job_id: int, database: str) -> Any:
         rows = model._default_manager.using(database).filter(pk=job_id)
         if (job := rows.select_related(*names).annotate(read_at=Clock()).first()) is not None:
             return job
-    raise JobNotFound(f"there is no job {job_id} in database {database!r}: never committed, or its history is pruned")
+    raise JobNotFound(
+        f"Job {job_id} does not exist in database {database!r}. It was never committed or has been deleted by "
+        "retention."
+    )
 
 
 def _name_breakers(job: Any, database: str) -> tuple[str, ...]:

@@ -56,14 +56,19 @@ _DECLARED_OPTIONS = (
 
 @dataclass(frozen=True)
 class Producer:
-    """A job type together with options for its next jobs; made by ``using()``."""
+    """A job type with options applied, as returned by `using()`. You can reuse it for any number of jobs."""
 
     job_type: JobType
     options: JobOptions = NO_OPTIONS
     alias: str | None = None
 
     def using(self, *, using: str | None = None, **options: Any) -> "Producer":
-        """With further options, as in ``DeclaredJob.using``; what was given before holds unless it is given again."""
+        """Return a copy with additional options, which override the ones already set.
+
+        Args:
+            using: The database alias.
+            **options: Any options of `enqueue()`.
+        """
         for word in options.keys() - {*OPTION_NAMES}:
             raise InvalidOption(_describe_misplaced(word))
         merged = replace(self.options, **options)
@@ -71,45 +76,69 @@ class Producer:
         return Producer(self.job_type, merged, using or self.alias)
 
     def enqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
-        """Store a job with the handler's arguments. Raises as ``operations.enqueue.enqueue`` does."""
+        """Enqueue a job with these options and the given handler arguments, and return its handle.
+
+        Raises the same exceptions as the `enqueue()` function.
+        """
         return store_job(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
 
     async def aenqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
-        """``enqueue`` for async code."""
+        """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)(*args, **kwargs)
 
     def s(self, *args: Any, **kwargs: Any) -> Signature:
-        """The job that ``enqueue`` would store, to be stored later or as a part of something larger.
+        """Return a `Signature` with these options and the given handler arguments, without enqueueing a job.
 
         Raises:
-            InvalidArguments: they do not fit the handler.
+            InvalidArguments: The arguments do not match the handler's signature.
         """
         try:
             return Signature(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
         except InvalidArguments as error:
             if error.reason != MISSING:
                 raise
-            hint = "Give it to .s(...): no result is passed on as an argument, a handler reads them from ctx.results"
-            raise InvalidArguments(error.job_type, error.argument, f"{MISSING}. {hint}") from None
+            hint = "Pass it to .s(). Results of earlier steps are not passed as arguments. Read them from ctx.results."
+            raise InvalidArguments(error.job_type, error.argument, f"{MISSING} {hint}") from None
 
 
 class DeclaredJob[**P, R](JobType):
-    """A decorated handler: call it as the plain function, or enqueue it."""
+    """A handler decorated with `@job`. Enqueue it, or call it like the original function.
+
+    Attributes:
+        name: The name of the job type.
+        handler: The undecorated function.
+    """
 
     def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Run the handler here and now; nothing is stored."""
+        """Call the handler directly in this process, without creating a job."""
         return self.handler(*args, **kwargs)  # type: ignore[no-any-return]
 
     def enqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
-        """Store a job with the handler's arguments. Raises as ``operations.enqueue.enqueue`` does."""
+        """Enqueue a job and return its handle.
+
+        All arguments are passed to the handler. To set options such as `delay` or `queue`, call `using()` first. The
+        job is stored in your current transaction, if there is one. Raises the same exceptions as the `enqueue()`
+        function.
+
+        Examples:
+            ```python
+            handle = send_receipt.enqueue(order_id=42)
+            ```
+        """
         return Producer(self).enqueue(*args, **kwargs)
 
     async def aenqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
-        """``enqueue`` for async code."""
+        """Async version of `enqueue()`."""
         return await Producer(self).aenqueue(*args, **kwargs)
 
     def s(self, *args: Any, **kwargs: Any) -> Signature:
-        """The job that ``enqueue`` would store, to be stored later. Raises as ``Producer.s`` does."""
+        """Return a `Signature` with the given handler arguments, without enqueueing a job.
+
+        Use signatures as steps of `chain()`, `group()` and `chord()`, and as run group callbacks.
+
+        Raises:
+            InvalidArguments: The arguments do not match the handler's signature.
+        """
         return Producer(self).s(*args, **kwargs)
 
     def using(
@@ -134,16 +163,17 @@ class DeclaredJob[**P, R](JobType):
         using: str | None = None,
         **unknown: Never,
     ) -> Producer:
-        """The job type with options, as in ``JobOptions``; its ``enqueue`` takes the handler's arguments alone.
+        """Set options for a job and return an object with `enqueue()`, `aenqueue()` and `s()` methods.
 
-        Args:
-            queue, priority, delay, run_at, expires, timeout, deadline, max_attempts, retry, tenant, correlation_id,
-                created_by, depends_on, group, name, key: as in ``JobOptions``.
-            using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-            unknown: refused.
+        The options are the same as those of the `enqueue()` function.
 
         Raises:
-            InvalidOption: an option that does not exist, or options that contradict each other.
+            InvalidOption: An option is unknown, or two options conflict.
+
+        Examples:
+            ```python
+            send_receipt.using(queue="emails", delay=timedelta(minutes=5)).enqueue(order_id=42)
+            ```
         """
         for word in unknown:
             raise InvalidOption(_describe_misplaced(word))
@@ -186,54 +216,74 @@ def job[**P, R](
     schedule: JobSchedule | Sequence[JobSchedule] | None = None,
     **unknown: Never,
 ) -> Callable[[Callable[P, R]], DeclaredJob[P, R]]:
-    """Register the decorated function, sync or async, as the handler of a job type.
+    """Register a sync or async function as the handler of a job type.
 
-    A parameter ``ctx`` is filled by the worker with the job's context; it is no argument of the job.
+    Put handlers in the `jobs.py` module of an installed app. If the handler has a parameter named `ctx`, the worker
+    passes it the `JobContext`. A job may run more than once, so make the handler idempotent.
 
     Args:
-        name: stable and explicit, such as ``"shop.send_receipt"``; the database stores it.
-        queue, priority, max_attempts: defaults of its jobs; ``None`` means the setting's.
-        timeout: the longest attempt of its jobs, a timedelta or a number, in whole seconds; a default too.
-        statement_timeout: the longest statement of the handler on any of its PostgreSQL connections, a timedelta or
-            seconds; one that takes longer ends the attempt as timed out, unless the handler catches its error.
-        lock_timeout: the longest wait of such a statement for a lock, likewise.
-        heartbeat_timeout: the longest time between two ``ctx.heartbeat()`` of the handler, a timedelta or a number, in
-            whole seconds; after it the lease is not renewed any more. ``None`` renews for as long as the handler runs.
-        max_interruptions: how often a job may be interrupted by stopping workers before it is a dead letter.
-        max_snoozes: how often a job may be put off by ``Snooze``; one more, and it is a dead letter.
-        retry: how long to wait after a failed attempt: a policy, or a function of the attempt, or of it and the error.
-        retry_on, no_retry_on: classes of errors, or dotted names, that are retried, and that are not.
-        on_failure: called with a ``JobFailure`` after an attempt has failed or timed out, in a thread of the worker.
-        on_dead: likewise when the job is a dead letter.
-        on_lost: likewise when its handler has ended and the verdict was refused, for the claim was lost.
-        version: of the arguments' shape, stored with each job.
-        store_result: whether the answer is kept.
-        aliases: former names, so that stored jobs are still run.
-        executor: where the handler runs: ``"thread"``, ``"async"`` (the event loop; for ``async def`` alone) or
-            ``"process"`` (a child process). ``None`` leaves it to the queue's setting; without one it is the event loop
-            for ``async def`` and a thread for all else.
-        atomic: whether the handler's writes to the database of the jobs, the jobs it enqueues there and the acknowledge
-            are one commit: they happen exactly once. For short work: an open transaction holds back VACUUM, so the
-            time-out is ``ATOMIC_TIMEOUT_SECONDS`` unless one is given, and an hour at most.
-        chunk: the handler takes a list of up to so many jobs (``ChunkJob``) instead of the arguments of one.
-        arguments: with ``chunk``, what makes ``ChunkJob.arguments`` of the arguments of one job: a dataclass, a
-            function, or ``dict`` for whatever is given. Its parameters are what ``enqueue`` takes.
-        breaker: when its jobs are held back because too many of them fail; see ``CircuitBreaker``.
-        quarantine_after: how many workers or child processes may die under a job that has attempts left before it waits
-            in quarantine; ``None`` means the setting's.
-        schedule: when jobs of it are made by themselves: ``cron("0 7 * * mon-fri", tz="Europe/Berlin")``, ``every(…)``,
-            ``once(…)``, or several with a ``name=`` each. They are synced after migrate, and by
-            ``pgbroker_schedules sync``.
-        unknown: refused.
+        name: A unique name such as `"shop.send_receipt"`. It is stored with each job, so keep it stable.
+        queue: The default queue. Defaults to `DEFAULT_QUEUE`. The `ROUTES` setting overrides it.
+        priority: The default priority, from -100 to 100 or a name from `PRIORITY_LEVELS`. Defaults to
+            `DEFAULT_PRIORITY`.
+        max_attempts: The default number of attempts, from 1 to 1,000. Defaults to `DEFAULT_MAX_ATTEMPTS`.
+        timeout: The default time limit for each attempt, as a timedelta or whole seconds. Defaults to
+            `DEFAULT_TIMEOUT_SECONDS`.
+        statement_timeout: The time limit for each SQL statement on the handler's PostgreSQL connections, as a timedelta
+            or seconds. The attempt times out unless the handler catches the error.
+        lock_timeout: Like `statement_timeout`, but limits each wait for a lock.
+        heartbeat_timeout: The maximum time between calls to `ctx.heartbeat()`, as a timedelta or whole seconds. After
+            that, the lease is no longer renewed. By default, it is renewed while the handler runs.
+        max_interruptions: How many times worker shutdowns can interrupt a job before it becomes a dead letter.
+            Unlimited by default.
+        max_snoozes: How many times a job can raise `Snooze`. The next time, it becomes a dead letter. Defaults to
+            `MAX_SNOOZES`.
+        retry: A retry policy, or a function that takes `(attempt)` or `(attempt, error)` and returns the delay.
+        retry_on: Exception classes, or their dotted paths, to retry. If set, other exceptions are not retried.
+        no_retry_on: Exception classes, or their dotted paths, that make the job a dead letter without a retry.
+        on_failure: A function called with a `JobFailure`, in a worker thread, after an attempt fails or times out.
+        on_dead: Like `on_failure`, but called when the job becomes a dead letter.
+        on_lost: Like `on_failure`, but called when the handler's outcome is discarded because the worker lost its
+            lease.
+        version: The version of the argument format, stored with each job.
+        store_result: Whether to store the handler's return value.
+        aliases: Previous names of the job type, so that jobs stored under those names still run.
+        executor: Where the handler runs, one of `"thread"`, `"async"` (the event loop, only for `async def`) and
+            `"process"` (a child process). Defaults to the queue's setting, then to `"async"` for `async def` and
+            `"thread"` otherwise.
+        atomic: Whether to commit the handler's writes to the job database, the jobs it enqueues there and its
+            completion in one transaction, so that they happen exactly once. Use it for short jobs, because an open
+            transaction holds back `VACUUM`. The timeout defaults to `ATOMIC_TIMEOUT_SECONDS` and cannot exceed one
+            hour.
+        chunk: Call the handler with a list of up to this many `ChunkJob` objects, from 2 to 1,000, instead of the
+            arguments of one job.
+        arguments: Required with `chunk`. A dataclass or function that builds `ChunkJob.arguments` from one job's
+            arguments, or `dict` to accept any arguments. `enqueue()` checks against its signature.
+        breaker: A `CircuitBreaker` that holds back these jobs while too many of them fail.
+        quarantine_after: Quarantine a job that has attempts left after this many workers or child processes have died
+            while running it. Defaults to `QUARANTINE_AFTER_DEATHS`.
+        schedule: A schedule from `cron()`, `every()` or `once()`, or a list of them with unique names. `migrate` and
+            `pgbroker_schedules sync` sync schedules to the database.
 
     Raises:
-        ConfigurationError: a name, default or signature is impossible, or an option does not exist.
-        DuplicateJobType: the name or an alias is taken.
+        ConfigurationError: The name, an option or the handler's signature is invalid.
+        DuplicateJobType: The name or an alias is already registered.
+
+    Examples:
+        ```python
+        @job("shop.send_receipt", queue="emails", max_attempts=5)
+        def send_receipt(order_id: int):
+            Order.objects.get(pk=order_id).send_receipt()
+
+        send_receipt.enqueue(order_id=42)
+        ```
     """
     if not isinstance(name, str):
-        raise ConfigurationError(f'@job needs an explicit name, as in @job("shop.send_receipt"), not {name!r}')
+        raise ConfigurationError(
+            f'@job requires a name as its first argument, such as @job("shop.send_receipt"), got {name!r}.'
+        )
     for word in unknown:
-        raise ConfigurationError(f"job type {name!r}: {describe_unknown(word, _DECLARED_OPTIONS)}")
+        raise ConfigurationError(f"Job type {name!r}: {describe_unknown(word, _DECLARED_OPTIONS)}")
     _check_defaults(name, queue, priority)
     for option, value, low, high in (
         ("max_attempts", max_attempts, 1, MOST_ATTEMPTS),
@@ -242,7 +292,7 @@ def job[**P, R](
     ):
         _check_count(name, option, value, low, high)
     schedules = read_job_schedules(name, schedule)
-    rules, deaths = read_breaker(f"job type {name!r}", breaker), _read_deaths(name, quarantine_after)
+    rules, deaths = read_breaker(f"Job type {name!r}", breaker), _read_deaths(name, quarantine_after)
     timeout_seconds = _read_span(name, "timeout", timeout)
     heartbeat_timeout_seconds = _read_span(name, "heartbeat_timeout", heartbeat_timeout)
     statement_timeout_seconds = _read_limit(name, "statement_timeout", statement_timeout)
@@ -290,12 +340,13 @@ def _describe_misplaced(word: str) -> str:
     """What to say of a keyword that ``using()`` does not take."""
     if word == "on_failure":
         return (
-            "'on_failure' is no option of one job. For what becomes of it when a job that it waits for fails, write "
-            "depends_on=Dependency(other, on_failure=...); to have a function told of failures, @job(on_failure=...)"
+            "'on_failure' is not an option of a single job. To handle a failed dependency, use "
+            "depends_on=Dependency(other, on_failure=...). To call a function when the job fails, use "
+            "@job(on_failure=...)."
         )
     if word in _DECLARED_OPTIONS:
-        return f"{word!r} is no option of one job, but of its job type: write @job({word}=...)"
-    return f"{describe_unknown(word, OPTION_NAMES)} The handler's arguments go to the enqueue(...) behind it"
+        return f"{word!r} is an option of the job type, not of a single job. Use @job({word}=...)."
+    return f"{describe_unknown(word, OPTION_NAMES)} Pass the handler's arguments to enqueue()."
 
 
 def _check_scheduled_arguments(declared: JobType) -> None:
@@ -306,7 +357,8 @@ def _check_scheduled_arguments(declared: JobType) -> None:
                 declared.bind((), each.spec.target.arguments)
             except InvalidArguments as error:
                 raise ConfigurationError(
-                    f"schedule {each.name!r} of {error}. Give the schedule fitting arguments={{…}}"
+                    f"Schedule {each.name!r} has invalid arguments: {str(error).removesuffix('.')}. Set "
+                    f"arguments={{...}} on the schedule to match the handler."
                 ) from None
 
 
@@ -325,14 +377,14 @@ def _check_defaults(name: str, queue: object, priority: object) -> None:
         if priority is not None and not isinstance(priority, str):
             resolve_priority(priority, {})  # type: ignore[arg-type]
     except (InvalidName, InvalidOption) as error:
-        raise ConfigurationError(f"job type {name!r}: {error}") from None
+        raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
 
 def _read_retry(name: str, value: object) -> RetryPolicy:
     try:
         return read_policy(value)
     except ConfigurationError as error:
-        raise ConfigurationError(f"job type {name!r}: {error}") from None
+        raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
 
 def _check_count(name: str, option: str, value: int | None, low: int, high: int) -> None:
@@ -340,17 +392,17 @@ def _check_count(name: str, option: str, value: int | None, low: int, high: int)
         if value is not None:
             read_whole(option, value, low, high)
     except InvalidOption as error:
-        raise ConfigurationError(f"job type {name!r}: {error}") from None
+        raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
 
 def _read_atomic(name: str, value: object, timeout_seconds: int | None) -> bool:
     if not isinstance(value, bool):
-        raise ConfigurationError(f"job type {name!r}: atomic must be True or False, not {value!r}")
+        raise ConfigurationError(f"Job type {name!r}: atomic must be True or False, got {value!r}.")
     if value and timeout_seconds is not None and timeout_seconds > LONGEST_ATOMIC_SECONDS:
         raise ConfigurationError(
-            f"job type {name!r}: a transactional job may take {LONGEST_ATOMIC_SECONDS:,} s at most, not "
-            f"{timeout_seconds:,}: its open transaction would hold back VACUUM for all tables. "
-            "Split the work, or leave out atomic"
+            f"Job type {name!r}: timeout must be at most {LONGEST_ATOMIC_SECONDS:,} seconds with atomic=True, got "
+            f"{timeout_seconds:,}. A long transaction holds back VACUUM on all tables. Split the work or remove "
+            "atomic=True."
         )
     return value
 
@@ -359,14 +411,14 @@ def _read_deaths(name: str, value: int | None) -> int | None:
     try:
         return None if value is None else read_whole("quarantine_after", value, 1, MOST_ATTEMPTS)
     except InvalidOption as error:
-        raise ConfigurationError(f"job type {name!r}: {error}") from None
+        raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
 
 def _read_executor(name: str, value: object) -> ExecutorKind | None:
     try:
         return read_executor(value)
     except InvalidOption as error:
-        raise ConfigurationError(f"job type {name!r}: executor {error}") from None
+        raise ConfigurationError(f"Job type {name!r}: {error}") from None
 
 
 def _read_limit(name: str, option: str, value: Duration | None) -> float | None:
@@ -377,8 +429,8 @@ def _read_limit(name: str, option: str, value: Duration | None) -> float | None:
     is_number = isinstance(seconds, int | float) and not isinstance(seconds, bool)
     if not is_number or not _SHORTEST_LIMIT_SECONDS <= seconds <= LONGEST_TIMEOUT_SECONDS:
         raise ConfigurationError(
-            f"job type {name!r}: {option} must be a timedelta or a number of seconds from {_SHORTEST_LIMIT_SECONDS} to "
-            f"{LONGEST_TIMEOUT_SECONDS:,}, not {value!r}"
+            f"Job type {name!r}: {option} must be a timedelta or a number of seconds between "
+            f"{_SHORTEST_LIMIT_SECONDS} and {LONGEST_TIMEOUT_SECONDS:,}, got {value!r}."
         )
     return seconds
 
@@ -387,4 +439,4 @@ def _read_span(name: str, option: str, value: Duration | None) -> int | None:
     try:
         return None if value is None else read_seconds(option, value, 1, LONGEST_TIMEOUT_SECONDS)
     except InvalidOption as error:
-        raise ConfigurationError(f"job type {name!r}: {error}") from None
+        raise ConfigurationError(f"Job type {name!r}: {error}") from None

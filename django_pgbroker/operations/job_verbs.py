@@ -26,34 +26,48 @@ _FASTEST_PER_SECOND = 100_000.0
 
 
 def cancel_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
-    """Cancel jobs: those that wait end at once, those that run are asked to (see ``cancel_job``).
+    """Cancel jobs and return an `ActionReport`.
+
+    Waiting jobs are cancelled immediately. Running jobs are asked to stop, as with `cancel_job()`. Jobs that cannot be
+    changed, including those in queues or tenants that the user has no permission for, are listed in the report's
+    `refusals`.
+
+    All actions on jobs accept these keyword arguments:
+
+    - `actor` (required): A Django user, whose permissions are checked, or a trusted name for the audit log.
+    - `reason`: The reason to record in the audit log, up to 200 characters.
+    - `source`: The origin to record in the audit log. Defaults to `"code"`.
+    - `using`: The database alias. Defaults to the `DATABASE` setting.
+    - `in_background`: Whether a background job applies a filter. By default, it does if more than 2,000 jobs may match.
+    The report then contains only its `background_job_id`.
 
     Args:
-        selection: the id of a job, ids, or a ``JobFilter``.
-        asking: who asks, and how; as in ``Asking``.
-
-    Returns:
-        How many were changed, and which of the ids were not and why. Where a filter matches more than ``MOST_AT_ONCE``
-        jobs, and ``in_background=False`` was not given, the id of the broker's own job that does it.
+        selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
+        **asking: The keyword arguments listed above.
 
     Raises:
-        NotPermitted: the user may not do this at all; single jobs of queues or tenants that are not theirs are refused
-            in the report.
-        InvalidOption, InvalidName: a selection, actor, reason or option that is impossible.
-        BrokerDatabaseError: the database refused; nothing has changed in the caller's transaction.
+        NotPermitted: The user does not have permission for this action.
+        InvalidOption: The selection or an option is invalid.
+        InvalidName: A queue, job type or tenant name is invalid.
+        BrokerDatabaseError: A database error occurred. Batches that were already committed stay changed.
     """
     return change_jobs(verbs.CANCEL_JOB, selection, {}, **asking)
 
 
 def run_jobs_now(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
-    """Make scheduled jobs due at once. Arguments, answer and errors are those of ``cancel_jobs``."""
+    """Make scheduled jobs due immediately and return an `ActionReport`.
+
+    Arguments and exceptions are the same as for `cancel_jobs()`.
+    """
     return change_jobs(verbs.RUN_JOB_NOW, selection, {}, **asking)
 
 
 def retry_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
-    """Try jobs again now: scheduled ones are due at once; dead, cancelled and expired ones return with all attempts.
+    """Retry jobs now and return an `ActionReport`.
 
-    Arguments, answer and errors are those of ``cancel_jobs``.
+    Scheduled jobs become due immediately. Dead, cancelled and expired jobs are redriven with their attempts reset. A
+    filter selects only scheduled retries, so use `redrive_jobs()` to select dead letters with a filter. Arguments and
+    exceptions are the same as for `cancel_jobs()`.
     """
     return change_jobs(verbs.RETRY_JOB, selection, {}, **asking)
 
@@ -61,16 +75,19 @@ def retry_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
 def postpone_jobs(
     selection: Selection, *, delay: Duration | None = None, run_at: datetime | None = None, **asking: Unpack[Asking]
 ) -> VerbReport:
-    """Have jobs start later; one that would expire before that is refused.
+    """Postpone pending or scheduled jobs and return an `ActionReport`.
+
+    Pass either `delay` or `run_at`. Jobs that would expire before the new time are not changed. Exceptions are the same
+    as for `cancel_jobs()`.
 
     Args:
-        selection: as for ``cancel_jobs``.
-        delay: not before this long from now.
-        run_at: not before this aware time.
-        asking: as for ``cancel_jobs``, and so are answer and errors.
+        selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
+        delay: The time from now until the jobs can start, as a timedelta or seconds.
+        run_at: The new earliest start, as an aware datetime in the future.
+        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
     """
     if (delay is None) is (run_at is None):
-        raise InvalidOption("give either delay or run_at")
+        raise InvalidOption("Exactly one of delay and run_at is required.")
     if run_at is not None:
         options = {"run_at": read_time("run_at", run_at).isoformat()}
         return change_jobs(verbs.POSTPONE_JOB, selection, options, **asking)
@@ -78,25 +95,39 @@ def postpone_jobs(
 
 
 def set_job_priorities(selection: Selection, priority: int | str, **asking: Unpack[Asking]) -> VerbReport:
-    """Give jobs that wait another priority, -100 to 100 or a named level; the rest is as for ``cancel_jobs``."""
+    """Change the priority of waiting jobs and return an `ActionReport`.
+
+    Exceptions are the same as for `cancel_jobs()`.
+
+    Args:
+        selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
+        priority: An integer from -100 to 100, or a name from `PRIORITY_LEVELS`.
+        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
+    """
     number = resolve_priority(priority, get_settings().priority_levels)
     return change_jobs(verbs.SET_JOB_PRIORITY, selection, {"priority": number}, **asking)
 
 
 def move_jobs(selection: Selection, queue: str, **asking: Unpack[Asking]) -> VerbReport:
-    """Have jobs wait in another queue, which must exist; the rest is as for ``cancel_jobs``.
+    """Move waiting jobs to another queue and return an `ActionReport`.
+
+    Args:
+        selection: A job ID, up to 10,000 job IDs, or a `JobFilter`.
+        queue: The name of an existing queue.
+        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
 
     Raises:
-        UnknownQueue: there is no such queue.
+        UnknownQueue: The queue does not exist. See `cancel_jobs()` for other exceptions.
     """
     return change_jobs(verbs.MOVE_JOB, selection, {"queue": check_queue_name(queue)}, **asking)
 
 
 def release_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
-    """Make parked jobs pending, whatever they were parked for; the rest is as for ``cancel_jobs``.
+    """Release parked or blocked jobs and return an `ActionReport`.
 
-    One whose reason still holds may be parked again by the next claim. A blocked job waits for nothing any more; by a
-    filter that is done only where it asks for blocked ones.
+    A parked job may be parked again if the cause still applies. A blocked job stops waiting for its dependencies. A
+    filter selects only parked jobs, so pass blocked jobs by ID. Arguments and exceptions are the same as for
+    `cancel_jobs()`.
     """
     return change_jobs(verbs.RELEASE_JOB, selection, {}, **asking)
 
@@ -104,18 +135,26 @@ def release_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
 def redrive_jobs(
     selection: Selection, *, keep_attempts: bool = False, per_second: float | None = None, **asking: Unpack[Asking]
 ) -> VerbReport:
-    """Send dead letters back to their queues, as the same jobs: id, history, steps and idempotency key stay.
+    """Send dead letters back to their queues and return an `ActionReport`.
 
-    Cancelled and expired jobs come back too where the selection names them; their steps are forgotten, for nobody was
-    to need them. A former expiry or deadline is gone. What was cancelled because of such a job comes back with it. A
-    job that waits for others comes back blocked; it is refused while one of those has failed and does not come back
-    with it.
+    Each job keeps its ID, history, completed steps and idempotency key. Its expiry and deadline are removed. Jobs that
+    were cancelled because of it are restored too.
+
+    You can also redrive cancelled and expired jobs, but they lose their completed steps. A job with unmet dependencies
+    returns as blocked. It is refused if one of them has failed and is not redriven with it. Exceptions are the same as
+    for `cancel_jobs()`.
 
     Args:
-        selection: as for ``cancel_jobs``; a filter without states means the dead letters.
-        keep_attempts: grant one attempt more than were used, instead of all of them anew.
-        per_second: at most so many; the broker's own job then does it, unless ``in_background=False`` is given.
-        asking: as for ``cancel_jobs``, and so are answer and errors.
+        selection: A job ID, up to 10,000 job IDs, or a `JobFilter`. A filter without `states` selects dead letters.
+        keep_attempts: Allow one more attempt instead of resetting the attempt count.
+        per_second: The maximum number of jobs that a filter redrives per second. The action then runs in the background
+            unless you pass `in_background=False`.
+        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
+
+    Examples:
+        ```python
+        redrive_jobs(JobFilter(job_type="shop.charge", error_class="GatewayTimeout"), per_second=50, actor="ada")
+        ```
     """
     options: dict[str, Any] = {"keep_attempts": bool(keep_attempts)}
     if per_second is not None:
@@ -124,38 +163,43 @@ def redrive_jobs(
 
 
 def discard_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
-    """End the stay of dead letters: they are *cancelled* from now on, and go with the history when it is old.
+    """Discard dead letters and return an `ActionReport`.
 
-    Arguments, answer and errors are those of ``cancel_jobs``.
+    Discarded jobs become cancelled and are later deleted by retention. Arguments and exceptions are the same as for
+    `cancel_jobs()`.
     """
     return change_jobs(verbs.DISCARD_JOB, selection, {}, **asking)
 
 
 def purge_queue(queue: str, **asking: Unpack[Asking]) -> VerbReport:
-    """Cancel all pending jobs of a queue; what is scheduled, blocked, parked or running stays.
+    """Cancel all pending jobs in a queue and return an `ActionReport`.
+
+    Scheduled, blocked, parked and running jobs are not affected.
 
     Args:
-        queue: its name.
-        asking: as for ``cancel_jobs``, and so are answer and errors.
+        queue: The name of the queue.
+        **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
 
     Raises:
-        UnknownQueue: there is no such queue.
+        UnknownQueue: The queue does not exist. See `cancel_jobs()` for other exceptions.
     """
     chosen = JobFilter(states=(JobState.PENDING.label,), queue=queue)
     return change_jobs(verbs.PURGE_QUEUE, chosen, {}, **asking)
 
 
 def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Asking]) -> VerbReport:
-    """Replace the arguments of one job that waits or is dead; they are checked as ``enqueue`` does.
+    """Replace the arguments of a waiting or dead job and return an `ActionReport`.
 
     Args:
-        job_id: of the job.
-        arguments: all of the handler's arguments by name.
-        asking: as for ``cancel_jobs``, and so are answer and errors.
+        job_id: The job's ID.
+        arguments: All of the handler's arguments by name.
+        **asking: `actor` (required), `reason`, `source` and `using`. See `cancel_jobs()`.
 
     Raises:
-        UnknownJobType: this process does not know the job's type, so that nothing can be checked.
-        InvalidArguments, InvalidPayload, PayloadTooLarge: the arguments do not fit the handler, or cannot be stored.
+        UnknownJobType: The job type is not registered in this process, so the arguments cannot be checked.
+        InvalidArguments: The arguments do not match the handler's signature.
+        InvalidPayload: An argument cannot be stored as JSON, or the arguments are too large.
+        NotPermitted: The user does not have permission for this action.
     """
     options = {"arguments": _check_mapping(arguments)}
     return change_jobs(verbs.EDIT_JOB, read_job_id(job_id), options, **asking)
@@ -169,21 +213,20 @@ def clone_job(
     arguments: Mapping[str, object] | None = None,
     **asking: Unpack[Asking],
 ) -> JobHandle:
-    """Store a new job that carries what another one carries, live or finished; it is due at once.
+    """Enqueue a copy of a job in any state and return the handle of the copy, which is due immediately.
 
     Args:
-        job_id: of the original.
-        queue, priority: of the new job; by default those of the original.
-        arguments: all of the handler's arguments by name; by default those of the original, as they are.
-        asking: as for ``cancel_jobs``.
-
-    Returns:
-        A handle of the new job.
+        job_id: The ID of the original job.
+        queue: The queue of the copy. Defaults to the original's.
+        priority: The priority of the copy. Defaults to the original's.
+        arguments: All of the handler's arguments by name, checked as in `edit_job()`. Defaults to the original's.
+        **asking: `actor` (required), `reason`, `source` and `using`. See `cancel_jobs()`.
 
     Raises:
-        JobNotFound: there is no such job.
-        NotPermitted, UnknownQueue, UnknownJobType, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption,
-        BrokerDatabaseError: nothing is stored.
+        JobNotFound: The job does not exist.
+        UnknownQueue: The queue does not exist.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     options: dict[str, Any] = {} if arguments is None else {"arguments": _check_mapping(arguments)}
     if queue is not None:
@@ -197,7 +240,7 @@ def clone_job(
 
 def _check_mapping(arguments: Mapping[str, object]) -> Mapping[str, object]:
     if not isinstance(arguments, Mapping):
-        raise InvalidPayload("arguments", f"must be a mapping by name, not {show_value(arguments)}")
+        raise InvalidPayload("arguments", f"Expected a dict of the handler's arguments, got {show_value(arguments)}.")
     return arguments
 
 
@@ -207,5 +250,7 @@ def _read_pace(per_second: float) -> float:
         or not isinstance(per_second, int | float)
         or not 0 < per_second <= _FASTEST_PER_SECOND
     ):
-        raise InvalidOption(f"per_second must be a number above 0, at most {_FASTEST_PER_SECOND:,.0f}")
+        raise InvalidOption(
+            f"per_second must be greater than 0 and at most {_FASTEST_PER_SECOND:,.0f}, got {show_value(per_second)}."
+        )
     return float(per_second)

@@ -67,7 +67,7 @@ def list_jobs(
     states = chosen.chosen_states
     finished = {state for state in states if state.is_finished}
     if finished and finished != states:
-        raise InvalidOption("live and finished jobs are two lists: ask for one of them at a time")
+        raise InvalidOption("Finished and unfinished jobs cannot be listed together. Choose states of one kind.")
     if not (finished or (is_finished and not states)):
         return _list_live(chosen, database, before, limit, group)
     everything: QuerySet[Any, Any]
@@ -116,7 +116,7 @@ def _read_members(  # noqa: PLR0917
 def _list_live(chosen: JobFilter, database: str, before: int | None, limit: int, group: int | str | None) -> Page:
     for name in _ERROR_FILTERS:
         if getattr(chosen, name) is not None:
-            raise InvalidOption(f"{name} is known of finished jobs only: choose their states, such as dead")
+            raise InvalidOption(f"{name} only applies to finished jobs. Choose a finished state, such as 'dead'.")
     everything = Job.objects.using(database)
     wanted = everything.with_names().prefetch_related("worker").annotate(read_at=Clock())
     states = chosen.chosen_states
@@ -156,5 +156,5 @@ def _find_name(model: type[Model], name: str, error: type[PgbrokerError], words:
     names = model._default_manager.using(database)
     found: int | None = names.filter(name=name).values_list("pk", flat=True).first()
     if found is None:
-        raise error(f"there is no {words} {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip())
+        raise error(f"Unknown {words} {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip())
     return found

@@ -53,12 +53,14 @@ def raise_refusal(report: VerbReport) -> None:
     [refusal] = report.refusals
     match refusal.kind:
         case RefusalKind.NOT_FOUND:
-            raise JobNotFound(f"there is no job {refusal.job_id}: never committed, or its history is pruned")
+            raise JobNotFound(
+                f"Job {refusal.job_id} does not exist. It was never committed or has been deleted by retention."
+            )
         case RefusalKind.NOT_PERMITTED:
-            raise NotPermitted(f"job {refusal.job_id}: {refusal.why}")
+            raise NotPermitted(f"Job {refusal.job_id} was not changed: {refusal.why}.")
         case RefusalKind.FINISHED:
-            raise JobFinished(f"job {refusal.job_id}: {refusal.why}")
-    raise VerbRefused(f"job {refusal.job_id}: {refusal.why}")
+            raise JobFinished(f"Job {refusal.job_id} was not changed: {refusal.why}.")
+    raise VerbRefused(f"Job {refusal.job_id} was not changed: {refusal.why}.")
 
 
 def change_named(change: JobChange, ids: Iterable[int]) -> VerbReport:
@@ -80,10 +82,10 @@ def read_ids(selection: int | Iterable[int]) -> list[int]:
         InvalidOption: one is no id, or there are more than ``MOST_IDS``.
     """
     if isinstance(selection, str | bytes | Mapping) or not isinstance(selection, int | Iterable):
-        raise InvalidOption(f"jobs are named by an id, by ids or by a JobFilter, not by {show_value(selection)}")
+        raise InvalidOption(f"Select jobs with an ID, a list of IDs or a JobFilter, got {show_value(selection)}.")
     given = [selection] if isinstance(selection, int) else list(islice(selection, MOST_IDS + 1))
     if len(given) > MOST_IDS:
-        raise InvalidOption(f"more than {MOST_IDS:,} ids; use a JobFilter")
+        raise InvalidOption(f"At most {MOST_IDS:,} job IDs are allowed. Use a JobFilter to select more jobs.")
     return sorted({read_job_id(job_id) for job_id in given})
 
 
@@ -106,4 +108,4 @@ def wrapping_errors(verb: Verb) -> Iterator[None]:
     try:
         yield
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"carry out {verb.name}") from error
+        raise wrap_database_error(error, f"perform the action {verb.name}") from error

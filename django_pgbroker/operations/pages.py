@@ -17,12 +17,11 @@ MOST_ROWS = 10_000
 
 @dataclass(frozen=True, slots=True)
 class Page:
-    """Rows, newest first.
+    """One page of a list, newest first.
 
-    Args:
-        rows: what was found.
-        next_before: the position from which the next page goes on; ``None`` at the end of the list. Behind a filter a
-            page may be short, even empty, and the list go on all the same.
+    Attributes:
+        rows: The items on this page. A filtered page can be short or empty even if more pages follow.
+        next_before: The value to pass as `before` to get the next page, or `None` on the last page.
     """
 
     rows: tuple[Any, ...]

@@ -44,9 +44,8 @@ def require(actor: Actor, verb: Verb, *, queue: str | None = None, tenant: str |
         return
     where = "".join([f" in queue {queue!r}" if queue else "", f" of tenant {tenant!r}" if tenant else ""])
     raise NotPermitted(
-        f"{actor.name!r} is not permitted to do {verb.name!r}{where}: this needs the permission "
-        f"'{_APP}.{verb.permission}'"
-        + (" and the consent of PERMISSION_HOOK" if get_settings().permission_hook else "")
+        f"{actor.name!r} does not have permission for the action {verb.name!r}{where}. It requires the permission "
+        f"'{_APP}.{verb.permission}'" + (" and approval by PERMISSION_HOOK." if get_settings().permission_hook else ".")
     )
 
 
@@ -57,9 +56,11 @@ def _load_hook(path: str | None) -> Any:
     try:
         hook = import_string(path)
     except ImportError as error:
-        raise ConfigurationError(f"PGBROKER['PERMISSION_HOOK'] {path!r} cannot be imported: {error}") from error
+        raise ConfigurationError(
+            f"PGBROKER['PERMISSION_HOOK'] refers to {path!r}, which cannot be imported ({error})."
+        ) from error
     if not callable(hook):
-        raise ConfigurationError(f"PGBROKER['PERMISSION_HOOK'] {path!r} is no callable")
+        raise ConfigurationError(f"PGBROKER['PERMISSION_HOOK'] refers to {path!r}, which is not callable.")
     return hook
 
 

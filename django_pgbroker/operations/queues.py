@@ -27,12 +27,12 @@ from django_pgbroker.store.queue_order import set_queue_ageing
 
 
 class QueueChange(NamedTuple):
-    """What came of ``set_queue``.
+    """The result of `set_queue()`.
 
-    Args:
-        is_changed: whether the setting was another one before.
-        reordered: how many jobs have another place now.
-        is_complete: whether none can be left in the old order; else call it again later, with the same value.
+    Attributes:
+        is_changed: Whether the setting changed.
+        reordered: The number of jobs that were reordered.
+        is_complete: Whether all jobs are in the new order. If not, call `set_queue()` again later with the same value.
     """
 
     is_changed: bool
@@ -49,27 +49,33 @@ def pause_queue(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Stop the claims of a queue within a second of the commit; running jobs go on, expiry too.
+    """Pause a queue, so that workers stop starting its jobs within a second of the commit.
 
-    A queue that is paused already gets the new reason and end in place of the old ones; what is not given is gone.
+    Running jobs continue, and waiting jobs can still expire. Pausing a paused queue replaces both its `reason` and its
+    `until`.
 
     Args:
-        queue: its name.
-        actor: a user, whose permissions are checked, or a trusted name for the audit.
-        reason: shown beside the queue, up to 200 characters.
-        until: a span from now, as a timedelta or seconds, or an aware time: then a duty resumes the queue within ten
-            seconds. By default it stays paused until somebody resumes it.
-        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        queue: The name of the queue.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to show with the queue and record in the audit log, up to 200 characters.
+        until: When to resume, as a timedelta or seconds from now, or an aware datetime. The queue resumes within ten
+            seconds of that time. By default, it stays paused until you resume it.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        Whether anything changed; False when the queue was paused in this way already, and then nothing is audited.
+        `False` if the queue was already paused with these values, otherwise `True`.
 
     Raises:
-        UnknownQueue: there is no such queue.
-        InvalidOption: an actor, reason or source that cannot be shown, or an end that is over.
-        NotPermitted: the user may not do this.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        UnknownQueue: The queue does not exist.
+        InvalidOption: An argument is invalid, or `until` is not in the future.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
+
+    Examples:
+        ```python
+        pause_queue("emails", actor="ada", reason="Mail server maintenance", until=timedelta(hours=1))
+        ```
     """
     end = _read_end(until)
 
@@ -82,7 +88,10 @@ def pause_queue(
 def resume_queue(
     queue: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
-    """Let a paused queue be claimed again. Arguments, answer and errors are those of ``pause_queue``."""
+    """Resume a paused queue and return whether anything changed.
+
+    Arguments and exceptions are the same as for `pause_queue()`, except for `until`.
+    """
 
     def change(gateway: CallerGateway, acting: Actor) -> bool:
         return pause.resume_queue(gateway, queue, acting.name, acting.source, acting.reason)
@@ -102,25 +111,26 @@ def set_queue(
     source: str = "code",
     using: str | None = None,
 ) -> QueueChange:
-    """Change by how much waiting outweighs priority in a queue, and bring its jobs into the new order.
+    """Change how quickly waiting jobs gain priority in a queue, and reorder its jobs.
 
-    The setting is committed first and counts for all jobs to come; then the jobs that are there move, in batches that
-    are committed one by one. Whatever ends it in the middle, a call with the same value does the rest. In the caller's
-    transaction all of it is the caller's, and jobs that others enqueue before its commit keep the old order.
+    The setting is committed first, then existing jobs are reordered in batches. If this is interrupted, call it again
+    with the same value. Inside a transaction, nothing is committed separately, and jobs that others enqueue before your
+    commit keep the old order.
 
     Args:
-        queue: its name.
-        ageing_seconds: after so much waiting a job counts as one priority higher; 0 is strict order of time.
-        actor, reason, source, using: as for ``pause_queue``.
-
-    Returns:
-        What has changed; the setting and, where there were any, the number of moved jobs are audited.
+        queue: The name of the queue.
+        ageing_seconds: The waiting time that counts as one priority point, from 0 to 1,000,000. With 0, priorities are
+            ignored and the oldest job runs first.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        UnknownQueue: there is no such queue.
-        InvalidOption: a number out of bounds, or words that cannot be shown.
-        NotPermitted: the user may not do this.
-        BrokerDatabaseError: the database refused; batches that were committed stay.
+        UnknownQueue: The queue does not exist.
+        InvalidOption: An argument is invalid.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred. Batches that were already committed stay changed.
     """
     seconds = read_ageing(ageing_seconds)
     acting = read_actor(actor, source, reason)
@@ -135,7 +145,7 @@ def set_queue(
         if moved:
             _audit_order(gateway, queue, acting, {"ageing_seconds": seconds, "reordered": moved})
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"bring the jobs of the queue {queue!r} into order") from error
+        raise wrap_database_error(error, f"reorder the jobs in queue {queue!r}") from error
     if moved:
         _announce(queue, using)
     return QueueChange(is_changed, moved, is_complete)
@@ -160,16 +170,16 @@ def _change(
         is_changed = change(gateway, acting)
         names = [] if is_changed else find_queue_names(gateway)
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"change the queue {queue!r}") from error
+        raise wrap_database_error(error, f"change queue {queue!r}") from error
     if not is_changed and queue not in names:
-        raise UnknownQueue(f"there is no queue {queue!r}. {suggest(queue, names)}".rstrip())
+        raise UnknownQueue(f"Unknown queue {queue!r}. {suggest(queue, names)}".rstrip())
     return is_changed
 
 
 def _read_end(until: Moment | None) -> Instant:
     end = read_moment("until", until)
     if end.seconds == 0 or (end.at is not None and end.at <= datetime.now(UTC)):
-        raise InvalidOption(f"until must lie ahead, not at {until}; leave it out for a pause without an end")
+        raise InvalidOption(f"until must be in the future, got {until}. Omit it to pause indefinitely.")
     return end
 
 

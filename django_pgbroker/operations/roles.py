@@ -75,7 +75,7 @@ def _find_permissions(codenames: Iterable[str]) -> dict[str, int]:
     missing = sorted(set(codenames) - set(found))
     if missing:
         raise ConfigurationError(
-            f"the permissions {', '.join(missing[:3])}{', …' if len(missing) > 3 else ''} do not exist yet; run "
-            "manage.py migrate first"
+            f"Some permissions do not exist yet ({', '.join(missing[:3])}{', ...' if len(missing) > 3 else ''}). Run "
+            "'manage.py migrate' first."
         )
     return found

@@ -20,29 +20,27 @@ class Chainable:
     make_chain: ClassVar[Callable[[Any, Any], Any]]
 
     def __or__(self, other: object) -> Any:
-        """A ``Chain`` of this step and the next one.
-
-        Raises:
-            InvalidOption: the next one is no step.
-        """
+        """Return a `Chain` of this step and the next one. `a | b` is the same as `chain(a, b)`."""
         return Chainable.make_chain(self, other)
 
     if not TYPE_CHECKING:  # or type checkers would let every name pass
 
         def __getattr__(self, name: str) -> Any:
-            hint = "; write .enqueue()" if name in ("delay", "apply_async") else ""
+            hint = ". Use .enqueue() instead." if name in ("delay", "apply_async") else ""
             raise AttributeError(f"{type(self).__name__!r} object has no attribute {name!r}{hint}")
 
 
 @dataclass(frozen=True)
 class Signature(Chainable):
-    """One job to be.
+    """A job that has not been enqueued yet. Create one with `handler.s(...)`.
 
-    Args:
-        job_type: what runs.
-        arguments: of the handler by name, checked against it.
-        options: of the job.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+    Use signatures as steps of `chain()`, `group()` and `chord()`, and as run group callbacks.
+
+    Attributes:
+        job_type: The job type.
+        arguments: The handler's arguments by name.
+        options: The job's options.
+        using: The database alias. Defaults to the `DATABASE` setting.
     """
 
     job_type: JobType
@@ -51,33 +49,36 @@ class Signature(Chainable):
     using: str | None = None
 
     def using_options(self, **changes: Any) -> "Signature":
-        """The same job with other options.
+        """Return a copy of this signature with some options replaced.
 
         Args:
-            changes: members of ``JobOptions``; the others stay.
+            **changes: Any options of `enqueue()` except `using`.
 
         Raises:
-            InvalidOption: options that contradict each other.
-            TypeError: an option that does not exist.
+            InvalidOption: Two options conflict.
+            TypeError: An option is unknown.
         """
         return replace(self, options=replace(self.options, **changes))
 
     def enqueue(self) -> JobHandle:
-        """Store the job; every call stores another one. Raises as ``operations.enqueue.enqueue`` does."""
+        """Enqueue the job and return its handle. Each call creates a new job.
+
+        Raises the same exceptions as the `enqueue()` function.
+        """
         return store_job(self.job_type, self.arguments, self.options, self.using)
 
     async def aenqueue(self) -> JobHandle:
-        """``enqueue`` for async code."""
+        """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)()
 
 
 def show_step(value: object) -> str:
     """What was given instead of a signature, and what to write."""
     if isinstance(value, JobType):
-        return f"the job type {value.name!r} itself; write {value.handler.__name__}.s(...)"
+        return f"job type {value.name!r} (use {value.handler.__name__}.s(...) instead)"
     job_type = getattr(value, "job_type", None)
     if isinstance(job_type, JobType) and not isinstance(value, Signature):
-        return f"the job type {job_type.name!r} with options; write {job_type.handler.__name__}.using(...).s(...)"
+        return f"job type {job_type.name!r} with options (use {job_type.handler.__name__}.using(...).s(...) instead)"
     if isinstance(value, Chainable) and not isinstance(value, Signature):
         return f"a {type(value).__name__.lower()}"
     return show_value(value)

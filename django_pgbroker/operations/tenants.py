@@ -15,7 +15,5 @@ def find_tenant(name: str, database: str) -> int:
     names = Tenant.objects.using(database)
     found = names.filter(name=name).values_list("pk", flat=True).first()
     if found is None:
-        raise InvalidOption(
-            f"there is no tenant {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip()
-        )
+        raise InvalidOption(f"Unknown tenant {name!r}. {suggest(name, names.values_list('name', flat=True))}".rstrip())
     return int(found)

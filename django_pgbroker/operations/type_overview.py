@@ -78,5 +78,5 @@ def find_type(name: str, using: str | None = None) -> TypeOverview:
     """
     types = {each.name: each for each in list_types(using)}
     if name not in types:
-        raise UnknownJobType(f"the database knows no job type {name!r}. {suggest(name, types)}".rstrip())
+        raise UnknownJobType(f"Job type {name!r} does not exist in the database. {suggest(name, types)}".rstrip())
     return types[name]

@@ -26,26 +26,26 @@ MOST_CONCURRENCY = 10_000
 def drain_worker(
     worker_id: int, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
-    """Have a worker finish what runs, hand back what waits in it, and end.
+    """Ask a worker to finish its running jobs, release the ones it has not started, and exit.
 
-    It hears of it with its next heartbeat. In an open transaction of the caller its heartbeats pass its row by, so it
-    seems silent until the commit: keep such a transaction short.
+    The worker receives the command with its next heartbeat. If you call this in a transaction, keep it short. The
+    worker's heartbeats are not recorded until the transaction ends.
 
     Args:
-        worker_id: of its row, as in ``pgbroker_workers list``.
-        actor: a user, whose permissions are checked, or a trusted name for the audit.
-        reason: why, up to 200 characters.
-        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        worker_id: The worker's ID, as shown by `pgbroker_workers list`.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        Whether anything changed; False when it was asked so already, and then nothing is audited.
+        `False` if the worker was already asked to drain, otherwise `True`.
 
     Raises:
-        WorkerNotFound: there is no such worker, or it has stopped.
-        InvalidOption: an id that no worker can have, or words that cannot be shown.
-        NotPermitted: the user may not do this.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        WorkerNotFound: The worker does not exist or has stopped.
+        InvalidOption: An argument is invalid.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     acting = read_actor(actor, source, reason)
     return _order(verbs.DRAIN_WORKER, worker_id, lambda now: replace(now, drain=True), acting, using)
@@ -54,9 +54,10 @@ def drain_worker(
 def stop_worker(
     worker_id: int, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
-    """Have a worker end at once: what runs is interrupted, costs no attempt, and runs again elsewhere.
+    """Ask a worker to exit without waiting for its jobs, and return whether anything changed.
 
-    Arguments, answer and errors are those of ``drain_worker``.
+    Running jobs are interrupted and run again on another worker without using an attempt. Arguments and exceptions are
+    the same as for `drain_worker()`.
     """
     acting = read_actor(actor, source, reason)
     return _order(verbs.STOP_WORKER, worker_id, lambda now: replace(now, stop=True), acting, using)
@@ -71,16 +72,20 @@ def resize_worker(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Have a worker run more or fewer handlers at once, until its process ends.
+    """Change a worker's concurrency until it restarts, and return whether anything changed.
 
-    It is the number of its threads; a worker without threads changes the tasks of its event loop, and one without these
-    its child processes. Where there are fewer, what runs finishes, and nothing begins until there is room. Each thread
-    and child process may need one more connection, which nobody counts anew.
+    This sets the number of threads. If the worker has no threads, it sets the number of async tasks, or else the number
+    of child processes. Running jobs always finish. Each additional thread or process may need a database connection,
+    and the connection limit is not checked again. Exceptions are the same as for `drain_worker()`.
 
     Args:
-        worker_id: as for ``drain_worker``, and so are the rest, the answer and the errors.
-        concurrency: 1 to 10,000; a worker runs 1,000 threads or 64 child processes at most, whatever it is told.
-        actor, reason, source, using: as for ``drain_worker``.
+        worker_id: The worker's ID, as shown by `pgbroker_workers list`.
+        concurrency: The number of jobs to run at once, from 1 to 10,000. A worker never runs more than 1,000 threads or
+            64 child processes.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
     """
     size = read_whole("concurrency", concurrency, 1, MOST_CONCURRENCY)
     acting = read_actor(actor, source, reason)
@@ -100,14 +105,20 @@ def pause_queue_on_worker(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Have one worker leave a queue, until it is told otherwise or its process ends: nothing of it begins there.
+    """Pause a queue on one worker until you resume it or the worker restarts, and return whether anything changed.
 
-    What it has claimed ahead goes back, what runs finishes, other workers go on.
+    Running jobs finish, and claimed jobs that have not started are released. Other workers are not affected.
 
     Args:
-        worker_id: as for ``drain_worker``, and so are the rest, the answer and the errors.
-        queue: one that it serves; another one is ``QueueNotServed``, an ``InvalidOption`` that names those.
-        actor, reason, source, using: as for ``drain_worker``.
+        worker_id: The worker's ID, as shown by `pgbroker_workers list`.
+        queue: The name of a queue that the worker serves.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
+
+    Raises:
+        QueueNotServed: The worker does not serve this queue. See `drain_worker()` for other exceptions.
     """
     check_queue_name(queue)
 
@@ -126,7 +137,10 @@ def resume_queue_on_worker(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Have one worker take up a queue again that it was told to leave, as ``pause_queue_on_worker`` says."""
+    """Resume a queue on one worker and return whether anything changed.
+
+    Arguments and exceptions are the same as for `pause_queue_on_worker()`.
+    """
     check_queue_name(queue)
 
     def change(now: Standing) -> Standing:
@@ -156,23 +170,23 @@ def _order(
             order_worker(gateway, worker_id, wanted)
             _audit(gateway, verb, worker_id, acting, standing, wanted)
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"give the worker {worker_id} an order") from error
+        raise wrap_database_error(error, f"send a control command to worker {worker_id}") from error
     return True
 
 
 def _require_running(standing: Standing | None, worker_id: int) -> Standing:
-    remedy = "every start is a new one: pgbroker_workers list shows those that run"
+    remedy = "A worker gets a new ID each time it starts. Run 'manage.py pgbroker_workers list' to see running workers."
     if standing is None:
-        raise WorkerNotFound(f"there is no worker {worker_id}; {remedy}")
+        raise WorkerNotFound(f"Worker {worker_id} does not exist. {remedy}")
     if standing.end is not None:
-        raise WorkerNotFound(f"the worker {worker_id} ({standing.name}) has ended ({standing.end}); {remedy}")
+        raise WorkerNotFound(f"Worker {worker_id} ({standing.name}) has stopped ({standing.end}). {remedy}")
     return standing
 
 
 def _require_served(standing: Standing, queue: str) -> Standing:
     if queue not in standing.queues:
         raise QueueNotServed(
-            f"the worker {standing.name!r} does not serve the queue {queue!r}, but: "
+            f"Worker {standing.name!r} does not serve queue {queue!r}. It serves "
             f"{', '.join(sorted(standing.queues))}. {suggest(queue, standing.queues)}".rstrip()
         )
     return standing

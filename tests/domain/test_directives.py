@@ -11,7 +11,7 @@ from django_pgbroker.domain.failures.retry_by_error import ByError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_error, judge_stop
-from tests.messages import mentions
+from tests.messages import mentioning, mentions, numbers_in
 from tests.worker.claims import make_claim
 
 HALF_A_MINUTE = Constant(30, jitter=0)
@@ -84,7 +84,7 @@ def test_a_snooze_may_wait_until_an_aware_moment_and_a_second_if_that_has_passed
     ],
 )
 def test_a_snooze_without_one_clear_moment_is_an_error_in_the_handler(make):
-    with pytest.raises(ValueError, match="give"):
+    with pytest.raises(ValueError, match=mentioning("Snooze")):
         make()
 
 
@@ -93,7 +93,7 @@ def test_one_more_snooze_than_allowed_is_a_dead_letter():
     verdict = judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
     assert (verdict.outcome, verdict.next_state) == (Outcome.SNOOZED, JobState.DEAD)
     assert mentions(verdict.reason, 3, 2, "not yet")
-    assert judge(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason == "snoozed 10,001 times, 10,000 allowed"
+    assert numbers_in(judge(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason) == [10_001, 10_000]
 
 
 def test_an_error_that_is_not_retried_is_a_dead_letter_whatever_attempts_are_left():

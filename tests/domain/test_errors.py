@@ -4,6 +4,7 @@ import pickle
 
 import pytest
 
+import django_pgbroker
 from django_pgbroker.domain import errors
 from django_pgbroker.domain.errors import PgbrokerError, show_value
 from tests.messages import mentions
@@ -54,3 +55,10 @@ def test_a_value_is_shown_whatever_its_repr_does():
     assert show_value(Rude()) == "a Rude"
     assert show_value(10**5000) == "a int"
     assert len(show_value("x" * 1000)) == 100
+
+
+@pytest.mark.parametrize(("alias", "name"), [("ActionRefused", "VerbRefused"), ("ActionReport", "VerbReport")])
+def test_action_names_are_public_aliases_of_the_original_classes(alias, name):
+    assert getattr(django_pgbroker, alias) is getattr(django_pgbroker, name)
+    assert getattr(django_pgbroker, alias).__name__ == name
+    assert {alias, name} <= set(django_pgbroker.__all__)

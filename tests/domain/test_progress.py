@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.progress import STAGE_LIMIT, Progress, make_progress
+from tests.messages import mentioning
 
 AMOUNTS = st.integers(0, 10**300) | st.floats(0, allow_nan=False, allow_infinity=False)
 
@@ -34,15 +35,15 @@ NOT_AMOUNTS = [-1, math.nan, math.inf, 10**400, "7", b"7", True, [1], object(), 
 
 @pytest.mark.parametrize(("argument", "value"), [*product(["done", "total"], NOT_AMOUNTS), ("done", None)])
 def test_what_is_no_amount_is_refused_by_its_name(argument, value):
-    with pytest.raises(InvalidOption, match=rf"progress\({argument}=") as caught:
+    with pytest.raises(InvalidOption, match=mentioning("progress", argument)) as caught:
         make_progress(**{"done": 1, argument: value})
     assert len(str(caught.value)) < 200
 
 
 def test_a_total_of_nothing_is_refused_and_a_stage_that_is_no_text():
-    with pytest.raises(InvalidOption, match="total=0"):
+    with pytest.raises(InvalidOption, match=mentioning("total", 0)):
         make_progress(0, 0)
-    with pytest.raises(InvalidOption, match="stage=7"):
+    with pytest.raises(InvalidOption, match=mentioning("stage", 7)):
         make_progress(0, stage=7)
 
 

@@ -259,7 +259,7 @@ def test_a_strip_has_every_day_of_thirteen_weeks_up_to_today(schedules):
     strip = strip_of(schedules.add("s", cron="0 * * * *"))
 
     assert [strip.days[0].day, strip.days[-1].day, len(strip.days)] == [date(2026, 9, 1), date(2026, 11, 30), 91]
-    assert {(day.worst, day.sentence.partition(": ")[2]) for day in strip.days} == {("none", "nothing")}
+    assert {(day.worst, day.sentence.partition(": ")[2]) for day in strip.days} == {("none", "no occurrences")}
     assert not strip.is_cut
 
 
@@ -284,7 +284,7 @@ def test_a_day_tells_its_worst_and_all_its_counts(schedules):
 
     today, yesterday = strip_of(schedule).days[:-3:-1]
 
-    assert (today.worst, today.sentence) == ("failed", "2026-11-30: 2 made, 1 failed, 1 skipped")
+    assert (today.worst, today.sentence) == ("failed", "2026-11-30: 2 created, 1 failed, 1 skipped")
     assert (yesterday.worst, yesterday.sentence) == ("missed", "2026-11-29: 20 missed")
 
 

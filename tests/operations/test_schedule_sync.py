@@ -25,7 +25,7 @@ from django_pgbroker.models import AuditEntry, JobPayload, Schedule
 from django_pgbroker.operations.installation import prepare_database
 from django_pgbroker.registry import registry
 from tests.fixtures.schedules import JOB, NOON
-from tests.messages import mentioning
+from tests.messages import mentioning, mentions
 
 HOUR = timedelta(hours=1)
 HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
@@ -226,7 +226,7 @@ def test_two_code_bases_leave_each_others_schedules_alone(declare_setting):
     assert (report.created, report.removed) == (["b"], [])
     assert named("a").removed_at is None
     declare_setting({"a": HOURLY, "b": HOURLY}, SCHEDULE_OWNER="billing")
-    assert "owns" in sync_schedules().refused["a"]
+    assert mentions(sync_schedules().refused["a"], "'code'")
 
 
 def test_a_name_that_people_have_taken_and_a_type_nobody_knows_are_refused_alone(declare_setting, caplog):

@@ -17,29 +17,39 @@ _MOST_DRAWS = 64
 
 @runtime_checkable
 class RetryPolicy(Protocol):
-    """Anything that says how long to wait after a failed attempt."""
+    """The interface of a retry policy. Implement `delay_seconds()` to write your own."""
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """Seconds to wait after ``attempt`` (1 is the first) failed; ``random()`` answers a number in [0, 1)."""
+        """Return the number of seconds to wait before the next attempt.
+
+        Args:
+            attempt: The number of the attempt that failed, starting at 1.
+            random: A function that returns a random number from 0 up to, but not including, 1. Use it for jitter.
+        """
         ...
 
 
 @dataclass(frozen=True)
 class Exponential:
-    """Waits that double, up to a cap, spread by full jitter.
+    """Retry with exponential backoff. This is the default retry policy.
 
-    The longest wait after attempt n is ``min(cap_seconds, base_seconds * factor ** (n - 1))``. With ``jitter`` the wait
-    is drawn evenly from zero to that bound ("full jitter" in the AWS Architecture Blog's "Exponential Backoff And
-    Jitter"), so it may be close to zero; without it the wait is the bound itself.
+    The maximum delay after attempt `n` is `min(cap_seconds, base_seconds * factor ** (n - 1))`.
 
-    Args:
-        base_seconds: the longest wait after the first attempt.
-        factor: how much the bound grows with each attempt, 1 or more.
-        cap_seconds: the bound never exceeds this.
-        jitter: whether to spread the waits.
+    Attributes:
+        base_seconds: The maximum delay after the first attempt.
+        factor: The multiplier applied after each attempt, from 1 to 1,000.
+        cap_seconds: The upper limit for any delay.
+        jitter: If `True`, each delay is a random value between zero and the maximum ("full jitter" in the AWS
+            Architecture Blog's "Exponential Backoff And Jitter"). If `False`, each delay is the maximum.
 
     Raises:
-        ConfigurationError: a number that is negative, not finite, or makes no sense.
+        ConfigurationError: A value is out of range.
+
+    Examples:
+        ```python
+        @job("shop.charge", max_attempts=8, retry=Exponential(base_seconds=5, cap_seconds=600))
+        def charge(order_id: int): ...
+        ```
     """
 
     base_seconds: float = 1.0
@@ -51,14 +61,16 @@ class Exponential:
         _check_seconds("Exponential.base_seconds", self.base_seconds)
         _check_seconds("Exponential.cap_seconds", self.cap_seconds)
         if not _is_number(self.factor) or not 1 <= self.factor <= 1000:
-            raise ConfigurationError(f"Exponential.factor must be from 1 to 1000, not {show_value(self.factor)}")
+            raise ConfigurationError(
+                f"Exponential.factor must be a number between 1 and 1,000, got {show_value(self.factor)}."
+            )
         if self.jitter not in (True, False):
-            raise ConfigurationError(f"Exponential.jitter must be True or False, not {show_value(self.jitter)}")
+            raise ConfigurationError(f"Exponential.jitter must be True or False, got {show_value(self.jitter)}.")
         object.__setattr__(self, "jitter", bool(self.jitter))  # 0 switches it off, as in the other policies
         _check_below_cap("Exponential.base_seconds", self.base_seconds, self.cap_seconds)
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """Seconds to wait after ``attempt`` failed; right for any attempt, however large."""
+        """Return the number of seconds to wait after the given attempt fails."""
         bound = self._bound_seconds(max(attempt, 1) - 1)
         return bound * random() if self.jitter else bound
 
@@ -74,17 +86,17 @@ class Exponential:
 
 @dataclass(frozen=True)
 class Decorrelated:
-    """Waits that grow by chance: each is drawn evenly from the base to three times the one before.
+    """Retry after a random delay between `base_seconds` and three times the previous delay.
 
-    This is "decorrelated jitter" of the AWS Architecture Blog's "Exponential Backoff And Jitter". The wait before is
-    not stored, so the chain is drawn anew from its beginning: the waits of an attempt are spread in the same way.
+    This is "decorrelated jitter" in the AWS Architecture Blog's "Exponential Backoff And Jitter". The previous delay is
+    simulated rather than stored, which gives each attempt the same distribution of delays.
 
-    Args:
-        base_seconds: no wait is shorter.
-        cap_seconds: no wait is longer.
+    Attributes:
+        base_seconds: The minimum delay.
+        cap_seconds: The maximum delay.
 
     Raises:
-        ConfigurationError: a number that is negative, not finite, or makes no sense.
+        ConfigurationError: A value is out of range.
     """
 
     base_seconds: float = 1.0
@@ -96,7 +108,7 @@ class Decorrelated:
         _check_below_cap("Decorrelated.base_seconds", self.base_seconds, self.cap_seconds)
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """Seconds to wait after ``attempt`` failed; right for any attempt, however large."""
+        """Return the number of seconds to wait after the given attempt fails."""
         base = wait = float(self.base_seconds)
         for _ in range(min(max(attempt, 1), _MOST_DRAWS)):
             wait = min(float(self.cap_seconds), base + (3 * wait - base) * random())
@@ -105,14 +117,14 @@ class Decorrelated:
 
 @dataclass(frozen=True)
 class Constant:
-    """The same wait after every attempt, spread upwards.
+    """Retry after the same delay every time.
 
-    Args:
-        seconds: the shortest wait.
-        jitter: waits are drawn evenly from ``seconds`` to ``seconds * (1 + jitter)``; from 0 (none) to 1.
+    Attributes:
+        seconds: The minimum delay.
+        jitter: A fraction from 0 to 1. Each delay is a random value between `seconds` and `seconds * (1 + jitter)`.
 
     Raises:
-        ConfigurationError: a number that is negative or not finite.
+        ConfigurationError: A value is out of range.
     """
 
     seconds: float
@@ -123,21 +135,22 @@ class Constant:
         _check_jitter("Constant.jitter", self.jitter)
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """Seconds to wait after ``attempt`` failed."""
+        """Return the number of seconds to wait after the given attempt fails."""
         return _spread(self.seconds, self.jitter, LONGEST_DELAY_SECONDS, random)
 
 
 @dataclass(frozen=True)
 class Linear:
-    """Waits that grow by the same step with every attempt, up to a cap, spread upwards.
+    """Retry after a delay that grows by a fixed step with each attempt.
 
-    Args:
-        step_seconds: the shortest wait after the first attempt; after attempt n it is n times as long.
-        cap_seconds: no wait is longer.
-        jitter: as in ``Constant``; where that would exceed the cap, waits are drawn from ``cap / (1 + jitter)`` to it.
+    Attributes:
+        step_seconds: The step. The minimum delay after attempt `n` is `n * step_seconds`.
+        cap_seconds: The maximum delay.
+        jitter: The largest fraction added to each delay at random, from 0 to 1. At the cap, delays range from
+            `cap_seconds / (1 + jitter)` to `cap_seconds`.
 
     Raises:
-        ConfigurationError: a number that is negative, not finite, or makes no sense.
+        ConfigurationError: A value is out of range.
     """
 
     step_seconds: float
@@ -151,7 +164,7 @@ class Linear:
         _check_below_cap("Linear.step_seconds", self.step_seconds, self.cap_seconds)
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """Seconds to wait after ``attempt`` failed; right for any attempt, however large."""
+        """Return the number of seconds to wait after the given attempt fails."""
         if self.step_seconds == 0:
             return 0.0
         is_capped = attempt >= self.cap_seconds / self.step_seconds
@@ -161,14 +174,14 @@ class Linear:
 
 @dataclass(frozen=True)
 class Delays:
-    """Waits that are written down, the last for all further attempts, spread upwards.
+    """Retry after the delays in a list, such as `Delays([5, 30, 300])`.
 
-    Args:
-        seconds: the shortest wait after the first attempt, the second, and so on; 1 to 100 of them.
-        jitter: as in ``Constant``.
+    Attributes:
+        seconds: The minimum delay after each attempt, 1 to 100 entries. The last one is used for all later attempts.
+        jitter: The largest fraction added to each delay at random, from 0 to 1.
 
     Raises:
-        ConfigurationError: no list, none or too many entries, or a number that is negative or not finite.
+        ConfigurationError: The list is empty or too long, or a value is out of range.
     """
 
     seconds: tuple[float, ...] | list[float]
@@ -177,15 +190,15 @@ class Delays:
     def __post_init__(self) -> None:
         if not isinstance(self.seconds, list | tuple) or not 1 <= len(self.seconds) <= MOST_DELAYS:
             raise ConfigurationError(
-                f"Delays must be given a list of 1 to {MOST_DELAYS} numbers of seconds, not {show_value(self.seconds)}"
+                f"Delays requires a list of 1 to {MOST_DELAYS} delays in seconds, got {show_value(self.seconds)}."
             )
         for position, seconds in enumerate(self.seconds):
-            _check_seconds(f"Delays, entry {position}:", seconds)
+            _check_seconds(f"Delays.seconds[{position}]", seconds)
         _check_jitter("Delays.jitter", self.jitter)
         object.__setattr__(self, "seconds", tuple(self.seconds))
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """Seconds to wait after ``attempt`` failed."""
+        """Return the number of seconds to wait after the given attempt fails."""
         seconds = self.seconds[min(max(attempt, 1), len(self.seconds)) - 1]
         return _spread(seconds, self.jitter, LONGEST_DELAY_SECONDS, random)
 
@@ -204,20 +217,20 @@ def _is_number(value: object) -> bool:
 def _check_seconds(name: str, value: object) -> None:
     if isinstance(value, timedelta):
         raise ConfigurationError(
-            f"{name} must be a number of seconds, not a timedelta: write {value.total_seconds():.15g}, or append "
-            ".total_seconds()"
+            f"{name} must be a number of seconds, got a timedelta. Use {value.total_seconds():.15g} or call "
+            ".total_seconds()."
         )
     if not _is_number(value) or not 0 <= value <= LONGEST_DELAY_SECONDS:  # type: ignore[operator]
         raise ConfigurationError(
-            f"{name} must be a number of seconds from 0 to {LONGEST_DELAY_SECONDS:.0f}, not {show_value(value)}"
+            f"{name} must be between 0 and {LONGEST_DELAY_SECONDS:,.0f} seconds, got {show_value(value)}."
         )
 
 
 def _check_jitter(name: str, value: object) -> None:
     if not _is_number(value) or not 0 <= value <= 1:  # type: ignore[operator]
-        raise ConfigurationError(f"{name} must be a number from 0 (none) to 1, not {show_value(value)}")
+        raise ConfigurationError(f"{name} must be a number between 0 and 1, got {show_value(value)}.")
 
 
 def _check_below_cap(name: str, value: float, cap: float) -> None:
     if value > cap:
-        raise ConfigurationError(f"{name} ({value}) exceeds cap_seconds ({cap})")
+        raise ConfigurationError(f"{name} ({value}) must not exceed cap_seconds ({cap}).")

@@ -18,23 +18,31 @@ _RESOURCE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}")
 
 @dataclass(frozen=True)
 class CircuitBreaker:
-    """When calls of something that fails are no longer made, and when they are tried again.
+    """Stop starting jobs while too many of them fail, for example during an outage of a remote service.
 
-    It opens when, within the window, at least ``failures`` calls failed and they are at least ``share`` of all; so many
-    failures in a row are always enough. While it is open nothing that it guards begins. After ``open_for`` a few jobs
-    are let through: when all of them complete it closes, when one fails it is open for as long again.
+    The breaker opens when at least `failures` attempts fail within `window` and they make up at least `share` of all
+    attempts. That many consecutive failures always open it. While it is open, the jobs it guards do not start. After
+    `open_for`, it lets `probes` trial jobs run. It closes if they all complete, and opens again if one fails.
 
-    Args:
-        failures: how many calls must fail, 1 to 100,000.
-        open_for: how long it stays open before the next trial, a timedelta or seconds from 1 to 86,400.
-        window: over how long calls are counted, likewise.
-        share: which part of the calls must fail, above 0 and at most 1.
-        probes: how many jobs are let through on trial, 1 to 100.
-        resource: what is called, as ``"stripe"``: job types that name the same one share one breaker. ``None`` keeps
-            the breaker to the job type, or to the queue.
+    Attributes:
+        failures: The number of failures that opens the breaker, from 1 to 100,000.
+        open_for: How long the breaker stays open before a trial, as a timedelta or seconds, from 1 second to 1 day.
+        window: The period in which attempts are counted, as a timedelta or seconds, from 1 second to 1 day.
+        share: The fraction of attempts that must fail, greater than 0 and at most 1.
+        probes: The number of trial jobs, from 1 to 100.
+        resource: A name such as `"stripe"`. Job types with the same resource share one breaker. With `None`, the
+            breaker guards only its own job type or queue.
 
     Raises:
-        ConfigurationError: an argument is impossible.
+        ConfigurationError: A value is invalid.
+
+    Examples:
+        ```python
+        stripe = CircuitBreaker(failures=5, open_for=60, resource="stripe")
+
+        @job("shop.charge", breaker=stripe)
+        def charge(order_id: int): ...
+        ```
     """
 
     failures: int = 5
@@ -56,21 +64,21 @@ class CircuitBreaker:
         is_number = isinstance(self.share, int | float) and not isinstance(self.share, bool)
         if not is_number or not 0 < self.share <= 1:
             raise ConfigurationError(
-                f"CircuitBreaker: share must be a number above 0 and at most 1, not {show_value(self.share)}"
+                f"CircuitBreaker: share must be greater than 0 and at most 1, got {show_value(self.share)}."
             )
 
     @property
     def open_seconds(self) -> float:
-        """``open_for`` in seconds."""
+        """The value of `open_for` in seconds."""
         return read_duration("open_for", self.open_for)
 
     @property
     def window_seconds(self) -> float:
-        """``window`` in seconds."""
+        """The value of `window` in seconds."""
         return read_duration("window", self.window)
 
     def name_for(self, job_type: str) -> str:
-        """What the breaker of this job type is called: after its resource, or else after the type."""
+        """Return the breaker's name for a job type, either `resource:<resource>` or `type:<job type>`."""
         return f"type:{job_type}" if self.resource is None else f"resource:{self.resource}"
 
 
@@ -107,13 +115,15 @@ def read_breaker(owner: str, value: Any) -> CircuitBreaker | None:
         return value
     if not isinstance(value, Mapping):
         raise ConfigurationError(
-            f"{owner}: breaker must be a CircuitBreaker, such as CircuitBreaker(failures=5, open_for=60), or a dict of "
-            f"its arguments, not {show_value(value)}"
+            f"{owner}: breaker must be a CircuitBreaker, such as CircuitBreaker(failures=5, open_for=60), or a dict "
+            f"of its arguments, got {show_value(value)}."
         )
     known = [each.name for each in fields(CircuitBreaker)]
     for key in value:
         if key not in known:
-            raise ConfigurationError(f"{owner}: a breaker has no {key!r}. {suggest(str(key), known)}".rstrip())
+            raise ConfigurationError(
+                f"{owner}: Unknown circuit breaker option {key!r}. {suggest(str(key), known)}".rstrip()
+            )
     try:
         return CircuitBreaker(**value)
     except ConfigurationError as error:
@@ -143,13 +153,15 @@ def _check_resource(value: Any) -> None:
     if value is None or (isinstance(value, str) and _RESOURCE.fullmatch(value)):
         return
     raise InvalidOption(
-        f"resource must be a name, such as 'stripe', of 1 to 100 of the characters A-Z a-z 0-9 _ . -, "
-        f"not {show_value(value)}"
+        "resource must be a name such as 'stripe', with 1 to 100 characters from A-Z a-z 0-9 _ . -, got "
+        f"{show_value(value)}."
     )
 
 
 def _read_span(name: str, value: Any) -> float:
     seconds = read_duration(name, value)
     if not 1 <= seconds <= LONGEST_SECONDS:
-        raise InvalidOption(f"{name} must be from 1 second to {LONGEST_SECONDS:,} (a day), not {show_value(value)}")
+        raise InvalidOption(
+            f"{name} must be between 1 and {LONGEST_SECONDS:,} seconds (one day), got {show_value(value)}."
+        )
     return seconds

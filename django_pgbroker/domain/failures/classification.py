@@ -44,7 +44,7 @@ def read_error_rules(place: str, retry_on: object, no_retry_on: object, prefix: 
     for name in rules.retry_on:
         if any(_is_same(name, other) for other in rules.no_retry_on):
             raise ConfigurationError(
-                f"{prefix}{spell_error_name(name)} is both in retry_on and in no_retry_on; take it out of one"
+                f"{prefix}{spell_error_name(name)} is in both retry_on and no_retry_on. Remove it from one of them."
             )
     return rules
 
@@ -76,7 +76,7 @@ def explain_no_retry(error: BaseException, places: Sequence[ErrorRules]) -> str 
             if any(is_named(kind, name) for name in place.retry_on):
                 return None
             if any(is_named(kind, name) for name in place.no_retry_on):
-                what = f"{own} is" if kind is classes[0] else f"{own} is a {_short(kind)}, which is"
+                what = f"{own} is" if kind is classes[0] else f"{own} is a subclass of {_short(kind)}, which is"
                 return f"not retried: {what} in no_retry_on of {place.place}"
     for place in places:
         if place.retry_on:

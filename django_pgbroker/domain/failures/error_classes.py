@@ -74,8 +74,8 @@ def read_error_name(place: str, value: object) -> ErrorName:
         if len(parts) > 1 and all(part.isidentifier() for part in parts):
             return value
     raise ConfigurationError(
-        f"{place} must name exception classes, as classes or as dotted names such as 'builtins.ValueError', "
-        f"not {show_value(value)}"
+        f"{place} must contain exception classes or dotted paths such as 'builtins.ValueError', got "
+        f"{show_value(value)}."
     )
 
 
@@ -88,7 +88,9 @@ def read_error_names(place: str, value: object) -> tuple[ErrorName, ...]:
     given: Iterable[object] = value if isinstance(value, list | tuple | set | frozenset) else (value,)
     names = tuple(read_error_name(place, each) for each in given)
     if len(names) > MOST_NAMES:
-        raise ConfigurationError(f"{place} names {len(names):,} classes, {MOST_NAMES} are allowed: name a base class")
+        raise ConfigurationError(
+            f"{place} has {len(names):,} exception classes, but the limit is {MOST_NAMES}. Use a common base class."
+        )
     return names
 
 

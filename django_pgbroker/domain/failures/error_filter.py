@@ -10,14 +10,23 @@ from django_pgbroker.domain.options import read_text, read_time
 
 @dataclass(frozen=True)
 class ErrorFilter:
-    """All that is given must hold; nothing given means every group.
+    """Select error groups for `list_errors()`.
 
-    Args:
-        queue, job_type, tenant: exact names; a group with errors of that one.
-        dead: True for groups with dead letters, False for those without.
-        muted, quarantined: True for such groups, False for the others.
-        text: contained in the latest message, in whatever case; up to 200 characters.
-        since: seen then or later; aware.
+    A group must match every condition you set. An empty filter matches all groups.
+
+    Attributes:
+        queue: Only groups with errors in this queue.
+        job_type: Only groups with errors of this job type.
+        tenant: Only groups with errors of this tenant.
+        dead: `True` for groups with dead letters, `False` for groups without.
+        muted: `True` for muted groups, `False` for the others.
+        quarantined: `True` for quarantined groups, `False` for the others.
+        text: Text that the latest message contains, case-insensitive, up to 200 characters.
+        since: Only groups last seen at or after this aware datetime.
+
+    Raises:
+        InvalidOption: A value is invalid.
+        InvalidName: A queue, job type or tenant name is invalid.
     """
 
     queue: str | None = None
@@ -39,22 +48,18 @@ class ErrorFilter:
         self.as_job_filter()
         for name in ("dead", "muted", "quarantined"):
             if not isinstance(getattr(self, name), bool | None):
-                raise InvalidOption(f"{name} must be True, False or None, not {show_value(getattr(self, name))}")
+                raise InvalidOption(f"{name} must be True, False or None, got {show_value(getattr(self, name))}.")
         read_text("text", self.text)
         if self.since is not None:
             read_time("since", self.since)
 
     def as_job_filter(self) -> JobFilter:
-        """The names alone, for the jobs behind them.
-
-        Raises:
-            InvalidName: a name that no queue, job type or tenant can have.
-        """
+        """Return a `JobFilter` with the same queue, job type and tenant."""
         return JobFilter(queue=self.queue, job_type=self.job_type, tenant=self.tenant)
 
     @property
     def is_narrow(self) -> bool:
-        """Whether it asks for what no index finds."""
+        """Whether the filter has a condition that cannot use an index."""
         given = (self.queue, self.job_type, self.tenant, self.muted, self.quarantined, self.text)
         return any(value is not None for value in given) or self.dead is False
 

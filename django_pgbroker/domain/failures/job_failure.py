@@ -10,18 +10,21 @@ from django_pgbroker.domain.states import JobState, Outcome
 
 @dataclass(frozen=True, slots=True)
 class JobFailure:
-    """How one attempt of a job came to nothing.
+    """Details of an unsuccessful attempt, passed to the `on_failure`, `on_dead` and `on_lost` hooks of `@job`.
 
-    Args:
-        job_id, job_type, queue, attempt: of the job.
-        tenant: None where the reclaimer tells.
-        outcome: of the attempt.
-        next_state: where the verdict sends the job; where it was refused nothing has moved.
-        reason: as in the history.
-        error: what is kept of the exception, if there was one.
-        delay_seconds: until the next attempt.
-        run_seconds: how long the handler ran; None where nobody knows.
-        arguments: of the job, by name; None where the reclaimer tells.
+    Attributes:
+        job_id: The job's ID.
+        job_type: The name of the job type.
+        queue: The name of the queue.
+        tenant: The name of the tenant, or `None` if the job was reclaimed from its worker.
+        attempt: The attempt number, starting at 1.
+        outcome: How the attempt finished. `outcome.label` is a string such as `"failed"` or `"timed_out"`.
+        next_state: The job's new state. In `on_lost`, this state was not applied.
+        reason: The reason recorded in the job's history.
+        error: The exception's `error_class`, `message`, `traceback` and `fingerprint`, if there was one.
+        delay_seconds: The delay before the next attempt.
+        run_seconds: How long the handler ran, or `None` if unknown.
+        arguments: The job's arguments by name, or `None` if the job was reclaimed from its worker.
     """
 
     job_id: int

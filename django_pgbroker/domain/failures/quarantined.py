@@ -21,5 +21,5 @@ def park_quarantined(verdict: Verdict, quarantined: Collection[int]) -> Verdict:
         return verdict
     if verdict.next_state not in _WAITING or verdict.outcome not in _FAULTS:
         return verdict
-    reason = f"its error {error.fingerprint:016x} is quarantined"
+    reason = f"error group {error.fingerprint:016x} is quarantined"
     return verdict._replace(next_state=JobState.PARKED, delay_seconds=0.0, reason=reason)

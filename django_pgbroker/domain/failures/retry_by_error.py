@@ -19,7 +19,7 @@ from django_pgbroker.domain.failures.error_classes import (
 )
 
 #: How a reason begins where a policy could not be asked.
-POLICY_FAILED = "the retry policy failed"
+POLICY_FAILED = "retry policy failed"
 
 _FALLBACK = Exponential()
 _DEEPEST = 5
@@ -27,14 +27,24 @@ _DEEPEST = 5
 
 @dataclass(frozen=True)
 class ByError:
-    """One policy for each class of errors; subclasses are meant too, and the nearest class of an error's wins.
+    """Choose a retry policy by exception class.
 
-    Args:
-        policies: class of exceptions, or its dotted name, to policy or function.
-        default: for all other errors, and for time-outs and losses.
+    Subclasses match too. If several classes match, the most specific one is used.
+
+    Attributes:
+        policies: A dict that maps exception classes, or their dotted paths, to retry policies or functions.
+        default: The policy for all other exceptions, timeouts and lost workers.
 
     Raises:
-        ConfigurationError: a name or a policy is impossible.
+        ConfigurationError: An exception class or a policy is invalid.
+
+    Examples:
+        ```python
+        policy = ByError({ConnectionError: Constant(5), "requests.Timeout": Delays([30, 300])})
+
+        @job("shop.sync_stock", retry=policy)
+        def sync_stock(): ...
+        ```
     """
 
     policies: Mapping[ErrorName, Any]
@@ -43,12 +53,12 @@ class ByError:
     def __post_init__(self) -> None:
         if not isinstance(self.policies, Mapping) or not 1 <= len(self.policies) <= MOST_NAMES:
             raise ConfigurationError(
-                f"ByError must be given a dict of 1 to {MOST_NAMES} exception classes to policies, "
-                f"not {show_value(self.policies)}"
+                f"ByError requires a dict that maps 1 to {MOST_NAMES} exception classes to retry policies, got "
+                f"{show_value(self.policies)}."
             )
         read = {}
         for name, policy in self.policies.items():
-            read[read_error_name("ByError", name)] = read_policy(policy, f"ByError, {spell_error_name(name)}")
+            read[read_error_name("ByError", name)] = read_policy(policy, f"ByError[{spell_error_name(name)}]")
         object.__setattr__(self, "policies", read)
         object.__setattr__(self, "default", read_policy(self.default, "ByError.default"))
 
@@ -56,7 +66,7 @@ class ByError:
         return hash((tuple(self.policies.items()), self.default))
 
     def for_error(self, error: BaseException) -> RetryPolicy:
-        """The policy of the class that is nearest in the order of the error's classes."""
+        """Return the policy for an exception."""
         for kind in list_classes(error):
             for name, policy in self.policies.items():
                 if is_named(kind, name):
@@ -64,7 +74,7 @@ class ByError:
         return self.default
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
-        """Seconds to wait where there is no error."""
+        """Return the delay of the `default` policy, for an attempt that failed without an exception."""
         return self.default.delay_seconds(attempt, random)
 
 
@@ -105,8 +115,8 @@ def _takes_error(function: Callable[..., Any]) -> bool:
             continue
         return len(arguments) == 2
     raise ConfigurationError(
-        f"retry={getattr(function, '__qualname__', function)!s} must take (attempt) or (attempt, error), "
-        f"not {signature}"
+        f"Retry function {getattr(function, '__qualname__', function)!s} must accept (attempt) or (attempt, error), "
+        f"got {signature}."
     )
 
 
@@ -126,11 +136,11 @@ def read_policy(value: Any, place: str = "retry") -> RetryPolicy:
         return value  # type: ignore[no-any-return]
     if callable(value) and not isinstance(value, type):
         if inspect.iscoroutinefunction(value):
-            raise ConfigurationError(f"{place}: an async function cannot be a retry policy; write an ordinary one")
+            raise ConfigurationError(f"{place} cannot be an async function. Use a regular function.")
         return Computed(value)
     raise ConfigurationError(
-        f"{place} must be a policy such as Exponential() or Delays([5, 30, 300]), a function of the attempt, or an "
-        f"object with delay_seconds(attempt, random), not {show_value(value)}"
+        f"{place} must be a retry policy such as Exponential() or Delays([5, 30, 300]), a function of the attempt "
+        f"number, or an object with a delay_seconds(attempt, random) method, got {show_value(value)}."
     )
 
 
@@ -138,7 +148,9 @@ def _check_method(method: Callable[..., Any], place: str) -> None:
     try:
         inspect.signature(method).bind(1, lambda: 0.5)
     except TypeError:
-        raise ConfigurationError(f"{place}: its delay_seconds must take (attempt, random)") from None
+        raise ConfigurationError(
+            f"{place} must have a delay_seconds() method that accepts (attempt, random)."
+        ) from None
     except ValueError:
         return
 
@@ -197,7 +209,7 @@ def wait_after(
     except BaseException as broken:
         return _fall_back(attempt, choose, name_class(type(broken)).removeprefix("builtins."))
     if seconds is None:
-        return _fall_back(attempt, choose, "no number of seconds, 0 or more")
+        return _fall_back(attempt, choose, "did not return a non-negative number of seconds")
     return Wait(seconds)
 
 
@@ -229,4 +241,4 @@ def _read_answer(answer: object) -> float | None:
 
 
 def _fall_back(attempt: int, choose: Callable[[], float], why: str) -> Wait:
-    return Wait(_FALLBACK.delay_seconds(attempt, choose), f"{POLICY_FAILED} ({why}); waits as by Exponential()")
+    return Wait(_FALLBACK.delay_seconds(attempt, choose), f"{POLICY_FAILED} ({why}); using Exponential()")

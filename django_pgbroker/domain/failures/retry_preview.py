@@ -16,7 +16,13 @@ _ALMOST_ONE = math.nextafter(1.0, 0.0)
 
 
 class DelayBounds(NamedTuple):
-    """The shortest and the longest wait after one attempt."""
+    """The range of retry delays after one attempt, as returned by `preview_delays()`.
+
+    Attributes:
+        attempt: The number of the failed attempt, starting at 1.
+        least_seconds: The minimum delay.
+        most_seconds: The maximum delay.
+    """
 
     attempt: int
     least_seconds: float
@@ -24,18 +30,19 @@ class DelayBounds(NamedTuple):
 
 
 def preview_delays(policy: object, attempts: int) -> list[DelayBounds]:
-    """How long jobs wait after each of the first ``attempts`` attempts.
+    """Return the range of delays that a retry policy gives after each attempt.
 
     Args:
-        policy: as for ``@job(retry=…)``; one that looks at the error answers as after a time-out.
-        attempts: 1 to 1,000.
+        policy: Any value accepted by `@job(retry=...)`. A policy that depends on the exception is evaluated without
+            one, as after a timeout.
+        attempts: The number of attempts to preview, from 1 to 1,000.
 
     Raises:
-        ConfigurationError: it is no policy, or ``attempts`` is out of bounds.
+        ConfigurationError: The policy is invalid or `attempts` is out of range.
     """
     if type(attempts) is not int or not 1 <= attempts <= MOST_PREVIEWED:
         raise ConfigurationError(
-            f"attempts must be a whole number from 1 to {MOST_PREVIEWED:,}, not {show_value(attempts)}"
+            f"attempts must be an integer between 1 and {MOST_PREVIEWED:,}, got {show_value(attempts)}."
         )
     return list_delays(read_policy(policy), range(1, attempts + 1))
 
@@ -57,9 +64,9 @@ def describe_policy(policy: RetryPolicy) -> str:
     match policy:
         case ByError():
             rules = [f"{spell_error_name(name)}: {describe_policy(each)}" for name, each in policy.policies.items()]
-            return "; ".join([*rules, f"else {describe_policy(policy.default)}"])
+            return "; ".join([*rules, f"otherwise {describe_policy(policy.default)}"])
         case Computed():
-            return f"as {getattr(policy.function, '__qualname__', type(policy.function).__qualname__)}() says"
+            return f"computed by {getattr(policy.function, '__qualname__', type(policy.function).__qualname__)}()"
         case Substitute():
             return f"{describe_policy(policy.policy)} ({policy.fault})"
     return _describe_plain(policy)
@@ -68,19 +75,19 @@ def describe_policy(policy: RetryPolicy) -> str:
 def _describe_plain(policy: RetryPolicy) -> str:
     match policy:
         case Exponential():
-            growth = "doubling" if policy.factor == 2 else f"times {policy.factor:g}"
+            growth = "exponential" if policy.factor == 2 else f"exponential (factor {policy.factor:g})"
             spread = ", full jitter" if policy.jitter else ""
-            return f"{growth} from {_span(policy.base_seconds)}, {_span(policy.cap_seconds)} at most{spread}"
+            return f"{growth} from {_span(policy.base_seconds)} up to {_span(policy.cap_seconds)}{spread}"
         case Decorrelated():
-            return f"by chance from {_span(policy.base_seconds)}, {_span(policy.cap_seconds)} at most"
+            return f"decorrelated jitter from {_span(policy.base_seconds)} up to {_span(policy.cap_seconds)}"
         case Constant():
             return f"{_span(policy.seconds)}{_jitter(policy.jitter)}"
         case Linear():
             step, cap = _span(policy.step_seconds), _span(policy.cap_seconds)
-            return f"{step} more each time, {cap} at most{_jitter(policy.jitter)}"
+            return f"linear in steps of {step} up to {cap}{_jitter(policy.jitter)}"
         case Delays():
-            return f"{', '.join(map(_span, policy.seconds))}, then the last again{_jitter(policy.jitter)}"
-    return f"as {type(policy).__qualname__} says"
+            return f"{', '.join(map(_span, policy.seconds))} (last delay repeats){_jitter(policy.jitter)}"
+    return f"computed by {type(policy).__qualname__}"
 
 
 def describe_delays(delays: Iterable[DelayBounds]) -> str:
@@ -100,4 +107,4 @@ def _span(seconds: float) -> str:
 
 
 def _jitter(jitter: float) -> str:
-    return f", up to {jitter:.0%} more" if jitter else ""
+    return f", {jitter:.0%} jitter" if jitter else ""

@@ -36,8 +36,8 @@ def as_json(policy: object, *, depth: int = 0) -> dict[str, Any]:
         return {"kind": _BY_ERROR, "rules": rules, "default": as_json(policy.default, depth=depth + 1)}
     shown = show_value(policy.function if isinstance(policy, Computed) else policy)
     raise InvalidOption(
-        f"retry of one job is kept in the database, and {shown} cannot be: give Exponential, Decorrelated, Constant, "
-        "Linear, Delays, or ByError of these, or give it to @job"
+        f"The retry policy of a single job is stored in the database, and {shown} cannot be stored. Use Exponential, "
+        "Decorrelated, Constant, Linear, Delays or a ByError of these, or pass the policy to @job."
     )
 
 
@@ -52,7 +52,7 @@ def from_json(stored: object, *, depth: int = 0) -> RetryPolicy:
         ConfigurationError: it is no policy, or not any more.
     """
     if not isinstance(stored, Mapping) or depth > _DEEPEST:
-        raise ConfigurationError(f"a stored retry policy must be an object, not {show_value(stored)}")
+        raise ConfigurationError(f"The stored retry policy must be a JSON object, got {show_value(stored)}.")
     values = dict(stored)
     kind = values.pop("kind", None)
     try:
@@ -61,7 +61,7 @@ def from_json(stored: object, *, depth: int = 0) -> RetryPolicy:
             return ByError(rules, from_json(values["default"], depth=depth + 1))  # type: ignore[arg-type]
         return _KINDS[kind](**values)  # type: ignore[no-any-return]
     except (KeyError, TypeError, ValueError) as error:
-        raise ConfigurationError(f"a stored retry policy cannot be read: {type(error).__name__}") from error
+        raise ConfigurationError(f"The stored retry policy cannot be read ({type(error).__name__}).") from error
 
 
 def write_retry(policy: object) -> dict[str, Any]:
@@ -90,6 +90,6 @@ def find_stored_policy(headers: str | None) -> RetryPolicy | None:
     try:
         loaded = json.loads(headers)
     except (ValueError, RecursionError) as error:
-        raise ConfigurationError("the headers of the job are no JSON") from error
+        raise ConfigurationError("The job's headers are not valid JSON.") from error
     stored = loaded.get(RETRY_HEADER) if isinstance(loaded, dict) else None
     return None if stored is None else from_json(stored)

@@ -110,13 +110,19 @@ def parse_cron(text: object, *, has_seconds: bool = False, day_rule: DayRule | s
         InvalidSchedule: it is not in the dialect, or no date ever matches; names the field and what to write.
     """
     if type(text) is not str:
-        raise InvalidSchedule("cron", f"{show_value(text)} is no text; write five fields, as in '0 7 * * mon-fri'")
+        raise InvalidSchedule(
+            "cron", f"The cron expression must be a string such as '0 7 * * mon-fri', got {show_value(text)}."
+        )
     if len(text) > LONGEST_EXPRESSION:
-        raise InvalidSchedule("cron", f"has {len(text)} characters; use {LONGEST_EXPRESSION} at most, or two schedules")
+        raise InvalidSchedule(
+            "cron",
+            f"The cron expression has {len(text):,} characters, but the limit is {LONGEST_EXPRESSION}. Split it into "
+            "two schedules.",
+        )
     try:
         rule = DayRule(day_rule)
     except ValueError:
-        raise InvalidSchedule("day_rule", f"{show_value(day_rule)} is unknown; write 'either' or 'both'") from None
+        raise InvalidSchedule("day_rule", f"Expected 'either' or 'both', got {show_value(day_rule)}.") from None
     return _parse(text, bool(has_seconds), rule)
 
 
@@ -141,21 +147,19 @@ def _split(text: str, has_seconds: bool) -> list[str]:
     words = text.strip(" \t").replace("\t", " ").split(" ")
     words = [word for word in words if word]
     if not words:
-        raise InvalidSchedule("cron", "is empty; write five fields, as in '0 7 * * mon-fri'")
+        raise InvalidSchedule("cron", "The cron expression is empty. Use five fields, such as '0 7 * * mon-fri'.")
     if words[0].startswith("@"):
         words = _expand_alias(words)
         return ["0", *words]
     if len(words) == 6 and not has_seconds:
-        raise InvalidSchedule(
-            "cron", "has six fields, and seconds were not declared; write five, or declare seconds, which come first"
-        )
+        raise InvalidSchedule("cron", "Expected 5 fields, got 6. To use seconds as the first field, set has_seconds.")
     if len(words) == 5 and has_seconds:
         raise InvalidSchedule(
-            "cron", "has five fields, and seconds were declared; put the second first, as in '0 0 7 * * *'"
+            "cron", "Expected 6 fields because has_seconds is set, got 5. Put the seconds first, as in '0 0 7 * * *'."
         )
     if len(words) != 5 + has_seconds:
         order = ("second, " if has_seconds else "") + "minute, hour, day of month, month, day of week"
-        raise InvalidSchedule("cron", f"has {len(words)} fields; write {5 + has_seconds}: {order}")
+        raise InvalidSchedule("cron", f"Expected {5 + has_seconds} fields ({order}), got {len(words)}.")
     return words if has_seconds else ["0", *words]
 
 
@@ -164,8 +168,8 @@ def _expand_alias(words: list[str]) -> list[str]:
     if len(words) == 1 and alias in ALIASES:
         return ALIASES[alias].split()
     if alias == "@every":
-        raise InvalidSchedule("cron", "@every is no time of the calendar; give the schedule an interval instead")
-    raise InvalidSchedule("cron", f"{show_value(' '.join(words))} is no alias; write one of {', '.join(ALIASES)}")
+        raise InvalidSchedule("cron", "@every is not supported. Use an interval schedule instead.")
+    raise InvalidSchedule("cron", f"Unknown alias {show_value(' '.join(words))}. Choices are: {', '.join(ALIASES)}.")
 
 
 def _pair_days(day: Field, weekday: Field, rule: DayRule) -> list[tuple[str, str]]:
@@ -224,6 +228,8 @@ def _refuse_dates(days: str, weekdays: str, fields: tuple[Field, ...]) -> Invali
     day, month, weekday = fields[3:]
     when = "" if month.covers_all else f" in month {month.text}"
     if weekdays == "*":
-        return InvalidSchedule("day of month", f"{day.text} never comes{when}; write a day that the month has")
-    reason = f"{days} and {weekday.text} never fall on one date{when}; change one of them, or take 'either' as day rule"
+        return InvalidSchedule(
+            "day of month", f"Day {day.text} never occurs{when}. Use a day that exists in the month."
+        )
+    reason = f"Day {days} never falls on {weekday.text}{when}. Change one of the fields or set day_rule to 'either'."
     return InvalidSchedule("day of month and day of week", reason)

@@ -30,8 +30,8 @@ class FieldKind(NamedTuple):
             return self.names.index(text) + self.first_name
         if _NUMBER.fullmatch(text):
             return int(text)
-        known = f" or of the names {self.names[0]} to {self.names[-1]}" if self.names else ""
-        raise self.refuse(f"{_show(text)} is none of the numbers {self.lowest} to {self.highest}{known}")
+        known = f" or a name from {self.names[0]} to {self.names[-1]}" if self.names else ""
+        raise self.refuse(f"Expected a number from {self.lowest} to {self.highest}{known}, got {_show(text)}.")
 
     def refuse(self, reason: str) -> InvalidSchedule:
         """The error that names this field."""
@@ -109,13 +109,13 @@ def read_field(kind: FieldKind, text: str) -> Field:
     """
     lowered = text.lower()
     if lowered == "?" and kind not in {DAY_OF_MONTH, DAY_OF_WEEK}:
-        raise kind.refuse("? is for the day of month and the day of week alone; write *")
+        raise kind.refuse("'?' is only allowed in the day of month and day of week fields. Use '*'.")
     return Field(kind, lowered, tuple(_read_part(kind, item) for item in lowered.split(",")))
 
 
 def _read_part(kind: FieldKind, item: str) -> Part:
     if not item:
-        raise kind.refuse("an item of the list is empty; take the comma out")
+        raise kind.refuse("The list has an empty item. Remove the extra comma.")
     special = _read_special(kind, item)
     if special is not None:
         return special
@@ -138,37 +138,44 @@ def _read_bounds(kind: FieldKind, base: str, *, is_open: bool) -> tuple[int, int
     if kind is DAY_OF_WEEK and high_text == "sun" and low_text != "sun":
         high = 7
     if low > high:
-        raise kind.refuse(f"{_show(base)} runs backwards; write {_suggest_forward(kind, base, low, high)}")
+        raise kind.refuse(
+            f"The range {_show(base)} runs backwards. Use {_suggest_forward(kind, base, low, high)} instead."
+        )
     return low, high
 
 
 def _read_number(kind: FieldKind, text: str) -> int:
     number = kind.read(text)
     if not kind.lowest <= number <= kind.highest:
-        raise kind.refuse(f"{number} is out of bounds; use {kind.lowest} to {kind.highest}")
+        raise kind.refuse(f"{number} is out of range. Use a value from {kind.lowest} to {kind.highest}.")
     return number
 
 
 def _read_step(kind: FieldKind, item: str, text: str, first: int, last: int) -> int:
     if not re.fullmatch(r"[0-9]{1,3}", text):
-        raise kind.refuse(f"the step of {_show(item)} is no whole number; write one, as in */5")
+        raise kind.refuse(f"The step in {_show(item)} must be an integer, as in */5.")
     step = int(text)
     if step == 0:
-        raise kind.refuse(f"the step of {_show(item)} is zero; write 1 or more")
+        raise kind.refuse(f"The step in {_show(item)} must be at least 1.")
     if step > last - first:
-        raise kind.refuse(f"the step of {_show(item)} is longer than its range, so only {first} is left; write {first}")
+        raise kind.refuse(
+            f"The step in {_show(item)} is larger than its range, so only {first} matches. Use {first} instead."
+        )
     return step
 
 
 def _read_special(kind: FieldKind, item: str) -> Part | None:
     if item in {"h", "r"} or item.startswith(("h(", "h/", "r(", "r/")):
-        raise kind.refuse(f"{_show(item)} is another program's cron; write a number, and give the schedule a jitter")
+        raise kind.refuse(
+            f"Hashed and random values such as {_show(item)} are not supported. Use a number and set the schedule's "
+            "jitter."
+        )
     if kind is DAY_OF_MONTH:
         return _read_special_day_of_month(item)
     if kind is DAY_OF_WEEK:
         return _read_special_day_of_week(item)
     if "#" in item:
-        raise kind.refuse(f"{_show(item)}: # is for the day of week alone; write a number")
+        raise kind.refuse(f"Invalid value {_show(item)}. '#' is only allowed in the day of week field. Use a number.")
     return None
 
 
@@ -180,10 +187,13 @@ def _read_special_day_of_month(item: str) -> Part | None:
         return Part(Form.NEAREST_WEEKDAY, first=_read_number(DAY_OF_MONTH, nearest[1]))
     if "l" in item or "w" in item:
         raise DAY_OF_MONTH.refuse(
-            f"{_show(item)} is not known; write L for the last day, 15W for the weekday nearest to the 15th"
+            f"Invalid value {_show(item)}. Use L for the last day of the month, or 15W for the weekday nearest to the "
+            "15th."
         )
     if "#" in item:
-        raise DAY_OF_MONTH.refuse(f"{_show(item)}: # is for the day of week, as in mon#2")
+        raise DAY_OF_MONTH.refuse(
+            f"Invalid value {_show(item)}. '#' is only allowed in the day of week field, as in mon#2."
+        )
     return None
 
 
@@ -192,13 +202,15 @@ def _read_special_day_of_week(item: str) -> Part | None:
     if nth:
         weekday = _read_number(DAY_OF_WEEK, nth[1]) % 7
         if nth[2] not in {"1", "2", "3", "4", "5"}:
-            raise DAY_OF_WEEK.refuse(f"{_show(item)}: write 1 to 5 behind #, as in mon#2 for the second Monday")
+            raise DAY_OF_WEEK.refuse(
+                f"Invalid value {_show(item)}. Use 1 to 5 after '#', as in mon#2 for the second Monday."
+            )
         return Part(Form.NTH_WEEKDAY, first=weekday, nth=int(nth[2]))
     last = _LAST_WEEKDAY.fullmatch(item)
     if last:
         return Part(Form.LAST_WEEKDAY, first=_read_number(DAY_OF_WEEK, last[1]) % 7)
     if item == "l" or re.fullmatch(r"[0-9a-z]+l", item):
-        raise DAY_OF_WEEK.refuse(f"{_show(item)} is not known; write L5 for the last Friday of the month")
+        raise DAY_OF_WEEK.refuse(f"Invalid value {_show(item)}. Use L5 for the last Friday of the month.")
     return None
 
 

@@ -33,16 +33,12 @@ class DeclaredSchedule:
 
 @dataclass(frozen=True)
 class JobSchedule:
-    """A schedule of a job type, as ``@job(schedule=…)`` takes it; made by ``cron``, ``every`` and ``once``.
+    """A schedule for `@job(schedule=...)`. Create one with `cron()`, `every()` or `once()`.
 
-    Args:
-        words: of the definition, all but ``job``.
-        name: of the schedule; by default the name of the job type.
-        tenant: whose it is.
-
-    Raises:
-        InvalidSchedule: the words say what cannot be.
-        InvalidOption, InvalidName: a name or tenant that cannot be.
+    Attributes:
+        words: The options of the schedule definition, except `job`.
+        name: The schedule's name. Defaults to the name of the job type.
+        tenant: The tenant that owns the schedule.
     """
 
     words: Mapping[str, Any]
@@ -52,16 +48,20 @@ class JobSchedule:
     def __post_init__(self) -> None:
         for word in ("job", "run_group"):
             if word in self.words:
-                raise InvalidSchedule(word, "comes from the decorator: leave it out, or use PGBROKER['SCHEDULES']")
+                raise InvalidSchedule(
+                    word,
+                    "This option cannot be used with @job, which sets the job type. Remove it or declare the "
+                    "schedule in PGBROKER['SCHEDULES'].",
+                )
         if self.name is not None:
             read_schedule_name(self.name)
         check_tenant_name(self.tenant)
         read_schedule({**self.words, "job": _ANY_JOB})
 
     def declare(self, job_type: str) -> DeclaredSchedule:
-        """The schedule of a job type of this name."""
+        """Bind the schedule to a job type. `@job` calls this for you."""
         spec = read_schedule({**self.words, "job": job_type})
-        return DeclaredSchedule(self.name or job_type, self.tenant, spec, f"@job({job_type!r}, schedule=…)")
+        return DeclaredSchedule(self.name or job_type, self.tenant, spec, f"@job({job_type!r}, schedule=...)")
 
 
 def cron(
@@ -72,17 +72,24 @@ def cron(
     tenant: str = DEFAULT_TENANT,
     **words: Unpack[ScheduleWords],
 ) -> JobSchedule:
-    """A schedule by a cron expression.
+    """Return a schedule that follows a cron expression.
 
     Args:
-        expression: five fields; docs/reference/schedules.md has the dialect.
-        tz: IANA name of the place whose clock counts, or ``UTC``; or its ``ZoneInfo``.
-        name: of the schedule; by default the name of the job type.
-        tenant: whose it is.
-        words: further ones of the definition, as docs/reference/schedules.md has them.
+        expression: A cron expression with five fields, or an alias such as `"@daily"`.
+        tz: The time zone of the expression, as an IANA name, `"UTC"` or a `ZoneInfo`.
+        name: The schedule's name. Defaults to the name of the job type.
+        tenant: The tenant that owns the schedule.
+        **words: Other schedule options, such as `arguments`, `queue`, `jitter`, `misfire` and `overlap`. The schedule
+            reference lists them all.
 
     Raises:
-        InvalidSchedule: the expression, the zone or a word cannot be; the error names it.
+        InvalidSchedule: The expression, the time zone or an option is invalid.
+
+    Examples:
+        ```python
+        @job("shop.daily_report", schedule=cron("0 7 * * mon-fri", tz="Europe/Berlin"))
+        def daily_report(): ...
+        ```
     """
     return JobSchedule({"cron": expression, "tz": tz, **words}, name, tenant)
 
@@ -95,15 +102,25 @@ def every(
     tenant: str = DEFAULT_TENANT,
     **words: Unpack[ScheduleWords],
 ) -> JobSchedule:
-    """A schedule by an interval of elapsed time, counted from ``anchor``, else from ``start``, else from 1970 in UTC.
+    """Return a schedule that repeats at a fixed interval.
+
+    Intervals are counted from the `anchor` option, which defaults to `start` or else to 1970-01-01 00:00 UTC.
 
     Args:
-        interval: a timedelta, or seconds; whole ones, from one to ten years.
-        tz: the zone in which its instants are shown.
-        name, tenant, words: as for ``cron``.
+        interval: A timedelta or a number of seconds, in whole seconds from 1 second to 10 years.
+        tz: The time zone used to display run times.
+        name: The schedule's name. Defaults to the name of the job type.
+        tenant: The tenant that owns the schedule.
+        **words: Other schedule options, as for `cron()`.
 
     Raises:
-        InvalidSchedule: as for ``cron``.
+        InvalidSchedule: The interval, the time zone or an option is invalid.
+
+    Examples:
+        ```python
+        @job("shop.sync_stock", schedule=every(timedelta(minutes=5), overlap="skip"))
+        def sync_stock(): ...
+        ```
     """
     return JobSchedule({"every": interval, "tz": tz, **words}, name, tenant)
 
@@ -116,15 +133,17 @@ def once(
     tenant: str = DEFAULT_TENANT,
     **words: Unpack[ScheduleWords],
 ) -> JobSchedule:
-    """A schedule of one instant.
+    """Return a schedule that runs once.
 
     Args:
-        at: an aware time.
-        tz: the zone in which it is shown.
-        name, tenant, words: as for ``cron``.
+        at: When to run, as an aware datetime.
+        tz: The time zone used to display the run time.
+        name: The schedule's name. Defaults to the name of the job type.
+        tenant: The tenant that owns the schedule.
+        **words: Other schedule options, as for `cron()`.
 
     Raises:
-        InvalidSchedule: as for ``cron``.
+        InvalidSchedule: The time, the time zone or an option is invalid.
     """
     return JobSchedule({"at": at, "tz": tz, **words}, name, tenant)
 
@@ -145,13 +164,15 @@ def read_job_schedules(job_type: str, given: object) -> tuple[DeclaredSchedule, 
     for each in several:
         if not isinstance(each, JobSchedule):
             raise ConfigurationError(
-                f"job type {job_type!r}: schedule must be cron(...), every(...) or once(...), or a list of them, not "
-                f"{show_value(each)}"
+                f"Job type {job_type!r}: schedule must be cron(), every(), once() or a list of these, got "
+                f"{show_value(each)}."
             )
     declared = tuple(each.declare(job_type) for each in several if isinstance(each, JobSchedule))
     names = [(each.tenant, each.name) for each in declared]
     if len(set(names)) < len(names):
-        raise ConfigurationError(f"job type {job_type!r}: two of its schedules have one name; give each a name=")
+        raise ConfigurationError(
+            f"Job type {job_type!r} has two schedules with the same name. Give each a unique name=."
+        )
     return declared
 
 
@@ -165,14 +186,16 @@ def read_schedules_setting(given: object) -> tuple[DeclaredSchedule, ...]:
         ConfigurationError: one cannot be; the message names it, and the word.
     """
     if not isinstance(given, Mapping):
-        raise ConfigurationError(f"PGBROKER['SCHEDULES'] must be a dict of name to definition, not {show_value(given)}")
+        raise ConfigurationError(
+            f"PGBROKER['SCHEDULES'] must be a dict that maps names to definitions, got {show_value(given)}."
+        )
     return tuple(_read_one(name, words) for name, words in given.items())
 
 
 def _read_one(name: object, given: object) -> DeclaredSchedule:
     place = f"PGBROKER['SCHEDULES'][{show_value(name)}]"
     if not isinstance(given, Mapping):
-        raise ConfigurationError(f"{place} must be a dict of words such as 'job' and 'cron', not {show_value(given)}")
+        raise ConfigurationError(f"{place} must be a dict with keys such as 'job' and 'cron', got {show_value(given)}.")
     words = dict(given)
     tenant = words.pop("tenant", DEFAULT_TENANT)
     try:

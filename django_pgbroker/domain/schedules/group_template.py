@@ -74,9 +74,15 @@ def read_template(given: object) -> GroupTemplate:
     words = _read_words("", given, _OWN_WORDS)
     jobs = words.get("jobs")
     if not isinstance(jobs, Mapping) or not jobs:
-        raise InvalidSchedule(_FIELD, "has no jobs; write jobs: a mapping of names to what runs")
+        raise InvalidSchedule(
+            _FIELD, "The run group has no jobs. Set 'jobs' to a dict that maps names to job definitions."
+        )
     if len(jobs) > MOST_JOBS:
-        raise InvalidSchedule(_FIELD, f"has {len(jobs):,} jobs; write {MOST_JOBS} at most; a job may enqueue more")
+        raise InvalidSchedule(
+            _FIELD,
+            f"The run group has {len(jobs):,} jobs, but the limit is {MOST_JOBS}. Enqueue additional jobs from a "
+            "handler.",
+        )
     members = {each.name: each for each in (_read_member(name, value) for name, value in jobs.items())}
     return GroupTemplate(
         _put_in_order(members),
@@ -87,36 +93,39 @@ def read_template(given: object) -> GroupTemplate:
 
 def _read_member(name: object, given: object) -> TemplateJob:
     try:
-        named = read_required_text("the name of a job", name)
+        named = read_required_text("The job name", name)
     except PgbrokerError as error:
         raise InvalidSchedule(_FIELD, str(error)) from None
-    words = _read_words(f"{named}: ", given, _JOB_WORDS)
+    words = _read_words(f"Job {named!r}: ", given, _JOB_WORDS)
     depends_on = words.pop("depends_on", None) or ()
     several = [depends_on] if isinstance(depends_on, str) else depends_on
     if not isinstance(several, list | tuple) or not all(isinstance(each, str) for each in several):
-        raise InvalidSchedule(_FIELD, f"{named}: depends_on must be names of its jobs, not {show_value(depends_on)}")
+        raise InvalidSchedule(
+            _FIELD,
+            f"Job {named!r}: depends_on must contain names of jobs in this run group, got {show_value(depends_on)}.",
+        )
     try:
         on_failure = read_policy(words.pop("on_failure", "cancel")).label
     except PgbrokerError as error:
-        raise InvalidSchedule(_FIELD, f"{named}: {error}") from None
+        raise InvalidSchedule(_FIELD, f"Job {named!r}: {error}") from None
     return TemplateJob(named, _read_plan(named, words), tuple(dict.fromkeys(several)), on_failure)
 
 
 def _read_plan(name: str, given: object) -> JobPlan:
-    words = _read_words(f"{name}: ", given, JOB_WORDS)
+    words = _read_words(f"Job {name!r}: ", given, JOB_WORDS)
     try:
         return read_job(words)
     except PgbrokerError as error:
-        raise InvalidSchedule(_FIELD, f"{name}: {error}") from None
+        raise InvalidSchedule(_FIELD, f"Job {name!r}: {error}") from None
 
 
 def _read_words(place: str, given: object, known: tuple[str, ...]) -> dict[str, Any]:
     if not isinstance(given, Mapping):
-        raise InvalidSchedule(_FIELD, f"{place}must be a mapping, not {show_value(given)}")
+        raise InvalidSchedule(_FIELD, f"{place}Expected a dict, got {show_value(given)}.")
     for word in given:
         if word not in known:
-            hint = suggest(show_value(word).strip("'"), known) or f"Known: {', '.join(known)}."
-            raise InvalidSchedule(_FIELD, f"{place}{show_value(word)} is unknown. {hint}")
+            hint = suggest(show_value(word).strip("'"), known) or f"Choices are: {', '.join(map(repr, known))}."
+            raise InvalidSchedule(_FIELD, f"{place}Unknown option {show_value(word)}. {hint}")
     return dict(given)
 
 
@@ -126,14 +135,18 @@ def _put_in_order(members: Mapping[str, TemplateJob]) -> tuple[TemplateJob, ...]
             if other not in members:
                 hint = suggest(other[:LONGEST_TEXT], members)
                 raise InvalidSchedule(
-                    _FIELD, f"{each.name}: waits for {show_value(other)}, which is none of its jobs. {hint}".rstrip()
+                    _FIELD,
+                    f"Job {each.name!r} depends on {show_value(other)}, which is not in this run group. "
+                    f"{hint}".rstrip(),
                 )
     try:
         # by name: the table keeps no order of its own, and what is read back has to be the same
         order = list(TopologicalSorter({name: members[name].depends_on for name in sorted(members)}).static_order())
     except CycleError as error:
         circle = " -> ".join(error.args[1])
-        raise InvalidSchedule(_FIELD, f"its jobs wait for each other in a circle: {circle}; take one out") from None
+        raise InvalidSchedule(
+            _FIELD, f"The jobs have a circular dependency: {circle}. Remove one of these dependencies."
+        ) from None
     return tuple(members[name] for name in order)
 
 

@@ -67,13 +67,15 @@ def read_job(given: Mapping[str, Any]) -> JobPlan:
     """
     for word in given:
         if word not in JOB_WORDS:
-            raise InvalidOption(f"{show_value(word)} is unknown. {suggest(str(word), JOB_WORDS)}".rstrip())
+            raise InvalidOption(f"Unknown option {show_value(word)}. {suggest(str(word), JOB_WORDS)}".rstrip())
     if given.get("job") is None:
-        raise InvalidOption("job is missing; write the name of a job type")
+        raise InvalidOption("job is required. Set it to the name of a job type.")
     values = {word: value for word, value in given.items() if value is not None}
     values["job"] = check_job_type_name(values["job"])
     if values["job"] in OWN_JOB_TYPES:
-        raise InvalidOption(f"jobs of type {values['job']!r} are the broker's own; write a job type of your project")
+        raise InvalidOption(
+            f"Job type {values['job']!r} is internal and cannot be scheduled. Use one of your project's job types."
+        )
     values["arguments"] = _read_arguments(values.get("arguments", {}))
     if "queue" in values:
         check_queue_name(values["queue"])
@@ -97,6 +99,6 @@ def _read_priority(given: object) -> int | str:
 def _read_arguments(given: object) -> dict[str, Any]:
     """As they come back from the database."""
     if not isinstance(given, Mapping):
-        raise InvalidOption(f"arguments must be a mapping of the handler's arguments by name, not {show_value(given)}")
+        raise InvalidOption(f"arguments must be a dict of the handler's arguments, got {show_value(given)}.")
     kept: dict[str, Any] = json.loads(encode_arguments(given, _LARGEST_ARGUMENTS))
     return kept

@@ -57,11 +57,13 @@ class MisfireRule:
             object.__setattr__(self, "policy", MisfirePolicy(self.policy))
         except ValueError:
             known = ", ".join(repr(each.value) for each in MisfirePolicy)
-            raise InvalidSchedule("misfire", f"{show_value(self.policy)} is unknown; write one of {known}") from None
+            raise InvalidSchedule("misfire", f"Expected one of {known}, got {show_value(self.policy)}.") from None
         _check_span("grace", self.grace, LONGEST_GRACE)
         _check_span("window", self.window, LONGEST_WINDOW)
         if type(self.count) is not int or not 1 <= self.count <= MOST_LISTED:
-            raise InvalidSchedule("count", f"{show_value(self.count)} is no number from 1 to {MOST_LISTED}; write one")
+            raise InvalidSchedule(
+                "count", f"Expected an integer between 1 and {MOST_LISTED:,}, got {show_value(self.count)}."
+            )
 
 
 @dataclass(frozen=True)
@@ -189,5 +191,5 @@ def _catch_up(
 def _check_span(name: str, value: object, longest: timedelta) -> None:
     if not isinstance(value, timedelta) or not SHORTEST_GRACE <= value <= longest:
         raise InvalidSchedule(
-            name, f"{show_value(value)} is no timedelta from {SHORTEST_GRACE} to {longest}; write one"
+            name, f"Expected a duration between 1 second and {longest.days} days, got {show_value(value)}."
         )

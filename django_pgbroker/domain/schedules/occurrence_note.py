@@ -12,13 +12,14 @@ from django_pgbroker.domain.schedules.occurrence_states import Cause
 
 @dataclass(frozen=True)
 class JobOccurrence:
-    """The occurrence of a schedule that a job was made for; ``ctx.occurrence``.
+    """The schedule occurrence that created a job, available in the handler as `ctx.occurrence`.
 
-    Args:
-        schedule: name of the schedule.
-        scheduled_for: the due instant, in UTC; of a run by hand the moment in which it was asked for.
-        cause: ``due``, ``misfire`` (it was missed and is made late), ``manual`` or ``backfill``.
-        missed: the occurrences that this run stands for; with the misfire policy ``run_once`` alone.
+    Attributes:
+        schedule: The schedule's name.
+        scheduled_for: When the occurrence was due, in UTC. For a manual run, when it was requested.
+        cause: `"due"`, `"misfire"` (missed and created late), `"manual"` or `"backfill"`.
+        missed: The missed occurrences that this run replaces, with `count`, `is_exact`, `first` and `last`. Only set
+            with the `run_once` misfire policy.
     """
 
     schedule: str

@@ -146,17 +146,19 @@ class CronPattern:
         wall = to_wall(instant, stretch.offset)
         if instant == stretch.start and not self.cron.matches(wall):
             missed = self._find_missing(stretch, self.cron.next_after)
-            return f"{self._show(missed)}; runs when the clock has jumped to {wall:%H:%M}" if missed else ""
+            return f"{self._show(missed)}; runs at {wall:%H:%M}, after the clocks go forward" if missed else ""
         if wall < to_wall(stretch.start, stretch.before):
-            return f"the second {wall:%H:%M} of this day: the clock went back"
+            return f"second {wall:%H:%M} of the day, after the clocks go back"
         if wall >= to_wall(stretch.end, stretch.after):
-            return f"the first {wall:%H:%M} of this day: the clock will go back"
+            return f"first {wall:%H:%M} of the day, before the clocks go back"
         return ""
 
     def describe_gap(self, first: datetime, last: datetime) -> str:
         """What a change of the clock does between two occurrences, in words: an uneven step, or a skipped time."""
         if self.cron.steps_over_hours and find_stretch(self.zone, first).offset != find_stretch(self.zone, last).offset:
-            return f"{describe_seconds((last - first).total_seconds())} after the one before: the clock has changed"
+            return (
+                f"{describe_seconds((last - first).total_seconds())} after the previous run because the clocks changed"
+            )
         if self._missing is not MissingTime.SKIP or self.cron.follows_the_clock:
             return ""
         for stretch in stretches_from(self.zone, first):

@@ -9,6 +9,7 @@ from itertools import islice
 from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.cron import DayRule, parse_cron
 from django_pgbroker.domain.schedules.occurrences import CronPattern, IntervalPattern, OncePattern, Pattern
 from django_pgbroker.domain.schedules.time_zones import find_zone
@@ -78,11 +79,11 @@ class Recurrence:
         for name, kind in (("day_rule", DayRule), ("missing", MissingTime), ("repeated", RepeatedTime)):
             object.__setattr__(self, name, _check_choice(name, getattr(self, name), kind))
         if not isinstance(self.has_seconds, bool):
-            raise InvalidSchedule("has_seconds", f"{show_value(self.has_seconds)} is neither True nor False; write one")
+            raise InvalidSchedule("has_seconds", f"Expected True or False, got {show_value(self.has_seconds)}.")
         for name in ("at", "anchor", "start", "end"):
             object.__setattr__(self, name, _check_instant(name, getattr(self, name), self.zone))
         if self.start is not None and self.end is not None and self.end <= self.start:
-            raise InvalidSchedule("end", f"{self.end} is not after the start, {self.start}; write a later one, or none")
+            raise InvalidSchedule("end", f"The end ({self.end}) must be later than the start ({self.start}).")
         _check_span("jitter", self.jitter, timedelta(0), LONGEST_JITTER)
         object.__setattr__(self, "_pattern", self._make_pattern())
 
@@ -197,15 +198,17 @@ class Recurrence:
     def _make_pattern(self) -> Pattern:
         given = [name for name in ("cron", "every", "at") if getattr(self, name) is not None]
         if len(given) != 1:
-            raise InvalidSchedule("cron, every, at", f"give exactly one of the three, not {len(given)}")
+            raise InvalidSchedule(
+                "cron, every, at", f"Exactly one of cron, every and at is required, got {len(given)}."
+            )
         if self.anchor is not None and self.every is None:
-            raise InvalidSchedule("anchor", "only an interval is counted from an anchor; take it out, or give 'every'")
+            raise InvalidSchedule("anchor", "An anchor only applies to an interval. Remove it or set 'every'.")
         if self.every is not None:
             _check_span("every", self.every, SHORTEST_INTERVAL, LONGEST_INTERVAL)
             return IntervalPattern(self.every, self.anchor or self.start or _EPOCH)
         if self.at is not None:
             if self.start is not None or self.end is not None:
-                raise InvalidSchedule("at", "what happens once has no start and no end; take them out")
+                raise InvalidSchedule("at", "A schedule that runs once cannot have a start or an end. Remove them.")
             return OncePattern(self.at)
         expression = parse_cron(self.cron, has_seconds=self.has_seconds, day_rule=self.day_rule)
         return CronPattern(expression, self.zone, self.missing, self.repeated)
@@ -213,7 +216,7 @@ class Recurrence:
 
 def _to_utc(instant: datetime) -> datetime:
     if instant.utcoffset() is None:
-        raise ValueError(f"{instant} has no time zone; an instant is an aware datetime")
+        raise ValueError(f"Expected an aware datetime, but {instant} has no time zone.")
     return instant.astimezone(UTC)
 
 
@@ -222,23 +225,27 @@ def _check_choice[Kind: StrEnum](name: str, value: object, kind: type[Kind]) -> 
         return kind(value)  # type: ignore[arg-type]
     except ValueError:
         known = ", ".join(repr(each.value) for each in kind)
-        raise InvalidSchedule(name, f"{show_value(value)} is unknown; write one of {known}") from None
+        raise InvalidSchedule(name, f"Expected one of {known}, got {show_value(value)}.") from None
 
 
 def _check_instant(name: str, value: object, zone: str) -> datetime | None:
     if value is None:
         return None
     if not isinstance(value, datetime):
-        raise InvalidSchedule(name, f"{show_value(value)} is no aware datetime; give one with its zone")
+        raise InvalidSchedule(name, f"Expected an aware datetime, got {show_value(value)}.")
     if value.utcoffset() is None:
         # not taken in silence: a wall time may be missing, or come twice
         meant = value.replace(tzinfo=find_zone(zone)).isoformat()
-        raise InvalidSchedule(name, f"{value.isoformat()} has no zone; for that time in {zone}, write '{meant}'")
+        raise InvalidSchedule(name, f"{value.isoformat()} has no time zone. For that time in {zone}, use '{meant}'.")
     if not FIRST_YEAR <= value.year < LAST_YEAR:
-        raise InvalidSchedule(name, f"{value} is not in the years {FIRST_YEAR} to {LAST_YEAR - 1}; write one that is")
+        raise InvalidSchedule(name, f"The year must be between {FIRST_YEAR} and {LAST_YEAR - 1}, got {value}.")
     return value.astimezone(UTC)
 
 
 def _check_span(name: str, value: object, shortest: timedelta, longest: timedelta) -> None:
     if not isinstance(value, timedelta) or not shortest <= value <= longest:
-        raise InvalidSchedule(name, f"{show_value(value)} is no timedelta from {shortest} to {longest}; write one")
+        raise InvalidSchedule(
+            name,
+            f"Expected a duration between {counted(shortest.seconds, 'second')} and {counted(longest.days, 'day')}, "
+            f"got {show_value(value)}.",
+        )

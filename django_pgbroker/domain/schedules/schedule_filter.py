@@ -39,7 +39,7 @@ class ScheduleFilter:
     def __post_init__(self) -> None:
         if self.standing is not None and self.standing not in list(ScheduleStanding):
             known = ", ".join(repr(each.value) for each in ScheduleStanding)
-            raise InvalidOption(f"{show_value(self.standing)} is no standing of a schedule; choose one of {known}")
+            raise InvalidOption(f"Unknown schedule status {show_value(self.standing)}. Choices are: {known}.")
 
 
 EVERY_SCHEDULE = ScheduleFilter()

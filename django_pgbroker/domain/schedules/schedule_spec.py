@@ -80,12 +80,12 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
         InvalidSchedule: a word is missing, unknown, or says what cannot be; the error names it.
     """
     if not isinstance(given, Mapping):
-        raise InvalidSchedule("definition", f"must be a mapping, not {show_value(given)}")
+        raise InvalidSchedule("definition", f"Expected a dict, got {show_value(given)}.")
     for word in given:
         if word not in WORDS:
             shown = show_value(word).strip("'")
-            hint = suggest(shown, WORDS) or "docs/reference/schedules.md lists what there is."
-            raise InvalidSchedule(shown, f"is no word of a schedule. {hint}")
+            hint = suggest(shown, WORDS) or "See docs/reference/schedules.md for the available options."
+            raise InvalidSchedule(shown, f"Unknown schedule option. {hint}")
     values = {word: value for word, value in given.items() if value is not None}
     for word in _INSTANTS:
         if word in values:
@@ -94,7 +94,7 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
         if word in values:
             values[word] = _read_span(word, values[word])
     if "tz" not in values:
-        raise InvalidSchedule("tz", "is missing; write the place whose clock counts, as in 'Europe/Berlin', or 'UTC'")
+        raise InvalidSchedule("tz", "A time zone is required, such as 'Europe/Berlin' or 'UTC'.")
     if isinstance(values["tz"], ZoneInfo) or values["tz"] is UTC:
         values["tz"] = str(values["tz"])
     try:
@@ -113,10 +113,10 @@ def read_schedule_name(name: object) -> str:
     Raises:
         InvalidOption: no schedule can be called so.
     """
-    named = read_required_text("the name of a schedule", name)
+    named = read_required_text("The schedule name", name)
     if named.startswith("#"):
         raise InvalidOption(
-            f"the name of a schedule must not begin with '#', which is for ids, as {show_value(name)} does"
+            f"The schedule name must not start with '#', which is reserved for IDs, got {show_value(name)}."
         )
     return named
 
@@ -133,7 +133,7 @@ def read_stored(definition: str) -> ScheduleSpec:
     try:
         loaded = json.loads(definition)
     except (ValueError, RecursionError) as error:
-        raise InvalidSchedule("definition", f"cannot be read: {type(error).__name__}") from None
+        raise InvalidSchedule("definition", f"The stored definition cannot be read ({type(error).__name__}).") from None
     return read_schedule(loaded)
 
 
@@ -145,7 +145,9 @@ def _read_target(values: Mapping[str, Any]) -> JobPlan | GroupTemplate:
     if "run_group" in values:
         for word in JOB_WORDS:
             if word in values:
-                raise InvalidSchedule(word, "belongs to a job, and there is a run_group; write it with one of its jobs")
+                raise InvalidSchedule(
+                    word, "This option cannot be used together with run_group. Set it on the jobs in the run group."
+                )
         return read_template(values["run_group"])
     try:
         return read_job({word: values[word] for word in JOB_WORDS if word in values})
@@ -162,7 +164,9 @@ def _check_limits(target: JobPlan | GroupTemplate, jitter: timedelta) -> None:
             seconds = getattr(plan, word)
             if seconds is not None and seconds <= jitter.total_seconds():
                 raise InvalidSchedule(
-                    word, f"{seconds} s may be over before the jitter of {jitter.total_seconds():.0f} s is; write more"
+                    word,
+                    f"The value ({seconds} s) must be greater than the jitter ({jitter.total_seconds():.0f} s), or "
+                    "some jobs could never run.",
                 )
 
 
@@ -171,7 +175,7 @@ def _read_overlap(given: object) -> Overlap:
         return Overlap(given)  # type: ignore[arg-type]
     except ValueError:
         known = ", ".join(repr(each.value) for each in Overlap)
-        raise InvalidSchedule("overlap", f"{show_value(given)} is unknown; write one of {known}") from None
+        raise InvalidSchedule("overlap", f"Expected one of {known}, got {show_value(given)}.") from None
 
 
 def _read_instant(word: str, given: object) -> object:
@@ -181,20 +185,21 @@ def _read_instant(word: str, given: object) -> object:
         return datetime.fromisoformat(given)
     except ValueError:
         raise InvalidSchedule(
-            word, f"{show_value(given)} is no time; write one with its offset, as in '2026-05-05T12:00:00+02:00'"
+            word,
+            f"Expected an ISO 8601 time with an offset, such as '2026-05-05T12:00:00+02:00', got {show_value(given)}.",
         ) from None
 
 
 def _read_span(word: str, given: object) -> timedelta:
     """Whole seconds: what is shown, kept and compared is the same."""
     if isinstance(given, bool) or not isinstance(given, int | float | timedelta):
-        raise InvalidSchedule(word, f"{show_value(given)} is no span; write a timedelta, or a number of seconds")
+        raise InvalidSchedule(word, f"Expected a timedelta or a number of seconds, got {show_value(given)}.")
     try:
         span = given if isinstance(given, timedelta) else timedelta(seconds=given)
     except (OverflowError, ValueError):
-        raise InvalidSchedule(word, f"{show_value(given)} seconds are too many; write fewer") from None
+        raise InvalidSchedule(word, f"The duration of {show_value(given)} seconds is out of range.") from None
     if span % _ONE_SECOND:
-        raise InvalidSchedule(word, f"{show_value(given)} has a part of a second; write whole seconds")
+        raise InvalidSchedule(word, f"Expected a whole number of seconds, got {show_value(given)}.")
     return span
 
 

@@ -3,6 +3,7 @@
 from datetime import timedelta
 
 from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.cron import parse_cron
 from django_pgbroker.domain.schedules.cron_words import describe_cron
 from django_pgbroker.domain.schedules.group_template import GroupTemplate
@@ -17,7 +18,7 @@ from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
 _ONLY_CODE = "code"
 
 _MISSING = {
-    MissingTime.NEXT_VALID: "runs at the first instant after the jump",
+    MissingTime.NEXT_VALID: "runs as soon as the clocks have gone forward",
     MissingTime.SKIP: "does not run",
 }
 _REPEATED = {
@@ -26,10 +27,10 @@ _REPEATED = {
     RepeatedTime.BOTH: "both times",
 }
 _OVERLAP = {
-    Overlap.ALLOW: "is made all the same",
+    Overlap.ALLOW: "runs anyway",
     Overlap.SKIP: "is skipped",
-    Overlap.QUEUE_BEHIND: "waits until that has ended",
-    Overlap.CANCEL_PREVIOUS: "has that cancelled, and waits until it has ended",
+    Overlap.QUEUE_BEHIND: "waits for the previous run to finish",
+    Overlap.CANCEL_PREVIOUS: "cancels the previous run and waits for it to finish",
 }
 
 
@@ -49,8 +50,7 @@ def describe_when(recurrence: Recurrence) -> str:
 def describe_target(spec: ScheduleSpec) -> str:
     """What an occurrence makes: the name of a job type, or ``a run group of 3 jobs``."""
     if isinstance(spec.target, GroupTemplate):
-        count = len(spec.target.jobs)
-        return f"a run group of {count} job{'' if count == 1 else 's'}"
+        return f"a run group of {counted(len(spec.target.jobs), 'job')}"
     return spec.target.job
 
 
@@ -66,7 +66,7 @@ def describe_policies(spec: ScheduleSpec) -> list[tuple[str, str]]:
     if recurrence.cron is not None:
         told += _describe_clock(recurrence)
     told.append(("missed occurrences", describe_misfire(spec.misfire)))
-    told.append(("while the one before runs", f"the next one {_OVERLAP[spec.overlap]}"))
+    told.append(("while the one before runs", f"the new occurrence {_OVERLAP[spec.overlap]}"))
     if recurrence.jitter:
         told.append(("jitter", f"jobs start up to {describe_span(recurrence.jitter)} later"))
     if recurrence.start is not None:
@@ -78,15 +78,15 @@ def describe_policies(spec: ScheduleSpec) -> list[tuple[str, str]]:
 
 def describe_misfire(rule: MisfireRule) -> str:
     """What becomes of missed occurrences, and when they are missed."""
-    late = f"when more than {describe_span(rule.grace)} late"
+    late = f"if more than {describe_span(rule.grace)} late"
     match rule.policy:
         case MisfirePolicy.SKIP:
-            return f"{late}, none runs"
+            return f"{late}, skip them"
         case MisfirePolicy.RUN_ONCE:
-            return f"{late}, one run stands for all"
+            return f"{late}, run once for all of them"
     if rule.count == 1:
-        return f"{late}, the last one runs if it is no older than {describe_span(rule.window)}"
-    return f"{late}, the last {rule.count:,} run that are no older than {describe_span(rule.window)}"
+        return f"{late}, run the latest one from the past {describe_span(rule.window)}"
+    return f"{late}, run the latest {rule.count:,} from the past {describe_span(rule.window)}"
 
 
 def describe_span(span: timedelta) -> str:
@@ -106,9 +106,9 @@ def _describe_clock(recurrence: Recurrence) -> list[tuple[str, str]]:
     if recurrence.zone == "UTC":
         return []
     if pattern.cron.steps_over_hours:
-        return [("when the clock changes", "keeps to the hours of the clock, so one gap is shorter or longer")]
+        return [("when the clock changes", "follows local time, so one interval is shorter or longer")]
     if pattern.cron.follows_the_clock:
-        return [("when the clock changes", "goes on in elapsed time: every hour is an hour")]
+        return [("when the clock changes", "follows elapsed time, so intervals stay the same")]
     return [
         ("a time that the clock jumps over", _MISSING[recurrence.missing]),
         ("a time that comes twice", f"runs {_REPEATED[recurrence.repeated]}"),

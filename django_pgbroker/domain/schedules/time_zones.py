@@ -15,7 +15,7 @@ def _find_zone(name: str) -> ZoneInfo:
         return ZoneInfo(UTC_NAME)
     if name in list_zones():
         return ZoneInfo(name)
-    raise InvalidSchedule("zone", f"{show_value(name)} {_explain(name)}")
+    raise InvalidSchedule("zone", f"Invalid time zone {show_value(name)}. {_explain(name)}")
 
 
 def find_zone(name: object) -> ZoneInfo:
@@ -28,7 +28,9 @@ def find_zone(name: object) -> ZoneInfo:
         InvalidSchedule: it is no such name; the message names similar ones.
     """
     if type(name) is not str:
-        raise InvalidSchedule("zone", f"{show_value(name)} is no text; write a place, as in 'Europe/Berlin', or 'UTC'")
+        raise InvalidSchedule(
+            "zone", f"The time zone must be a string such as 'Europe/Berlin' or 'UTC', got {show_value(name)}."
+        )
     return _find_zone(name)
 
 
@@ -42,13 +44,13 @@ def list_zones() -> frozenset[str]:
 def _explain(name: str) -> str:
     lowered = name.strip().lower()
     if lowered.removeprefix("etc/") in {"utc", "uct", "gmt", "zulu", "z", "universal", "greenwich", "gmt0"}:
-        return "is not how this zone is written here; write 'UTC'"
+        return "Use 'UTC'."
     similar = _find_similar(lowered)
     if similar:
-        return f"is no time zone; did you mean {' or '.join(map(repr, similar))}?"
+        return f"Did you mean {' or '.join(map(repr, similar))}?"
     if name in available_timezones() or lowered.startswith(("etc/gmt", "gmt", "utc", "+", "-")):
-        return "is an abbreviation, an offset or a name without a place; write a place, such as 'America/New_York'"
-    return "is no time zone of the IANA database; write a place, such as 'Europe/Berlin', or 'UTC'"
+        return "Abbreviations, fixed offsets and legacy names are not supported. Use a name such as 'America/New_York'."
+    return "Use an IANA name such as 'Europe/Berlin', or 'UTC'."
 
 
 def _find_similar(lowered: str) -> list[str]:

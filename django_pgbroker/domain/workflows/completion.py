@@ -29,26 +29,28 @@ class Completion:
 
 
 def at_least(count: int) -> Completion:
-    """A group that is completed when so many of its members are.
+    """Return a `completion` policy that completes a run group when `count` of its members have completed.
 
     Raises:
-        InvalidOption: it is no whole number from 1.
+        InvalidOption: `count` is not a positive integer.
     """
     return Completion(CompletionPolicy.AT_LEAST, float(read_whole("at_least", count, 1, LARGEST_ID)))
 
 
 def share(part: float) -> Completion:
-    """A group that is completed when this part of its members is.
+    """Return a `completion` policy that completes a run group when a fraction of its members have completed.
 
     Args:
-        part: more than 0, and at most 1.
+        part: The fraction, greater than 0 and at most 1.
 
     Raises:
-        InvalidOption: it is no such number.
+        InvalidOption: `part` is out of range.
     """
     is_number = isinstance(part, int | float) and not isinstance(part, bool)
     if not is_number or not 0 < part <= 1:
-        raise InvalidOption(f"share must be a number more than 0 and at most 1, such as 0.8, not {show_value(part)}")
+        raise InvalidOption(
+            f"share must be a number greater than 0 and at most 1, such as 0.8, got {show_value(part)}."
+        )
     return Completion(CompletionPolicy.SHARE, float(part))
 
 
@@ -66,4 +68,4 @@ def read_completion(given: Any) -> Completion:
     if isinstance(given, str) and given in _BARE:
         return Completion(_BARE[given])
     words = ", ".join(map(repr, _BARE))
-    raise InvalidOption(f"completion must be {words}, at_least(3) or share(0.8), not {show_value(given)}")
+    raise InvalidOption(f"completion must be {words}, at_least(count) or share(part), got {show_value(given)}.")

@@ -45,13 +45,22 @@ _REFERENCES = (
 
 @dataclass(frozen=True)
 class Dependency:
-    """One thing that a job waits for, and what becomes of the job if that fails.
+    """An item of `depends_on` with a failure policy or a deadline.
 
-    Args:
-        target: a handle of a job or a run group, the id of a job, a reference or a name.
-        on_failure: ``cancel`` the job, ``release`` it, or ``hold`` it blocked until somebody decides.
-        deadline: how long it waits at most, as a span from now or an aware time; later the dependency has failed.
-        deferred: what is named may be enqueued later; needs a deadline.
+    Attributes:
+        target: A `JobHandle`, a `RunGroupHandle`, a job ID, a name, or a reference such as `{"kind": "job", "key":
+            "import"}` or `{"kind": "signal", "name": "paid"}`.
+        on_failure: What happens to the waiting job if the dependency fails. `"cancel"` cancels it, `"release"` lets it
+            run, and `"hold"` keeps it blocked for an operator to decide.
+        deadline: When the dependency fails if it is still unmet, as a timedelta or seconds from now, or an aware
+            datetime. Required for signals and deferred dependencies.
+        deferred: Whether the target may be enqueued later. Requires a reference by name or key.
+
+    Examples:
+        ```python
+        export = export_orders.enqueue()
+        clean_up.using(depends_on=Dependency(export, on_failure="release")).enqueue()
+        ```
     """
 
     target: Any
@@ -84,7 +93,7 @@ class Target(NamedTuple):
             case TargetKind.MEMBER:
                 return f"job {self.name!r} of {f'run group {self.group!r}' if self.group else 'its own run group'}"
             case TargetKind.KEY:
-                return f"the job with the key {self.name!r}"
+                return f"the job with key {self.name!r}"
             case TargetKind.GROUP_NAME:
                 return f"run group {self.name!r}"
             case TargetKind.SIGNAL:
@@ -146,12 +155,17 @@ def read_links(options: JobOptions) -> Links | None:
         return None
     group = options.group
     if group is None and options.name is not None:
-        raise InvalidOption("a name belongs to a run group: give group= too, or key= for a name within the tenant")
+        raise InvalidOption(
+            "name identifies a job within a run group and requires group=. To identify a job within its tenant, use "
+            "key=."
+        )
     if group is not None and _kind_of_handle(group) is not TargetKind.GROUP:
-        raise InvalidOption(f"group must be the handle of a run group, not {show_value(group)}; see run_group(...)")
+        raise InvalidOption(
+            f"group must be a RunGroupHandle from run_group(), open_group() or find_group(), got {show_value(group)}."
+        )
     links = Links(
         edges=read_dependencies(options.depends_on),
-        group_id=None if group is None else _read_id("the id of group", group.id),
+        group_id=None if group is None else _read_id("group.id", group.id),
         tenant=getattr(group, "tenant", None),
         using=getattr(group, "using", None),
         name=None if options.name is None else read_required_text("name", options.name),
@@ -160,7 +174,10 @@ def read_links(options: JobOptions) -> Links | None:
     if group is None:
         for edge in links.edges:
             if edge.target.kind is TargetKind.MEMBER and edge.target.group is None:
-                raise InvalidOption(f"depends_on: {edge.target} needs group=, or a reference that names its group")
+                raise InvalidOption(
+                    f"depends_on refers to {edge.target}, but the new job has no run group. Pass group= or add "
+                    '"group" to the reference.'
+                )
     return None if links == NO_LINKS else links
 
 
@@ -181,8 +198,8 @@ def read_dependencies(depends_on: object) -> tuple[Edge, ...]:
     unite_edges(edges)
     if len(edges) > MOST_EDGES:
         raise InvalidOption(
-            f"depends_on has {len(edges):,} items, and a job waits for {MOST_EDGES:,} at most. Put those jobs into a "
-            "run group (run_group(...)) and depend on the group"
+            f"depends_on has {len(edges):,} items, but the limit is {MOST_EDGES:,}. Put those jobs in a run_group() "
+            "and depend on the group."
         )
     return edges
 
@@ -197,7 +214,7 @@ def unite_edges(edges: Iterable[Edge]) -> tuple[Edge, ...]:
     for edge in edges:
         if known.setdefault(edge.target, edge)._replace(using=edge.using) != edge:
             raise InvalidOption(
-                f"depends_on names {edge.target} twice, with different policies or deadlines; keep one of them"
+                f"depends_on lists {edge.target} twice with different policies or deadlines. Remove one of them."
             )
     return tuple(known.values())
 
@@ -211,34 +228,35 @@ def read_edge(item: object) -> Edge:
     given = item if isinstance(item, Dependency) else Dependency(item)
     target, own_deadline = _read_target(given.target)
     if given.deadline is not None and own_deadline is not None:
-        raise InvalidOption(f"depends_on: the deadline of {target} is given twice; keep one of them")
+        raise InvalidOption(f"depends_on sets the deadline for {target} twice. Remove one of them.")
     edge = Edge(
         target,
         read_policy(given.on_failure),
-        read_moment("the deadline of a dependency", given.deadline if own_deadline is None else own_deadline),
+        read_moment("The dependency's deadline", given.deadline if own_deadline is None else own_deadline),
         _read_deferred(given.deferred, target),
         using=getattr(given.target, "using", None) if target.kind in _BY_ID else None,
     )
     if edge.deadline == NOT_GIVEN and (edge.is_deferred or target.kind is TargetKind.SIGNAL):
         why = "may never be enqueued" if edge.is_deferred else "may never be sent"
         raise InvalidOption(
-            f"depends_on: {target} {why}, so it needs a deadline: Dependency(..., deadline=timedelta(days=1))"
+            f"depends_on requires a deadline for {target} because it {why}. Use Dependency(..., "
+            "deadline=timedelta(days=1))."
         )
     return edge
 
 
 def _read_target(target: object) -> tuple[Target, Moment | None]:
     if (kind := _kind_of_handle(target)) is not None:
-        return Target(kind, _read_id("the id of a handle in depends_on", target.id)), None  # type: ignore[attr-defined]
+        return Target(kind, _read_id("The ID of a handle in depends_on", target.id)), None  # type: ignore[attr-defined]
     if isinstance(target, Mapping):
         return _read_reference(target)
     if isinstance(target, str):
-        return Target(TargetKind.TEXT, name=read_required_text("a name in depends_on", target)), None
+        return Target(TargetKind.TEXT, name=read_required_text("A name in depends_on", target)), None
     if type(target) is int:
-        return Target(TargetKind.JOB, _read_id("the id of a job in depends_on", target)), None
+        return Target(TargetKind.JOB, _read_id("A job ID in depends_on", target)), None
     raise InvalidOption(
-        f"depends_on takes handles of jobs and run groups, ids of jobs, names, {_REFERENCES}, or a Dependency around "
-        f"one of them, not {show_value(target)}"
+        "depends_on items must be job or run group handles, job IDs, names, references or Dependency objects, got "
+        f"{show_value(target)}. A reference is one of {_REFERENCES}."
     )
 
 
@@ -257,7 +275,7 @@ def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, Moment | None
         case {"kind": "signal", "name": name, **rest} if rest.keys() <= {"deadline"}:
             signal = Target(TargetKind.SIGNAL, name=read_required_text("name in depends_on", name))
             return signal, rest.get("deadline")
-    raise InvalidOption(f"depends_on: {show_value(dict(reference))} is no reference. Write {_REFERENCES}")
+    raise InvalidOption(f"Invalid reference {show_value(dict(reference))} in depends_on. Use {_REFERENCES}.")
 
 
 def read_policy(given: object) -> OnFailure:
@@ -272,25 +290,25 @@ def read_policy(given: object) -> OnFailure:
         if given == policy.label:
             return policy
     words = ", ".join(repr(policy.label) for policy in OnFailure)
-    raise InvalidOption(f"on_failure must be one of {words}, not {show_value(given)}")
+    raise InvalidOption(f"on_failure must be one of {words}, got {show_value(given)}.")
 
 
 def _read_deferred(given: object, target: Target) -> bool:
     if not isinstance(given, bool):
-        raise InvalidOption(f"deferred must be True or False, not {show_value(given)}")
+        raise InvalidOption(f"deferred must be True or False, got {show_value(given)}.")
     if given and target.kind is TargetKind.TEXT:
         raise InvalidOption(
-            f"depends_on: what comes later cannot be told from a plain {target}; name its kind: {_REFERENCES}"
+            f"A deferred dependency requires a reference, got the plain name {target}. Use {_REFERENCES}."
         )
     if given and target.kind not in _MAY_BE_DEFERRED:
-        raise InvalidOption(f"depends_on: {target} needs no deferred=True; leave it out")
+        raise InvalidOption(f"deferred=True does not apply to {target}. Remove it.")
     return given
 
 
 def _read_id(name: str, value: object) -> int:
     if type(value) is int and 0 < value <= LARGEST_ID:
         return value
-    raise InvalidOption(f"{name} must be a positive whole number, not {show_value(value)}")
+    raise InvalidOption(f"{name} must be a positive integer, got {show_value(value)}.")
 
 
 def _kind_of_handle(target: object) -> TargetKind | None:

@@ -25,7 +25,13 @@ class Callback(IntEnum):
 
 
 class GroupState(IntEnum):
-    """Where a run group stands. A failed one opens again when a member is redriven; a completed one stays so."""
+    """The state of a run group.
+
+    Attributes:
+        OPEN: Not yet sealed, or still waiting for members to finish.
+        COMPLETED: Sealed, and its completion policy is met. This state is final.
+        FAILED: All members finished without meeting the completion policy. Redriving a member reopens the group.
+    """
 
     OPEN = 0
     COMPLETED = 1
@@ -33,7 +39,7 @@ class GroupState(IntEnum):
 
     @property
     def label(self) -> str:
-        """The state as a word, the same in commands, admin and docs."""
+        """The state's name in lower case, such as `"open"`."""
         return self.name.lower()
 
     def __str__(self) -> str:

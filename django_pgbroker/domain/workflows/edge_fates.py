@@ -66,7 +66,7 @@ class Change(NamedTuple):
 def describe_job(job_id: int, state: int | None, job_type: str | None, culprit_id: int | None) -> Parent:
     """A job as what an edge waits for; without a state it exists nowhere."""
     if state is None:
-        why = f"job {job_id} does not exist: never committed, or its history is pruned"
+        why = f"job {job_id} does not exist (never committed, or deleted by retention)"
         return Parent(Ending.FAILED, True, why, exists=False)
     known = JobState(state)
     if not known.is_finished:

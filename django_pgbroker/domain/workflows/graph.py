@@ -65,7 +65,7 @@ class Link:
         if self.standing is not Standing.SATISFIED and not tells_itself:
             words.append(self.standing.value)
         if self.standing is Standing.WAITING and self.on_failure is not OnFailure.CANCEL:
-            words.append(f"else {self.on_failure.label}")
+            words.append(f"{self.on_failure.label} on failure")
         if self.reason and self.standing is not Standing.SATISFIED:
             words.append(self.reason)
         return ", ".join(words)

@@ -7,13 +7,16 @@ from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 
 
 class GroupCounts(NamedTuple):
-    """The counters of one run group; a nested group counts as one member.
+    """The progress of a run group. A nested group counts as one member.
 
-    Args:
-        members: all that were ever added.
-        completed, failed, cancelled, expired: how many ended so; failed ones are dead letters.
-        culprit_id: the job that failed first, as far as it is known.
-        is_complete: whether everything that happened is counted; else many ends are still to be folded in.
+    Attributes:
+        members: The total number of members.
+        completed: The number of completed members.
+        failed: The number of dead members.
+        cancelled: The number of cancelled members.
+        expired: The number of expired members.
+        culprit_id: The ID of the first job that failed, if known.
+        is_complete: `False` if there are too many recent changes for the counts to include them all yet.
     """
 
     members: int = 0
@@ -26,22 +29,22 @@ class GroupCounts(NamedTuple):
 
     @property
     def ended(self) -> int:
-        """Members that have ended, however."""
+        """The number of finished members."""
         return self.completed + self.failed + self.cancelled + self.expired
 
     @property
     def open(self) -> int:
-        """Members that wait or run."""
+        """The number of waiting or running members."""
         return self.members - self.ended
 
     @property
     def percent(self) -> float:
-        """How much of it has ended, from 0 to 100; nothing of an empty group."""
+        """The percentage of finished members, from 0 to 100. It is 0 for an empty group."""
         return min(100.0, max(0.0, 100.0 * self.ended / self.members)) if self.members > 0 else 0.0
 
     @property
     def sentence(self) -> str:
-        """As ``3 of 5 completed, 1 dead``."""
+        """A summary such as `"3 of 5 completed, 1 dead"`."""
         others = (("dead", self.failed), ("cancelled", self.cancelled), ("expired", self.expired))
         told = [f"{count:,} {word}" for word, count in others if count]
         return ", ".join([f"{self.completed:,} of {self.members:,} completed", *told])
@@ -65,7 +68,7 @@ def describe_need(policy: CompletionPolicy, threshold: float | None, members: in
             # a share such as 0.8 of 5 must not become 5 by the last bit of a float
             return f"needs {100 * share:.6g}% ({ceil(round(share * members, 6)):,} of {members:,})"
         case CompletionPolicy.ALL_FINISHED:
-            return "needs all to end, however"
+            return "needs all to finish"
         case CompletionPolicy.NEVER:
             return "cancelled before it was sealed"
     return "needs all"

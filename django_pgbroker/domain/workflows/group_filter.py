@@ -47,8 +47,7 @@ class GroupFilter:
         """
         labels = {state.label: state for state in GroupState}
         if self.state is not None and self.state not in labels:
-            near = suggest(str(self.state), labels) or "States: " + ", ".join(labels)
-            raise InvalidOption(f"{self.state!r} is no state of a run group. {near}")
+            raise InvalidOption(f"Unknown run group state {self.state!r}. {suggest(str(self.state), labels)}")
         return None if self.state is None else labels[self.state]
 
 

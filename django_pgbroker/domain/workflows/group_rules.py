@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState
 
 _NEARLY_ONE = 1 - 1e-12
@@ -81,10 +82,13 @@ def _is_met(group: GroupCounts) -> bool:
 def describe_failure(group: GroupCounts) -> str:
     """Why a group has failed, where no single member says it."""
     if group.members == 0:
-        return "it is empty"
+        return "the group is empty"
     if group.policy is CompletionPolicy.SHARE:
-        return f"{group.completed} of {group.members} members completed, below a share of {group.threshold:g}"
-    wanted = {CompletionPolicy.AT_LEAST: f"{group.threshold or 0:g}", CompletionPolicy.ANY: "one"}
+        return (
+            f"{group.completed:,} of {counted(group.members, 'member')} completed, below the required share of "
+            f"{group.threshold:g}"
+        )
+    wanted = {CompletionPolicy.AT_LEAST: f"{group.threshold or 0:g}", CompletionPolicy.ANY: "1"}
     if group.policy in wanted:
-        return f"{group.completed} of {group.members} members completed, not {wanted[group.policy]}"
-    return f"{group.lost} of {group.members} members did not complete"
+        return f"{group.completed:,} of {counted(group.members, 'member')} completed, {wanted[group.policy]} required"
+    return f"{group.lost:,} of {counted(group.members, 'member')} did not complete"

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 
 from django_pgbroker.domain.errors import ResultNotStored, TooManyResults
 from django_pgbroker.domain.payload import JsonList
+from django_pgbroker.domain.plurals import counted
 
 #: Who needs more reads them by itself, a page at a time.
 MOST_RESULTS = 10_000
@@ -32,15 +33,10 @@ class ParentResult(NamedTuple):
 
 
 class ParentResults(JsonList):
-    """The results of completed jobs, in the order of ``depends_on``; a group gives those of its members in theirs.
+    """A list of job results, returned by `ctx.results` and `RunGroupHandle.results()`.
 
-    A list, which a handler may return as it is.
-
-    Args:
-        found: as they are stored, in this order.
-
-    Raises:
-        ResultNotStored: a job completed, but its result could not be stored.
+    Results are in the order of `depends_on`. A run group contributes its members' results in the order they were
+    enqueued. A handler can return this list as its own result.
     """
 
     def __init__(self, found: Sequence[ParentResult] = ()) -> None:
@@ -53,13 +49,13 @@ class ParentResults(JsonList):
 
     @cached_property
     def by_name(self) -> Mapping[str, Any]:
-        """The results of the jobs that have a name in their group, or a key."""
+        """The results of jobs that have a `name` or `key`, by that name or key."""
         named = zip(self._keys, self._kept, strict=True)
         return MappingProxyType({name: value for (_, name), value in named if name is not None})
 
     @cached_property
     def by_id(self) -> Mapping[int, Any]:
-        """The results by the ids of the jobs."""
+        """The results by job ID."""
         return MappingProxyType({job_id: value for (job_id, _), value in zip(self._keys, self._kept, strict=True)})
 
 
@@ -78,13 +74,13 @@ def collect_results(found: Sequence[ParentResult], most: int, whose: str) -> Par
     gone = [each for each in found if each.gone]
     if len(found) - len(gone) > most:
         raise TooManyResults(
-            f"{whose} more than {most:,} jobs that completed: read their results a page at a time, from ArchivedJob by "
-            "run_group and id"
+            f"{whose[:1].upper()}{whose[1:]} more than {counted(most, 'completed job')}, too many results to load at "
+            "once. Page through ArchivedJob by run_group and id instead."
         )
     if gone:
         raise ResultNotStored(
-            f"{gone[0].gone} {gone[0].job_id} completed, and what it answered is no longer in the history: "
-            "RETENTION_DAYS must be longer than jobs wait for one another"
+            f"The result of {gone[0].gone} {gone[0].job_id} has been deleted by retention. Set RETENTION_DAYS longer "
+            "than jobs wait for their dependencies."
         )
     return ParentResults(found)
 
@@ -93,5 +89,7 @@ def _decode(each: ParentResult) -> Any:
     if each.result is not None:
         return json.loads(each.result)
     if each.reason:
-        raise ResultNotStored(f"job {each.job_id} completed, {each.reason}")
+        raise ResultNotStored(
+            f"Job {each.job_id} completed, but its result is unavailable ({each.reason.removesuffix('.')})."
+        )
     return None

@@ -30,25 +30,25 @@ _BATCH = 1_000
 def open_breaker(
     name: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
-    """Hold back what a breaker guards until somebody closes it: it lets no job through on trial.
+    """Open a circuit breaker and keep it open, without trial jobs, until you close it.
 
-    Running jobs go on; those that workers have claimed ahead go back at no cost.
+    Running jobs continue. Jobs that workers have claimed but not started are released without using an attempt.
 
     Args:
-        name: ``type:<job type>``, ``queue:<queue>`` or ``resource:<resource>``.
-        actor: a user, whose permissions are checked, or a trusted name for the audit.
-        reason: why, up to 200 characters.
-        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        name: The breaker's name: `type:<job type>`, `queue:<queue>` or `resource:<resource>`.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        Whether anything changed; False when it was held open by hand already, and then nothing is audited.
+        `False` if the breaker was already held open, otherwise `True`.
 
     Raises:
-        UnknownBreaker: no code has declared such a breaker.
-        InvalidOption: words that cannot be shown.
-        NotPermitted: the user may not do this.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        UnknownBreaker: No circuit breaker has this name.
+        InvalidOption: An argument is invalid.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     return _steer(verbs.OPEN_BREAKER, name, read_actor(actor, source, reason), using)
 
@@ -56,17 +56,20 @@ def open_breaker(
 def close_breaker(
     name: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
-    """Let everything through that a breaker held back; it has counted nothing then.
+    """Close a circuit breaker, reset its counts and return whether anything changed.
 
-    The first thousand jobs that wait are pending at once, a duty brings the others. Arguments, answer and errors are
-    those of ``open_breaker``.
+    The first 1,000 held jobs become pending immediately, and a maintenance task releases the rest. Arguments and
+    exceptions are the same as for `open_breaker()`.
     """
     return _steer(verbs.CLOSE_BREAKER, name, read_actor(actor, source, reason), using)
 
 
 def _steer(verb: Verb, name: object, acting: Actor, using: str | None) -> bool:
     if not isinstance(name, str) or not 0 < len(name) <= LONGEST_NAME or not name.isprintable():
-        raise InvalidOption(f"a breaker is called type:…, queue:… or resource:…, not {show_value(name)}")
+        raise InvalidOption(
+            "A circuit breaker name must have the form 'type:NAME', 'queue:NAME' or 'resource:NAME', got "
+            f"{show_value(name)}."
+        )
     queue = name.removeprefix("queue:") if name.startswith("queue:") else None
     require(acting, verb, queue=queue)
     gateway = open_caller_gateway(using or get_settings().database)
@@ -83,7 +86,7 @@ def _steer(verb: Verb, name: object, acting: Actor, using: str | None) -> bool:
                 _wake(gateway, held, queue)
             announce_gates_on_commit(gateway.alias, gateway.connection)
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"change the breaker {name!r}") from error
+        raise wrap_database_error(error, f"change circuit breaker {name!r}") from error
     return True
 
 
@@ -118,5 +121,10 @@ def refuse_breaker(name: str, known: Iterable[str]) -> str:
         known: the names there are.
     """
     names = list(known)
-    way = f"there is no breaker {name!r}. {suggest(name, names)}".rstrip()
-    return way if names else f"{way} None is declared: see @job(breaker=CircuitBreaker(…)) and PGBROKER['QUEUES']"
+    way = f"Unknown circuit breaker {name!r}. {suggest(name, names)}".rstrip()
+    return (
+        way
+        if names
+        else f"{way} No circuit breakers are declared. Declare one with @job(breaker=CircuitBreaker(...)) or in "
+        "PGBROKER['QUEUES']."
+    )

@@ -38,12 +38,12 @@ LONGEST_NOTE = 2_000
 
 @dataclass(frozen=True, slots=True)
 class ErrorDetail:
-    """Everything about one group of errors.
+    """Details of an error group, as returned by `find_error()`.
 
-    Args:
-        group: the ``ErrorGroup``; ``read_at`` is the database's clock.
-        members: its ``ErrorGroupMember`` rows with the names of tenant, queue and job type, the most seen first.
-        dead_letters: its newest ``DeadLetter`` rows, with their names.
+    Attributes:
+        group: The `ErrorGroup` instance.
+        members: Up to 50 `ErrorGroupMember` instances, one per tenant, queue and job type, most frequent first.
+        dead_letters: The 10 newest `DeadLetter` instances with this error.
     """
 
     group: Any
@@ -54,23 +54,25 @@ class ErrorDetail:
 def list_errors(
     chosen: ErrorFilter = EVERY_ERROR, *, before: str | None = None, limit: int = 100, using: str | None = None
 ) -> Page:
-    """One page of the groups of errors, the latest seen first.
+    """Return one page of error groups, most recently seen first.
+
+    A filtered page scans a limited number of groups, so it can be short or empty even if more groups match. Keep paging
+    until `next_before` is `None`. A group that occurs again while you page moves to the first page.
 
     Args:
-        chosen: which groups.
-        before: only groups seen earlier, as ``next_before`` of the page before.
-        limit: groups on a page.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        chosen: The groups to include. Defaults to all groups.
+        before: The `next_before` value of the previous page.
+        limit: The maximum number of groups on the page.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        ``ErrorGroup`` rows without tracebacks, with ``tenant_count`` and ``job_type_count``; of a group with more than
-        1,000 members (tenant, queue and job type) these are the least that there can be. Filters beside
-        ``dead=True`` and ``since`` have no index: a page looks at a bounded number of groups, and may be short although
-        the list goes on. A group that is seen again while somebody turns pages is on the first page then.
+        A page with `rows` and `next_before`. Each row is an `ErrorGroup` with `tenant_count` and `job_type_count`.
+            These are lower bounds if the error has over 1,000 combinations of tenant, queue and job type.
 
     Raises:
-        UnknownQueue, UnknownJobType, InvalidOption: no such name in this database, or no such position.
-        django.db.DatabaseError: as the server answered.
+        UnknownQueue: The filter's queue does not exist.
+        UnknownJobType: The filter's job type does not exist.
+        InvalidOption: The filter's tenant does not exist, or `before` is invalid.
     """
     database = using or get_settings().database
     check_names(open_caller_gateway(database), chosen.as_job_filter())
@@ -93,16 +95,18 @@ def list_errors(
 
 
 def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDetail:
-    """Everything about one group of errors.
+    """Return the details of an error group.
 
     Args:
-        fingerprint: 16 hexadecimal digits, or the number.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        fingerprint: The error group's fingerprint, as 16 hexadecimal digits or an integer.
+        using: The database alias. Defaults to the `DATABASE` setting.
+
+    Returns:
+        An object with the `group`, its `members` (counts per tenant, queue and job type) and its newest `dead_letters`.
 
     Raises:
-        InvalidOption: nothing has such a fingerprint.
-        ErrorGroupNotFound: there is no such group.
-        django.db.DatabaseError: as the server answered.
+        InvalidOption: The fingerprint is malformed.
+        ErrorGroupNotFound: No error group has this fingerprint.
     """
     number = read_fingerprint(fingerprint)
     database = using or get_settings().database
@@ -129,25 +133,26 @@ def mute_error(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Have deaths by this error logged below the level that alarms; they are counted, kept and shown as before.
+    """Mute an error group, so that its dead letters are logged at a lower level.
 
-    Workers know within a heartbeat of the commit. A mute that is there gets the new reason.
+    The errors are still counted, stored and shown. Workers apply the change within one heartbeat. Muting a group again
+    replaces the reason.
 
     Args:
-        fingerprint: 16 hexadecimal digits, or the number.
-        actor: a user, whose permissions are checked, or a trusted name for the audit.
-        reason: shown beside the group, up to 200 characters.
-        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        fingerprint: The error group's fingerprint, as 16 hexadecimal digits or an integer.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        Whether anything changed; False when it was muted for this reason already, and then nothing is audited.
+        `False` if the group was already muted with this reason, otherwise `True`.
 
     Raises:
-        ErrorGroupNotFound: there is no such group.
-        InvalidOption: no fingerprint, or an actor, reason or source that cannot be shown.
-        NotPermitted: the user may not do this.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        ErrorGroupNotFound: No error group has this fingerprint.
+        InvalidOption: An argument is invalid.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
 
     def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
@@ -166,7 +171,10 @@ def unmute_error(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Have deaths by this error alarm again. Arguments, answer and errors are those of ``mute_error``."""
+    """Unmute an error group and return whether anything changed.
+
+    Arguments and exceptions are the same as for `mute_error()`.
+    """
 
     def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
         is_changed = error_groups.unmute_error(gateway, number, acting.name, acting.source, acting.reason)
@@ -185,12 +193,17 @@ def note_error(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Write down what is known about an error, in place of the former note; a group with a note is never forgotten.
+    """Set the note on an error group and return whether anything changed.
+
+    A group with a note is never deleted automatically. Exceptions are the same as for `mute_error()`.
 
     Args:
-        fingerprint: 16 hexadecimal digits, or the number.
-        note: up to 2,000 printable characters, in lines; an empty one takes the note away.
-        actor, reason, source, using: as for ``mute_error``, and so are answer and errors.
+        fingerprint: The error group's fingerprint, as 16 hexadecimal digits or an integer.
+        note: The new note, up to 2,000 characters. It may span several lines. An empty string removes the note.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
     """
     text = read_note(note)
 
@@ -208,7 +221,9 @@ def read_note(note: object) -> str | None:
     """
     text = "\n".join(line.rstrip() for line in note.strip().splitlines()) if isinstance(note, str) else None
     if text is None or len(text) > LONGEST_NOTE or not text.replace("\n", "").replace("\t", "").isprintable():
-        raise InvalidOption(f"a note is up to {LONGEST_NOTE:,} printable characters, not {show_value(note)}")
+        raise InvalidOption(
+            f"A note must be a string of at most {LONGEST_NOTE:,} printable characters, got {show_value(note)}."
+        )
     return text or None
 
 
@@ -227,7 +242,7 @@ def _change(
         is_changed = change(gateway, number, acting)
         is_known = is_changed or _rows("ErrorGroup", database).filter(pk=number).exists()
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"change the error {write_fingerprint(number)}") from error
+        raise wrap_database_error(error, f"change error group {write_fingerprint(number)}") from error
     if not is_known:
         raise ErrorGroupNotFound(_describe_missing(number, database))
     return is_changed
@@ -235,8 +250,8 @@ def _change(
 
 def _describe_missing(number: int, database: str) -> str:
     return (
-        f"there is no error {write_fingerprint(number)} in database {database!r}: it was not seen, is forgotten, or a "
-        "duty has not counted it yet (every five seconds)"
+        f"Error group {write_fingerprint(number)} does not exist in database {database!r}. It never occurred or has "
+        "been deleted. New errors can take five seconds to appear."
     )
 
 
@@ -297,6 +312,8 @@ def _behind(position: str) -> Q:
     try:
         last_seen_at, fingerprint = from_microseconds(int(micros)), int(digits, 16)
     except ValueError:
-        raise InvalidOption(f"{show_value(position)} is no position in the list of errors: copy it whole") from None
+        raise InvalidOption(
+            f"Invalid page position {show_value(position)}. Use the exact value from the previous page."
+        ) from None
     nearer = Q(last_seen_at__lt=last_seen_at) | Q(fingerprint__lt=min(fingerprint, 2**63 - 1))
     return Q(last_seen_at__lte=last_seen_at) & nearer

@@ -40,25 +40,26 @@ _MOST_WOKEN = 100_000
 def quarantine_job_type(
     name: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
-    """Have the jobs of a type wait until it is released: from the commit on no worker claims one.
+    """Quarantine a job type, so that none of its jobs start until you release it.
 
-    Those that run go on; those that workers have claimed ahead go back at no cost. New jobs can be enqueued and wait.
+    Running jobs continue. Jobs that workers have claimed but not started are released without using an attempt. You can
+    still enqueue new jobs.
 
     Args:
-        name: of the job type, whether a worker knows it or not.
-        actor: a user, whose permissions are checked, or a trusted name for the audit.
-        reason: why, up to 200 characters.
-        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        name: The name of the job type. It does not need to be registered in this process.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        Whether anything changed; False when it was quarantined already, and then nothing is audited.
+        `False` if the job type was already quarantined, otherwise `True`.
 
     Raises:
-        UnknownJobType: no job of such a type was ever enqueued, and no worker has had it.
-        InvalidOption: an actor, reason or source that cannot be shown.
-        NotPermitted: the user may not do this.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        UnknownJobType: The job type does not exist in the database.
+        InvalidOption: An argument is invalid.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     return _decide_type(verbs.QUARANTINE_TYPE, name, read_actor(actor, source, reason), using)
 
@@ -66,9 +67,10 @@ def quarantine_job_type(
 def release_job_type(
     name: str, *, actor: Acting, reason: str | None = None, source: str = "code", using: str | None = None
 ) -> bool:
-    """Let the jobs of a type run again: the first thousand that wait are pending at once, a duty brings the others.
+    """Release a job type from quarantine and return whether anything changed.
 
-    Arguments, answer and errors are those of ``quarantine_job_type``.
+    The first 1,000 parked jobs become pending immediately, and a maintenance task releases the rest. Arguments and
+    exceptions are the same as for `quarantine_job_type()`.
     """
     return _decide_type(verbs.RELEASE_TYPE, name, read_actor(actor, source, reason), using)
 
@@ -81,22 +83,25 @@ def quarantine_error(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Have jobs wait that would be tried again after an error of this kind, until it is released.
+    """Quarantine an error group, so that jobs that fail with this error are parked instead of retried.
 
-    Jobs whose attempts are spent become dead letters as ever; what waits for its next attempt already goes on.
+    Jobs whose attempts are exhausted still become dead letters. Retries that are already scheduled still run.
 
     Args:
-        fingerprint: of the kind of error, as a number or as its 16 hexadecimal digits.
-        actor, reason, source, using: as for ``quarantine_job_type``.
+        fingerprint: The error group's fingerprint, as 16 hexadecimal digits or an integer.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        Whether anything changed.
+        `False` if the group was already quarantined, otherwise `True`.
 
     Raises:
-        ErrorGroupNotFound: no such error has been seen; a duty takes new ones in within some seconds.
-        InvalidOption: it can be no fingerprint, or words that cannot be shown.
-        NotPermitted: the user may not do this.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        ErrorGroupNotFound: No error group has this fingerprint. New errors take a few seconds to appear.
+        InvalidOption: An argument is invalid.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     return _decide_error(verbs.QUARANTINE_ERROR, fingerprint, read_actor(actor, source, reason), using)
 
@@ -109,13 +114,13 @@ def release_error(
     source: str = "code",
     using: str | None = None,
 ) -> bool:
-    """Let jobs be tried again that wait because of this kind of error, those that killed their workers too.
+    """Release an error group from quarantine and retry the jobs parked because of it.
 
-    Up to 100,000 are pending at the end; call it again for more. Arguments and errors are those of
-    ``quarantine_error``.
+    This includes jobs that were quarantined for crashing their workers. One call releases up to 100,000 jobs, so call
+    it again if there are more. Arguments and exceptions are the same as for `quarantine_error()`.
 
     Returns:
-        Whether anything changed: the error was quarantined, or jobs waited because of it.
+        `True` if the group was quarantined or any jobs were released.
     """
     return _decide_error(verbs.RELEASE_ERROR, fingerprint, read_actor(actor, source, reason), using)
 
@@ -127,11 +132,11 @@ def _decide_type(verb: Verb, name: str, acting: Actor, using: str | None) -> boo
         rows = {each: hold_job_type(gateway, each) for each in _list_names(name)}
         if rows[name] is None:
             known = find_type_names(gateway)
-            raise UnknownJobType(f"the database knows no job type {name!r}. {suggest(name, known)}".rstrip())
+            raise UnknownJobType(f"Job type {name!r} does not exist in the database. {suggest(name, known)}".rstrip())
         changes = [_change_type(gateway, verb, each, held, acting) for each, held in rows.items() if held is not None]
         return any(changes)
 
-    return _carry_out(verb, decide, acting, using, f"change the quarantine of the job type {name!r}")
+    return _carry_out(verb, decide, acting, using, f"change the quarantine of job type {name!r}")
 
 
 def _list_names(name: str) -> list[str]:
@@ -159,8 +164,7 @@ def _decide_error(verb: Verb, fingerprint: int | str, acting: Actor, using: str 
         held = hold_error_group(gateway, number)
         if held is None:
             raise ErrorGroupNotFound(
-                f"no error with the fingerprint {write_fingerprint(number)} has been seen; one that has just happened "
-                "is there within some seconds"
+                f"Error group {write_fingerprint(number)} does not exist. New errors take a few seconds to appear."
             )
         is_changed = held.is_quarantined is not wanted
         if is_changed:
@@ -171,7 +175,7 @@ def _decide_error(verb: Verb, fingerprint: int | str, acting: Actor, using: str 
             _audit(gateway, verb, target, acting, held.reason, {"jobs": woken} if woken else {})
         return is_changed or woken > 0
 
-    return _carry_out(verb, decide, acting, using, f"change the quarantine of the error {write_fingerprint(number)}")
+    return _carry_out(verb, decide, acting, using, f"change the quarantine of error group {write_fingerprint(number)}")
 
 
 def _carry_out(

@@ -39,7 +39,7 @@ class RetryOutlook:
             return describe_delays(self.waits)
         cases = {**self.waits_by_error, "any other failure": list(self.waits)}
         return "; ".join(
-            f"after {name}, {describe_delays(waits) or 'as its function says'}" for name, waits in cases.items()
+            f"after {name}, {describe_delays(waits) or 'computed by its function'}" for name, waits in cases.items()
         )
 
 

@@ -158,7 +158,10 @@ def make_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[Mad
         more, nameless = make_named(gateway, nameless)
         made += more
     if nameless:
-        raise EnqueueConflict("a name has just been created, after the snapshot of this transaction")
+        raise EnqueueConflict(
+            "A queue, job type or tenant was created after this transaction took its snapshot. Roll back and retry "
+            "the transaction."
+        )
     return made
 
 

@@ -56,7 +56,7 @@ def changing(  # noqa: PLR0917
         require_for(acting, verb, found.tenant, find_queues_of(found))
         held = store.hold_schedule(gateway, found.id)
         if held is None:
-            raise ScheduleNotFound(f"schedule {found.name!r} has just been deleted")
+            raise ScheduleNotFound(f"Schedule {found.name!r} was deleted by another transaction.")
         yield gateway, acting, held
 
 
@@ -75,7 +75,7 @@ def wrapping_errors(verb: Verb) -> Iterator[None]:
     except (DatabaseError, InterfaceError) as error:
         if isinstance(error, IntegrityError) and find_constraint(error) == "schedule_name_key":
             raise
-        raise wrap_database_error(error, f"carry out {verb.name}") from error
+        raise wrap_database_error(error, f"perform the action {verb.name}") from error
 
 
 def plan_next(spec: ScheduleSpec, now: datetime) -> datetime:
@@ -87,7 +87,11 @@ def plan_next(spec: ScheduleSpec, now: datetime) -> datetime:
     found = spec.recurrence.next_after(now)
     if found is None:
         field = "at" if spec.recurrence.at is not None else "end"
-        raise InvalidSchedule(field, f"it would never run: nothing is due after now, {now:%Y-%m-%d %H:%M:%S} UTC")
+        raise InvalidSchedule(
+            field,
+            "The schedule would never run because it has no occurrences after the current time "
+            f"({now:%Y-%m-%d %H:%M:%S} UTC).",
+        )
     return found
 
 
@@ -199,8 +203,8 @@ def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, verb: 
         stored = store.create_schedule(gateway, new)
     if stored is None:
         raise EnqueueConflict(
-            f"the tenant {new.tenant!r} has just been created, after the snapshot of this transaction. Roll back and "
-            "run the transaction again"
+            f"Tenant {new.tenant!r} was created after this transaction took its snapshot. Roll back and retry the "
+            "transaction."
         )
     schedule_id, tenant_id = stored
     write_audit(

@@ -115,10 +115,10 @@ class StripDay:
 
     @property
     def sentence(self) -> str:
-        """As ``2026-11-30: 24 made, 1 failed``."""
-        counts = [(self.made, "made"), (self.failed, "failed"), (self.missed, "missed"), (self.skipped, "skipped")]
+        """As ``2026-11-30: 24 created, 1 failed``."""
+        counts = [(self.made, "created"), (self.failed, "failed"), (self.missed, "missed"), (self.skipped, "skipped")]
         told = ", ".join(f"{count:,} {word}" for count, word in counts if count)
-        return f"{self.day:%Y-%m-%d}: {told or 'nothing'}"
+        return f"{self.day:%Y-%m-%d}: {told or 'no occurrences'}"
 
 
 @dataclass(frozen=True)

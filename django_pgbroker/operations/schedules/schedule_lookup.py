@@ -22,7 +22,7 @@ def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | Non
         django.db.DatabaseError: as the server answered.
     """
     if isinstance(meant, bool) or not isinstance(meant, int | str):
-        raise InvalidOption(f"a schedule is named by its id or its name, not by {show_value(meant)}")
+        raise InvalidOption(f"Expected a schedule ID or name, got {show_value(meant)}.")
     if tenant is not None:
         check_tenant_name(tenant)
     number = read_number(meant)
@@ -35,9 +35,12 @@ def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | Non
         whose = f" of tenant {tenant!r}" if tenant is not None else ""
         called = f"#{show_value(meant)}" if isinstance(meant, int) else repr(meant)
         raise ScheduleNotFound(
-            f"there is no schedule {called}{whose} in database {gateway.alias!r}. See `pgbroker_schedules list`"
+            f"Schedule {called}{whose} does not exist in database {gateway.alias!r}. Run 'manage.py "
+            "pgbroker_schedules list' to see all schedules."
         )
     if len(found) > 1:
         owners = ", ".join(f"#{each.id} of {each.tenant!r}" for each in found)
-        raise InvalidOption(f"several tenants have a schedule {meant!r} ({owners}): say which by tenant, or give #id")
+        raise InvalidOption(
+            f"Several tenants have a schedule named {meant!r} ({owners}). Specify the tenant or use '#ID'."
+        )
     return found[0]

@@ -56,7 +56,7 @@ class ScheduleOverview:
     @property
     def words(self) -> str:
         """When it is due, in a sentence."""
-        return describe_when(self.spec.recurrence) if self.spec else "its definition cannot be read any more"
+        return describe_when(self.spec.recurrence) if self.spec else "Invalid definition"
 
     @property
     def target(self) -> str:

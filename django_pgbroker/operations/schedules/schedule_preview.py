@@ -22,13 +22,15 @@ SHOWN_INSTANTS = 10
 
 @dataclass(frozen=True)
 class SchedulePreview:
-    """When a schedule is due.
+    """The result of `preview_schedule()`.
 
-    Args:
-        words: a sentence.
-        policies: names and sentences.
-        past: the last instants up to now, in order, whether or not anything was made of them.
-        to_come: the next ones.
+    Each occurrence has `instant` (in UTC), `local` (in the schedule's time zone) and `note` (about any clock change).
+
+    Attributes:
+        words: A description such as `"At 07:00 on Monday to Friday, in Europe/Berlin"`.
+        policies: The schedule's policies as `(name, description)` pairs.
+        past: The most recent occurrences, oldest first, whether or not they ran.
+        to_come: The next occurrences.
     """
 
     words: str
@@ -45,28 +47,27 @@ def preview_schedule(
     tenant: str | None = None,
     using: str | None = None,
 ) -> SchedulePreview:
-    """The last and the next instants of a timetable, whether or not it is enabled. Nothing is stored.
+    """Return the previous and next run times of a schedule, even a disabled one, without changing anything.
 
     Args:
-        schedule: the name or id of a stored one; or ``cron(…)``, ``every(…)``, ``once(…)``; or a definition as for
-            ``create_schedule``, which need not say what runs.
-        count: instants in each direction, 1 to 1,000.
-        now: counted from this aware time; by default the database's.
-        tenant: whose, where several tenants have a schedule of this name.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        schedule: The name or ID of a stored schedule, the result of `cron()`, `every()` or `once()`, or a definition as
+            for `create_schedule()`, in which `job` is optional.
+        count: The number of occurrences in each direction, from 1 to 1,000.
+        now: The aware datetime to start from. Defaults to the database's current time.
+        tenant: The tenant, required if several tenants have a schedule with this name.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        InvalidOption: ``count`` or ``now`` cannot be, or the name means no single schedule.
-        InvalidSchedule: the definition says what cannot be; the error names the word.
-        ScheduleNotFound: there is none of this name or id.
-        django.db.DatabaseError: as the server answered.
+        InvalidOption: `count` or `now` is invalid, or the name is ambiguous.
+        InvalidSchedule: The definition is invalid.
+        ScheduleNotFound: The schedule does not exist.
     """
     if type(count) is not int or not 1 <= count <= MOST_LISTED:
-        raise InvalidOption(f"count must be a whole number from 1 to {MOST_LISTED:,}, not {show_value(count)}")
+        raise InvalidOption(f"count must be an integer between 1 and {MOST_LISTED:,}, got {show_value(count)}.")
     if now is not None and (not isinstance(now, datetime) or now.utcoffset() is None):
-        raise InvalidOption(f"now must be an aware datetime, such as timezone.now(), not {show_value(now)}")
+        raise InvalidOption(f"now must be an aware datetime, such as timezone.now(), got {show_value(now)}.")
     if now is not None and not FIRST_YEAR <= now.year < LAST_YEAR - 1:  # timetables stop within their last year
-        raise InvalidOption(f"now must be in the years {FIRST_YEAR} to {LAST_YEAR - 2}, not {now.isoformat()}")
+        raise InvalidOption(f"now must be between the years {FIRST_YEAR} and {LAST_YEAR - 2}, got {now.isoformat()}.")
     database = using or get_settings().database
     given = schedule.words if isinstance(schedule, JobSchedule) else schedule
     if isinstance(given, Mapping):

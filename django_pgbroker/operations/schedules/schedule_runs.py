@@ -9,6 +9,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import verbs
 from django_pgbroker.domain.errors import InvalidOption, VerbRefused
 from django_pgbroker.domain.options import read_time, read_whole
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.domain.schedules.schedule_plan import DueSchedule, Planned
@@ -42,12 +43,12 @@ _TICK = timedelta(microseconds=1)
 
 
 class Backfill(NamedTuple):
-    """What a backfill did, or would do.
+    """The result of `backfill_schedule()`.
 
-    Args:
-        instants: the occurrences of the range, in order.
-        made: those of them that have been made, or would be.
-        there_already: how many had been made before, and stay as they are.
+    Attributes:
+        instants: The times of all occurrences in the range, oldest first.
+        made: The times of the occurrences that were created, or that a dry run would create.
+        there_already: The number of occurrences that already existed.
     """
 
     instants: tuple[datetime, ...]
@@ -64,29 +65,25 @@ def run_schedule_now(
     tenant: str | None = None,
     using: str | None = None,
 ) -> JobHandle | RunGroupHandle:
-    """Make an occurrence of a schedule now, in the caller's transaction if there is one. Its rhythm stays as it is.
+    """Run a schedule now, even a disabled one, and return the handle of its job or run group.
 
-    A schedule that is disabled may be run too. The occurrence waits for the one before, cancels it or is refused as the
-    schedule's overlap policy says; start, end and jitter have no say. Its timetable waits while the transaction
-    is open.
+    The regular run times do not change. The schedule's overlap policy applies, but its start, end and jitter do not. If
+    you call this in a transaction, the scheduler cannot run the schedule until the transaction ends.
 
     Args:
-        schedule: its id, or its name; ``#7`` is always the id.
-        actor: a user, whose permissions are checked, or a trusted name for the audit.
-        reason: why, up to 200 characters.
-        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
-        tenant: whose, where several tenants have a schedule of this name.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        The handle of its job, or of its run group.
+        schedule: The schedule's ID or name. `"#7"` always means the ID 7.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        tenant: The tenant, required if several tenants have a schedule with this name.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        ScheduleNotFound: there is no such schedule.
-        VerbRefused: the occurrence before has not ended, and the overlap policy is ``skip``.
-        InvalidSchedule, UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge: its definition
-            does not fit the code any more.
-        InvalidOption, InvalidName, NotPermitted, EnqueueConflict, BrokerDatabaseError: as for ``enqueue``.
+        ScheduleNotFound: The schedule does not exist.
+        ActionRefused: The overlap policy is `skip` and the previous run has not finished.
+        InvalidSchedule: The stored definition is no longer valid.
+        NotPermitted: The user does not have permission for this action.
+        PgbrokerError: The jobs cannot be enqueued. See `enqueue()` for the specific exceptions.
     """
     with changing(verbs.RUN_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         spec = read_stored(held.definition)
@@ -114,33 +111,39 @@ def backfill_schedule(
     tenant: str | None = None,
     using: str | None = None,
 ) -> Backfill:
-    """Make the occurrences of a range of the past that have not been made, all or none.
+    """Create jobs for the past occurrences of a schedule that never ran, including missed and skipped ones.
 
-    Those that were missed or skipped too; that they were is still told. Their jobs are due at once and
-    know by ``ctx.occurrence`` which instant they are for. The overlap policy has no say.
+    Either all jobs are created or none are, up to 2,000 per call. They are due immediately, regardless of the overlap
+    policy. Handlers can read the original time from `ctx.occurrence`.
 
     Args:
-        schedule: its id, or its name; ``#7`` is always the id.
-        first: aware; the first instant of the range.
-        last: aware; the end of the range, which does not belong to it. What the timetable itself will still make is
-            left to it.
-        actor, reason, source, tenant, using: as for ``run_schedule_now``.
-        limit: more occurrences than this are refused; 1,000 at most. More than 2,000 jobs always are.
-        dry_run: only tell; nothing is stored, and nothing audited.
+        schedule: The schedule's ID or name. `"#7"` always means the ID 7.
+        first: The start of the range (inclusive), as an aware datetime.
+        last: The end of the range (exclusive), as an aware datetime. Occurrences that the scheduler has yet to create
+            are left out.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        limit: The maximum number of occurrences in the range, up to 1,000.
+        dry_run: Return the result without creating anything.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        tenant: The tenant, required if several tenants have a schedule with this name.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        InvalidOption: naive times, a range that is empty, not of the past or from before 1971, more occurrences than
-            the limit, or more than 2,000 jobs.
-        ScheduleNotFound, InvalidSchedule, UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload,
-            PayloadTooLarge, InvalidName, NotPermitted, EnqueueConflict, BrokerDatabaseError: as for
-            ``run_schedule_now``.
+        InvalidOption: A time is naive, or the range is empty, in the future, before 1971 or exceeds a limit.
+        ScheduleNotFound: The schedule does not exist.
+        InvalidSchedule: The stored definition is no longer valid.
+        NotPermitted: The user does not have permission for this action.
+        PgbrokerError: The jobs cannot be enqueued. See `enqueue()` for the specific exceptions.
     """
     begin, end = read_time("first", first), read_time("last", last)
     most = read_whole("limit", limit, 1, MOST_BACKFILLED)
     if end <= begin:
-        raise InvalidOption(f"last ({end:%Y-%m-%d %H:%M:%S} UTC) must be after first ({begin:%Y-%m-%d %H:%M:%S} UTC)")
+        raise InvalidOption(
+            f"last ({end:%Y-%m-%d %H:%M:%S} UTC) must be later than first ({begin:%Y-%m-%d %H:%M:%S} UTC)."
+        )
     if begin.year < FIRST_YEAR:
-        raise InvalidOption(f"first ({begin.isoformat()}) is before {FIRST_YEAR}, when no timetable has begun")
+        raise InvalidOption(f"first must be in {FIRST_YEAR} or later, got {begin.isoformat()}.")
     with changing(verbs.BACKFILL_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         spec = replace(read_stored(held.definition), overlap=Overlap.ALLOW)
         check_target(spec, held.tenant, held.name)
@@ -168,8 +171,8 @@ def _refuse_overlap(gateway: CallerGateway, held: FoundSchedule, spec: ScheduleS
         job_id, group_id = live[0]
         what = f"run group {group_id}" if job_id is None else f"job {job_id}"
         raise VerbRefused(
-            f"schedule {held.name!r} skips an occurrence while the one before has not ended, and {what} still waits or "
-            "runs. Wait for it, or cancel it"
+            f"Schedule {held.name!r} has overlap='skip', and its previous run ({what}) has not finished. Wait for it "
+            "to finish or cancel it."
         )
 
 
@@ -178,9 +181,9 @@ def _refuse_too_many_jobs(spec: ScheduleSpec, wanted: Sequence[datetime]) -> Non
     most = MOST_BACKFILLED_JOBS // each
     if len(wanted) > most:
         raise InvalidOption(
-            f"{len(wanted):,} occurrences of {each:,} jobs each would make {len(wanted) * each:,} jobs, and a backfill "
-            f"makes {MOST_BACKFILLED_JOBS:,} at most: take a shorter range, such as the first {most:,}, which are "
-            f"before {wanted[most]:%Y-%m-%d %H:%M:%S} UTC"
+            f"{counted(len(wanted), 'occurrence')} with {counted(each, 'job')} each would create "
+            f"{len(wanted) * each:,} jobs, but the limit for a backfill is {MOST_BACKFILLED_JOBS:,}. Use a shorter "
+            f"range. Ending it at {wanted[most]:%Y-%m-%d %H:%M:%S} UTC covers the first {most:,}."
         )
 
 
@@ -188,11 +191,11 @@ def _make(gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, planned:
     if not is_plain(spec):
         made = make_tied(gateway, due, spec, planned)
         if made is None:
-            raise VerbRefused(f"schedule {due.name!r} has an occurrence at just this instant; try again")
+            raise VerbRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
         return made
     jobs = _make_plain(gateway, due, spec, [planned])
     if not jobs:
-        raise VerbRefused(f"schedule {due.name!r} has an occurrence at just this instant; try again")
+        raise VerbRefused(f"Schedule {due.name!r} already has an occurrence at this exact time. Try again.")
     return jobs[0]
 
 
@@ -224,8 +227,8 @@ def _list_past(
     bound = min(held.counts_from, held.now) if held.is_active else held.now
     if begin > bound:
         raise InvalidOption(
-            f"first ({begin:%Y-%m-%d %H:%M:%S} UTC) is not past: from {bound:%Y-%m-%d %H:%M:%S} UTC on the timetable "
-            "makes its occurrences itself"
+            f"first ({begin:%Y-%m-%d %H:%M:%S} UTC) must be in the past. The scheduler creates the occurrences after "
+            f"{bound:%Y-%m-%d %H:%M:%S} UTC."
         )
     until = min(end, bound.astimezone(UTC) + _TICK)
     found = spec.recurrence.list_between(begin, until, most)
@@ -233,7 +236,8 @@ def _list_past(
         following = spec.recurrence.next_after(found[-1])
         if following is not None and following < until:
             raise InvalidOption(
-                f"more than {most:,} occurrences from {begin:%Y-%m-%d %H:%M:%S} to {until:%Y-%m-%d %H:%M:%S} UTC, the "
-                f"first {most:,} of them before {following:%Y-%m-%d %H:%M:%S} UTC: take a shorter range"
+                f"The range from {begin:%Y-%m-%d %H:%M:%S} to {until:%Y-%m-%d %H:%M:%S} UTC has more than "
+                f"{counted(most, 'occurrence')}. Use a shorter range. Ending it at {following:%Y-%m-%d %H:%M:%S} UTC "
+                f"covers the first {most:,}."
             )
     return tuple(found)

@@ -43,16 +43,16 @@ _HASTE_MILLISECONDS = 200
 
 @dataclass
 class SyncReport:
-    """What a sync did, by the names of the schedules.
+    """The result of `sync_schedules()`, as lists of schedule names.
 
-    Args:
-        created: new ones.
-        changed: those that say something else now.
-        removed: those that code does not declare any more; they rest, and their history stays.
-        restored: those that it declares again; they go on from now.
-        unchanged: all others.
-        held: those that another transaction holds, or whose name it is about to give; the next sync takes them.
-        refused: those that stay as they were, or are not there, and why.
+    Attributes:
+        created: New schedules.
+        changed: Schedules whose definition changed.
+        removed: Schedules that are no longer declared in code. They stop running but keep their history.
+        restored: Removed schedules that are declared again. They resume from now.
+        unchanged: Schedules that were already up to date.
+        held: Schedules skipped because another transaction is changing or creating them. The next sync tries again.
+        refused: Schedules that could not be synced, as a dict that maps each name to the reason.
     """
 
     created: list[str] = field(default_factory=list)
@@ -77,31 +77,29 @@ def list_declared() -> list[DeclaredSchedule]:
         other = known.setdefault((each.tenant, each.name), each)
         if other is not each:
             raise ConfigurationError(
-                f"the schedule {each.name!r} is declared twice: {other.place} and {each.place}. Give one of them "
-                "another name"
+                f"Schedule {each.name!r} is declared twice, in {other.place} and in {each.place}. Rename one of them."
             )
     return declared
 
 
 def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncReport:
-    """Create, change, take up again and put to rest what this code base owns, in one transaction.
+    """Sync the schedules declared in code to the database, in one transaction.
 
-    A schedule that is due at other instants than before counts from now. One that somebody has disabled stays so. One
-    that people have made is left to them. What is over may stay in the code: it is never due. Names of two projects on
-    one database are kept apart by ``PGBROKER["SCHEDULE_OWNER"]``. What another transaction holds is waited for, and
-    after 3 s left to the next sync.
+    `migrate` calls this for you. It only changes schedules that belong to this project's `SCHEDULE_OWNER`, never ones
+    created manually. Disabled schedules stay disabled. If a schedule's run times change, they apply from now on. A
+    schedule that has ended can stay in your code.
+
+    A schedule that another transaction locks for more than 3 seconds is left for the next sync. Schedules that cannot
+    be synced are logged as warnings.
 
     Args:
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-        source: of the audit: ``code`` or ``command``.
-
-    Returns:
-        What came of each. What is refused or held is told as a warning too.
+        using: The database alias. Defaults to the `DATABASE` setting.
+        source: The origin to record in the audit log, `"code"` or `"command"`.
 
     Raises:
-        ConfigurationError: two schedules have one name.
-        EnqueueConflict: a concurrent transaction is in the way; run the caller's transaction again.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        ConfigurationError: Two schedules have the same name.
+        EnqueueConflict: A concurrent transaction conflicts with this one. Retry your transaction.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     settings = get_settings()
     declared = list_declared()
@@ -110,15 +108,16 @@ def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncRep
     report = _sync_or_pass_by(gateway, declared, acting) or _sync_or_pass_by(gateway, declared, acting)
     if report is None:
         raise EnqueueConflict(
-            "somebody has taken the name of a schedule after the snapshot of this transaction. Roll back and run the "
-            "transaction again"
+            "A schedule with the same name was created after this transaction took its snapshot. Roll back and retry "
+            "the transaction."
         )
     for name, why in report.refused.items():
-        telemetry.warning("schedule.refused", f"a schedule of the code is not as the code says: {why}", schedule=name)
+        telemetry.warning("schedule.refused", f"Schedule {name!r} was not synced. {why}", schedule=name)
     for name in report.held:
         telemetry.warning(
             "schedule.not_synced",
-            "another transaction holds a schedule of the code, or is about to give its name; the next sync takes it",
+            f"Schedule {name!r} was not synced because another transaction is changing or creating it. The next sync "
+            "will try again.",
             schedule=name,
             database=gateway.alias,
         )
@@ -211,10 +210,10 @@ def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSch
 
 def _check(declared: DeclaredSchedule, found: FoundSchedule | None, acting: Actor) -> None:
     if found is not None and found.owner != acting.name:
-        whose = "people have made" if found.owner is None else f"{found.owner!r} owns"
+        whose = "was created manually" if found.owner is None else f"is owned by {found.owner!r}"
         raise ConfigurationError(
-            f"tenant {declared.tenant!r} has a schedule {declared.name!r} that {whose}. Give this one another name, or "
-            "delete that one"
+            f"Tenant {declared.tenant!r} already has a schedule named {declared.name!r} that {whose}. Rename this "
+            "schedule or delete the existing one."
         )
     check_target(declared.spec, declared.tenant, declared.name)
 

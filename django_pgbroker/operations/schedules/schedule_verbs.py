@@ -42,36 +42,40 @@ def create_schedule(
     tenant: str | None = None,
     using: str | None = None,
 ) -> int:
-    """Store a schedule. Its first occurrence is the first one after now.
+    """Create a schedule and return its ID. It first runs at its next occurrence after now.
 
     Args:
-        name: given once within the tenant, up to 200 characters.
-        definition: what runs, when, and by which policies, by name: ``{"job": "shop.report", "cron": "0 7 * * *",
-            "tz": "Europe/Berlin"}``; docs/reference/schedules.md lists the words.
-        actor: a user, whose permissions are checked, or a trusted name for the audit.
-        is_enabled: whether its occurrences are made; else it rests until it is enabled.
-        reason: why, up to 200 characters.
-        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
-        tenant: whose it is, and whose jobs it makes; by default the default tenant.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-    Returns:
-        Its id.
+        name: A name that is unique within the tenant, up to 200 characters.
+        definition: A dict with `job` or `run_group`, one of `cron`, `every` and `at`, and `tz`. The schedule reference
+            lists all keys.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        is_enabled: Whether the schedule starts enabled.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        tenant: The tenant that owns the schedule and its jobs. Defaults to `"default"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        InvalidSchedule: the definition says what cannot be; the error names the word. Or it would never run.
-        UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge: its jobs could not be enqueued.
-        InvalidOption, InvalidName: a name, tenant, actor, reason or source that cannot be.
-        ScheduleExists: the tenant has a schedule of this name.
-        NotPermitted: the user may not do this.
-        EnqueueConflict: a concurrent transaction is in the way; run the caller's transaction again.
-        BrokerDatabaseError: the database refused; nothing is stored.
+        InvalidSchedule: The definition is invalid, or the schedule would never run.
+        ScheduleExists: The tenant already has a schedule with this name.
+        InvalidOption: Another argument is invalid.
+        NotPermitted: The user does not have permission for this action.
+        PgbrokerError: The schedule's jobs could not be enqueued. See `enqueue()` for the specific exceptions.
+
+    Examples:
+        ```python
+        create_schedule(
+            "weekly-report",
+            {"job": "shop.report", "arguments": {"days": 7}, "cron": "0 7 * * mon", "tz": "Europe/Berlin"},
+            actor="ada",
+        )
+        ```
     """
     named = read_schedule_name(name)
     owner = DEFAULT_TENANT if tenant is None else check_tenant_name(tenant)
     acting = read_actor(actor, source, reason)
     if not isinstance(is_enabled, bool):
-        raise InvalidOption(f"is_enabled must be True or False, not {show_value(is_enabled)}")
+        raise InvalidOption(f"is_enabled must be True or False, got {show_value(is_enabled)}.")
     spec = read_schedule(definition)
     require_for(acting, verbs.CREATE_SCHEDULE, owner, check_target(spec, owner, named))
     gateway = open_caller_gateway(using or get_settings().database)
@@ -83,7 +87,8 @@ def create_schedule(
             return add_schedule(gateway, new, acting, verbs.CREATE_SCHEDULE)
     except IntegrityError as error:
         raise ScheduleExists(
-            f"tenant {owner!r} has a schedule {named!r} already. Choose another name, or edit that one"
+            f"Tenant {owner!r} already has a schedule named {named!r}. Choose another name or edit the existing "
+            "schedule."
         ) from error
 
 
@@ -97,32 +102,34 @@ def edit_schedule(
     tenant: str | None = None,
     using: str | None = None,
 ) -> bool:
-    """Give a schedule another definition, in place of the whole former one.
+    """Replace a schedule's entire definition and return whether anything changed.
 
-    Where the new one is due at other instants, it counts from now, and nothing of the past runs because of it. Else
-    what is due stays due. Its last run and its counters stay.
+    If the run times change, they apply from now on and no past occurrences run. Otherwise, an occurrence that is due
+    stays due. The schedule keeps its history and counters.
 
     Args:
-        schedule: its id, or its name; ``#7`` is always the id.
-        definition, actor, reason, source, using: as for ``create_schedule``.
-        tenant: whose, where several tenants have a schedule of this name.
-
-    Returns:
-        Whether anything changed; False when it says the same already, and then nothing is audited.
+        schedule: The schedule's ID or name. `"#7"` always means the ID 7.
+        definition: The new definition, as for `create_schedule()`.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        tenant: The tenant, required if several tenants have a schedule with this name.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        ScheduleNotFound: there is no such schedule.
-        VerbRefused: it is declared in code; edit it there.
-        InvalidSchedule, UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption,
-            InvalidName, NotPermitted, BrokerDatabaseError: as for ``create_schedule``.
+        ScheduleNotFound: The schedule does not exist.
+        ActionRefused: The schedule is declared in code and must be edited there.
+        InvalidSchedule: The definition is invalid, or the schedule would never run.
+        NotPermitted: The user does not have permission for this action.
+        PgbrokerError: The schedule's jobs could not be enqueued. See `enqueue()` for the specific exceptions.
     """
     spec = read_schedule(definition)
     verb = verbs.EDIT_SCHEDULE
     with changing(verb, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if held.owner is not None:
             raise VerbRefused(
-                f"schedule {held.name!r} is declared in {describe_owner(held.owner)}: "
-                "edit it there; it may be disabled here"
+                f"Schedule {held.name!r} is declared in {describe_owner(held.owner)} and must be edited there. You "
+                "can still disable it."
             )
         require_for(acting, verb, held.tenant, check_target(spec, held.tenant, held.name))
         return replace_definition(gateway, held, spec, acting, verb)
@@ -137,23 +144,22 @@ def enable_schedule(
     tenant: str | None = None,
     using: str | None = None,
 ) -> bool:
-    """Have a disabled schedule run again, from now on: nothing that it would have done meanwhile is made up for.
+    """Enable a schedule and return whether anything changed.
 
-    Arguments are those of ``edit_schedule``.
-
-    Returns:
-        Whether anything changed; False when it was enabled already, and then nothing is audited.
+    Occurrences from the time it was disabled do not run. Arguments are the same as for `edit_schedule()`, except for
+    `definition`.
 
     Raises:
-        VerbRefused: the code that declared it does not any more.
-        InvalidSchedule: it would never run; edit it.
-        ScheduleNotFound, InvalidOption, InvalidName, NotPermitted, BrokerDatabaseError: as for ``edit_schedule``.
+        ScheduleNotFound: The schedule does not exist.
+        ActionRefused: The schedule has been removed from the code that declared it.
+        InvalidSchedule: The schedule would never run.
+        NotPermitted: The user does not have permission for this action.
     """
     with changing(verbs.ENABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if held.removed_at is not None:
             raise VerbRefused(
-                f"schedule {held.name!r} is not declared any more in the code of {held.owner!r}: declare it again, or "
-                "create one under another name"
+                f"Schedule {held.name!r} is no longer declared in the code of {held.owner!r}. Declare it "
+                "again or create a schedule with a different name."
             )
         if held.is_enabled:
             return False
@@ -172,15 +178,14 @@ def disable_schedule(
     tenant: str | None = None,
     using: str | None = None,
 ) -> bool:
-    """Have a schedule rest until it is enabled, also one that code declares. What it has made stays.
+    """Disable a schedule, even one declared in code, and return whether anything changed.
 
-    Arguments are those of ``edit_schedule``.
-
-    Returns:
-        Whether anything changed; False when it was disabled already: the first reason stays.
+    Jobs it has already created are not affected. Disabling it again keeps the first reason. Arguments are the same as
+    for `edit_schedule()`, except for `definition`.
 
     Raises:
-        ScheduleNotFound, InvalidOption, InvalidName, NotPermitted, BrokerDatabaseError: as for ``edit_schedule``.
+        ScheduleNotFound: The schedule does not exist.
+        NotPermitted: The user does not have permission for this action.
     """
     with changing(verbs.DISABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if not held.is_enabled:
@@ -199,20 +204,21 @@ def delete_schedule(
     tenant: str | None = None,
     using: str | None = None,
 ) -> None:
-    """Forget a schedule, and in time its occurrences. Their jobs and run groups stay.
+    """Delete a schedule and, eventually, its history of occurrences.
 
-    Arguments are those of ``edit_schedule``.
+    Jobs and run groups it has already created are not affected. Arguments are the same as for `edit_schedule()`, except
+    for `definition`.
 
     Raises:
-        VerbRefused: it is declared in code, and would be there again after the next sync: take it out of the code, or
-            disable it.
-        ScheduleNotFound, InvalidOption, InvalidName, NotPermitted, BrokerDatabaseError: as for ``edit_schedule``.
+        ScheduleNotFound: The schedule does not exist.
+        ActionRefused: The schedule is declared in code. Remove it there first, or disable it.
+        NotPermitted: The user does not have permission for this action.
     """
     with changing(verbs.DELETE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if held.owner is not None and held.removed_at is None:
             raise VerbRefused(
-                f"schedule {held.name!r} is declared in {describe_owner(held.owner)}: "
-                "take it out there first, or disable it"
+                f"Schedule {held.name!r} is declared in {describe_owner(held.owner)}. Remove it from the code first, "
+                "or disable it instead."
             )
         store.delete_schedule(gateway, held.id)
         note_change(gateway, verbs.DELETE_SCHEDULE, held, acting, {"definition": json.loads(held.definition)}, {})

@@ -29,33 +29,44 @@ _GROUP_OPTIONS = ("completion", "parent", "fails_when_empty", "tenant", "created
 
 @dataclass(frozen=True)
 class Chain(Chainable):
-    """Steps one after the other; made by ``chain``."""
+    """Steps that run one after another. Create one with `chain()`.
+
+    Attributes:
+        steps: The steps, in order.
+        on_failure: What happens to a step if the previous one fails.
+    """
 
     steps: tuple[Step, ...]
     on_failure: str = "cancel"
 
     def enqueue(self, *, using: str | None = None) -> Tail:
-        """Store all jobs, or none.
+        """Enqueue all steps atomically and return the handle of the last one.
+
+        Raises the same exceptions as the `enqueue()` function.
 
         Args:
-            using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+            using: The database alias. Defaults to the `DATABASE` setting.
 
         Returns:
-            The handle of the last step: of its job, or of the run group where it is a ``group``.
-
-        Raises:
-            PgbrokerError: as ``enqueue`` does.
+            A `RunGroupHandle` if the last step is a group, otherwise a `JobHandle`.
         """
         return _store_all(self, using)
 
     async def aenqueue(self, *, using: str | None = None) -> Tail:
-        """``enqueue`` for async code."""
+        """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)(using=using)
 
 
 @dataclass(frozen=True)
 class Group(Chainable):
-    """Steps side by side; made by ``group``."""
+    """Steps that run in parallel. Create one with `group()`.
+
+    Attributes:
+        steps: The steps.
+        name: The name of the run group, or `None` to generate one.
+        on_failure: What happens to the steps if the step before the group fails.
+        options: The options of the run group, as `(name, value)` pairs.
+    """
 
     steps: tuple[Step, ...]
     name: str | None = None
@@ -63,13 +74,12 @@ class Group(Chainable):
     options: tuple[tuple[str, Any], ...] = ()
 
     def enqueue(self, *, using: str | None = None) -> RunGroupHandle:
-        """Store all jobs in a sealed run group, or none.
+        """Enqueue all steps atomically in a sealed run group and return its handle.
+
+        Raises the same exceptions as the `enqueue()` function and `run_group()`.
 
         Args:
-            using: alias of the database; by default the parent's, or ``PGBROKER["DATABASE"]``.
-
-        Raises:
-            PgbrokerError: as ``enqueue`` and ``run_group`` do.
+            using: The database alias. Defaults to that of the parent group, then to the `DATABASE` setting.
         """
         parent = dict(self.options).get("parent")
         handle = _store_all(self, using or (parent.using if parent else None))
@@ -77,80 +87,93 @@ class Group(Chainable):
         return handle
 
     async def aenqueue(self, *, using: str | None = None) -> RunGroupHandle:
-        """``enqueue`` for async code."""
+        """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)(using=using)
 
 
 @dataclass(frozen=True)
 class Chord(Chainable):
-    """A group, and one job that gets its results; made by ``chord``."""
+    """A group followed by a job that receives its results. Create one with `chord()`.
+
+    Attributes:
+        header: The group that runs first.
+        body: The job that runs after the group.
+        on_failure: What happens to the body if the group fails.
+    """
 
     header: Group
     body: Signature
     on_failure: str = "cancel"
 
     def enqueue(self, *, using: str | None = None) -> JobHandle:
-        """Store all jobs, or none.
+        """Enqueue all steps atomically and return the handle of the body.
+
+        Raises the same exceptions as the `enqueue()` function and `run_group()`.
 
         Args:
-            using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-
-        Returns:
-            The handle of the body.
-
-        Raises:
-            PgbrokerError: as ``enqueue`` and ``run_group`` do.
+            using: The database alias. Defaults to the `DATABASE` setting.
         """
         handle = _store_all(self, using)
         assert isinstance(handle, JobHandle)
         return handle
 
     async def aenqueue(self, *, using: str | None = None) -> JobHandle:
-        """``enqueue`` for async code."""
+        """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)(using=using)
 
 
 def chain(*steps: Step | Iterable[Step], on_failure: str = "cancel") -> Chain:
-    """Steps that run one after the other: each begins when the one before is completed, and reads ``ctx.results``.
+    """Return a workflow whose steps run one after another.
 
-    ``a.s() | b.s()`` is the same.
+    Each step starts when the previous one completes, and can read its result from `ctx.results`. `a.s() | b.s()` is the
+    same as `chain(a.s(), b.s())`.
 
     Args:
-        steps: at least one: a signature (``handler.s(…)``), or a ``group``, ``chord`` or ``chain``; or one iterable
-            of them.
-        on_failure: what becomes of a step when the one before it ends otherwise: ``cancel``, ``release`` or ``hold``.
+        *steps: One or more signatures, groups, chords or chains, or a single iterable of them.
+        on_failure: What happens to a step if the previous one fails. `"cancel"` cancels it, `"release"` lets it run,
+            and `"hold"` keeps it blocked for an operator to decide.
 
     Raises:
-        InvalidOption: a step is none, or there is none; or there is no such policy.
+        InvalidOption: There are no steps, or a step or `on_failure` is invalid.
+
+    Examples:
+        ```python
+        chain(charge.s(order_id=42), send_receipt.s(order_id=42)).enqueue()
+        ```
     """
     checked = _read_steps("chain", steps)
     if not checked:
-        raise InvalidOption("chain() needs at least one step, such as handler.s(...)")
+        raise InvalidOption("chain() requires at least one step, such as handler.s(...).")
     return Chain(checked, read_policy(on_failure).label)
 
 
 def group(
     *steps: Step | Iterable[Step], name: str | None = None, on_failure: str | None = None, **options: Any
 ) -> Group:
-    """Steps that run side by side, in a run group; what follows a group in a chain waits for all of it.
+    """Return a workflow whose steps run in parallel in a run group.
 
-    A chain or chord within a group is a run group within it, and counts as one member. Of one with
-    ``on_failure="release"``, where an earlier step may fail, its last job alone is the member.
+    In a chain, the next step waits for the whole group. A chain or chord inside a group becomes a nested run group and
+    counts as one member. If it has `on_failure="release"`, only its last job is a member.
 
     Args:
-        steps: signatures (``handler.s(…)``), or a ``chain``, ``chord`` or ``group``; or one iterable of them. Without
-            any it completes at once.
-        name: of the run group, given once in a tenant; by default one that nobody else has.
-        on_failure: what becomes of its jobs when the step before it ends otherwise; by default what the chain around
-            it says.
-        options: of ``run_group``: ``completion``, ``on_completed``, ``on_failed``, ``on_ended``, ``parent``,
-            ``fails_when_empty``, ``tenant``, ``created_by``.
+        *steps: Signatures, chains, chords or groups, or a single iterable of them. An empty group completes
+            immediately.
+        name: A name for the run group that is unique within the tenant. Generated by default.
+        on_failure: What happens to the steps if the step before the group fails. Defaults to the policy of the
+            enclosing chain.
+        **options: `completion`, `on_completed`, `on_failed`, `on_ended`, `parent`, `fails_when_empty`, `tenant` and
+            `created_by`. See `run_group()`.
 
     Raises:
-        InvalidOption: a step is none, or an option cannot be.
+        InvalidOption: A step or an option is invalid.
+
+    Examples:
+        ```python
+        group(resize_image.s(image_id=pk) for pk in image_ids).enqueue()
+        ```
     """
     if "using" in options:
-        raise InvalidOption("group() is stored where enqueue(using=...) says; leave using= out of group()")
+        raise InvalidOption("group() does not accept using=. Pass it to enqueue() instead.")
     for word in options.keys() - {*_CALLBACKS, *_GROUP_OPTIONS}:
         raise InvalidOption(describe_unknown(word, ("name", "on_failure", *_CALLBACKS, *_GROUP_OPTIONS)))
     read_callbacks(**_choose(options, _CALLBACKS))
@@ -160,20 +183,29 @@ def group(
 
 
 def chord(header: Group | Iterable[Step], body: Signature, *, on_failure: str = "cancel") -> Chord:
-    """A group, and a job that begins when all of it is completed and finds its results in ``ctx.results``.
+    """Return a workflow that runs a group, then a job that reads the group's results from `ctx.results`.
 
     Args:
-        header: a ``group``, or its steps.
-        body: a signature (``handler.s(…)``).
-        on_failure: what becomes of the body when the group fails: ``cancel``, ``release`` or ``hold``.
+        header: A `group()`, or an iterable of steps.
+        body: The signature of the job to run when the group completes.
+        on_failure: What happens to the body if the group fails, one of `"cancel"`, `"release"` and `"hold"`.
 
     Raises:
-        InvalidOption: the header or the body is none, or there is no such policy.
+        InvalidOption: The header, the body or `on_failure` is invalid.
+
+    Examples:
+        ```python
+        @job("shop.add_up")
+        def add_up(ctx):
+            return sum(ctx.results)
+
+        chord([count_sales.s(shop_id=pk) for pk in shop_ids], add_up.s()).enqueue()
+        ```
     """
     if not isinstance(body, Signature):
-        raise InvalidOption(f"the body of chord() must be a signature, such as handler.s(...), not {show_step(body)}")
+        raise InvalidOption(f"The body of chord() must be a signature, such as handler.s(...), got {show_step(body)}.")
     if not isinstance(header, Group) and not _is_several(header):
-        raise InvalidOption(f"the header of chord() must be a group(...) or a list of steps, not {show_step(header)}")
+        raise InvalidOption(f"The header of chord() must be a group() or a list of steps, got {show_step(header)}.")
     steps = header if isinstance(header, Group) else group(*header)
     return Chord(steps, body, read_policy(on_failure).label)
 
@@ -200,8 +232,8 @@ def _read_steps(shape: str, given: Sequence[Any]) -> tuple[Step, ...]:
     for step in steps:
         if not isinstance(step, Signature | Chain | Group | Chord):
             raise InvalidOption(
-                f"a step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, not "
-                f"{show_step(step)}"
+                f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, got "
+                f"{show_step(step)}."
             )
     return tuple(steps)
 
@@ -261,7 +293,9 @@ class _Storing:
     def _store_group(self, step: Group, after: tuple[Dependency, ...], within: RunGroupHandle | None) -> RunGroupHandle:
         options = dict(step.options)
         if within is not None and options.setdefault("parent", within) != within:
-            raise InvalidOption("a group(...) within a group(...) has that one for its parent: leave parent= out")
+            raise InvalidOption(
+                "A nested group() cannot set parent= because the enclosing group() is its parent. Remove parent=."
+            )
         if step.on_failure is not None:
             after = tuple(replace(each, on_failure=step.on_failure) for each in after)
         name = f"group:{uuid4()}" if step.name is None else step.name
@@ -274,7 +308,9 @@ class _Storing:
 
     def _store_job(self, step: Signature, after: tuple[Dependency, ...], within: RunGroupHandle | None) -> JobHandle:
         if within is not None and step.options.group is not None:
-            raise InvalidOption("a step of a group(...) is a member of its run group: leave group= out of its options")
+            raise InvalidOption(
+                "A step of group() cannot set group= because it already belongs to that run group. Remove group=."
+            )
         changes: dict[str, Any] = {"group": within} if within is not None else {}
         if after:
             changes["depends_on"] = (*_read_own(step.options.depends_on), *after)

@@ -73,7 +73,8 @@ def read_job_graph(job_id: int, *, most: int = MOST_NODES, using: str | None = N
     gateway = open_caller_gateway(database)
     if job_id not in group_reads.describe_jobs(gateway, [job_id]):
         raise JobNotFound(
-            f"there is no job {job_id} in database {database!r}: never committed, or its history is pruned"
+            f"Job {job_id} does not exist in database {database!r}. It was never committed or has been deleted by "
+            "retention."
         )
     walk = _Walk(gateway, most)
     walk.visit(jobs=[job_id], groups=[])
@@ -174,19 +175,19 @@ def _make_node(
     if kind == NodeKind.JOB:
         job = jobs.get(int(rest))
         if job is None:
-            return Node(key, NodeKind.JOB, int(rest), "", "history pruned", "gone")
+            return Node(key, NodeKind.JOB, int(rest), "", "deleted by retention", "gone")
         return Node(
             key, NodeKind.JOB, job.id, job.name or job.key or "", job.job_type, job.state.label, job.run_group_id
         )
     if kind == NodeKind.GROUP:
         group = groups.get(int(rest))
         if group is None:
-            return Node(key, NodeKind.GROUP, int(rest), "", "history pruned", "gone")
+            return Node(key, NodeKind.GROUP, int(rest), "", "deleted by retention", "gone")
         return Node(key, NodeKind.GROUP, group.id, group.name, _count(counts, group.id), group.state.label)
     if kind == NodeKind.SIGNAL:
         return Node(key, NodeKind.SIGNAL, None, rest, "signal", _describe_signal(hanging))
     wanted = describe_wanted(hanging[0].wanted) if hanging and hanging[0].wanted is not None else rest
-    return Node(key, NodeKind.DEFERRED, None, wanted, "to be enqueued", "awaited")
+    return Node(key, NodeKind.DEFERRED, None, wanted, "not yet enqueued", "awaited")
 
 
 def _count(counts: Mapping[int, GroupCounts], group_id: int) -> str:

@@ -56,7 +56,7 @@ def change_group_in_background(
         noted_as=MEMBER_VERBS[verb],
     )
     if not is_allowed(change.actor, change.verb):
-        raise Cancel(f"{change.actor.name} may not do this any more")
+        raise Cancel(f"{change.actor.name} no longer has permission for this action")
     within = find_nested_groups(change.gateway, run_group, MOST_NESTED)
     total, _ = estimate_members(change, within)
 

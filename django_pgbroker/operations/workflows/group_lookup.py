@@ -22,23 +22,25 @@ def resolve_group(gateway: CallerGateway, meant: int | str, tenant: str | None =
         django.db.DatabaseError: as the server answered.
     """
     if isinstance(meant, bool) or not isinstance(meant, int | str):
-        raise InvalidOption(f"a run group is named by its id or its name, not by {show_value(meant)}")
+        raise InvalidOption(f"Expected a run group ID or name, got {show_value(meant)}.")
     number = read_number(meant)
     found: list[FoundGroup] = []
     if isinstance(meant, str) and not (meant.startswith("#") and number):
-        found = find_run_groups(gateway, name=read_text("run group", meant), tenant=tenant)
+        found = find_run_groups(gateway, name=read_text("The run group name", meant), tenant=tenant)
     if not found and number:
         found = find_run_groups(gateway, group_id=number, tenant=tenant)
     if not found:
         whose = f" of tenant {tenant!r}" if tenant else ""
         called = f"#{show_value(meant)}" if isinstance(meant, int) else repr(meant)
         raise GroupNotFound(
-            f"there is no run group {called}{whose} in database {gateway.alias!r}: never committed, or its history is "
-            "pruned. See `pgbroker_groups list`"
+            f"Run group {called}{whose} does not exist in database {gateway.alias!r}. It was never committed or has "
+            "been deleted by retention. Run 'manage.py pgbroker_groups list' to see all run groups."
         )
     if len(found) > 1:
         owners = ", ".join(f"#{each.id} of {each.tenant!r}" for each in found)
-        raise InvalidOption(f"several tenants have a run group {meant!r} ({owners}): say which by tenant, or give #id")
+        raise InvalidOption(
+            f"Several tenants have a run group named {meant!r} ({owners}). Specify the tenant or use '#ID'."
+        )
     return found[0]
 
 

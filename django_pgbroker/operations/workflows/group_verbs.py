@@ -38,33 +38,34 @@ def cancel_group(
     tenant: str | None = None,
     in_background: bool | None = None,
 ) -> VerbReport:
-    """Seal a run group and the groups within it, cancel all members that wait, and ask those that run to stop.
+    """Cancel a run group and its nested groups, and return an `ActionReport`.
 
-    Each of them that is open needs all of its members from then on, whatever its policy was: it fails, unless they are
-    completed after all. One that was not sealed is never completed, for members may be missing.
+    The groups are sealed, waiting members are cancelled and running members are asked to stop. Whatever its completion
+    policy, an open group then fails unless all of its members complete. A group that was not yet sealed never
+    completes.
 
-    The members go in batches, each in a transaction of its own unless the caller has one: after an error the batches
-    before stay done, and it may be called again.
+    Members are cancelled in batches. Outside a transaction, each batch is committed separately, and you can call this
+    again after an error to cancel the rest.
 
     Args:
-        meant: the group's id, or its name; ``#7`` is always the id.
-        actor: a user, whose permissions are checked, or a trusted name for the audit.
-        reason: why, up to 200 characters; each member shows it.
-        source: where the wish came from: ``code``, ``command``, ``ui`` or ``duty``.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
-        tenant: whose, where several tenants have a group of this name.
-        in_background: True leaves the members to a job of the broker, False never does; by default more than 2,000 are.
+        meant: The run group's ID or name. `"#7"` always means the ID 7.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
+        tenant: The tenant, required if several tenants have a run group with this name.
+        in_background: Whether a background job changes the members. By default, it does for more than 2,000 members.
 
     Returns:
-        How many members were cancelled or asked to stop, and which were not and why. Where none was open, but a group
-        was changed by it, ``changed`` is 1 and there are no ids. Of very many: the id of the broker's own job.
+        A report on the members. If only the group itself changed, `changed` is 1 and `ids` is empty. Members in queues
+            that the user has no permission for are listed in `refusals`.
 
     Raises:
-        GroupNotFound: there is no such group.
-        VerbRefused: it is sealed and has no open member.
-        InvalidOption: groups of several tenants are called so, or an actor, reason or source that cannot be shown.
-        NotPermitted: the user may not do this; members in queues that are not theirs are refused in the report.
-        BrokerDatabaseError: the database refused.
+        GroupNotFound: The run group does not exist.
+        ActionRefused: The run group is sealed and has no waiting or running members.
+        InvalidOption: An argument is invalid, or the name is ambiguous.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred.
     """
     verb = verbs.CANCEL_GROUP
     acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
@@ -76,7 +77,7 @@ def cancel_group(
             _note_members(change, group, report)
     if is_changed and not _is_something(report):
         return VerbReport(verb.name, changed=1)
-    return _refuse_nothing(report, f"the run group {group.name!r} is sealed and has no member that waits or runs")
+    return _refuse_nothing(report, f"Run group {group.name!r} is sealed and has no waiting or running members.")
 
 
 def redrive_group(
@@ -90,22 +91,23 @@ def redrive_group(
     tenant: str | None = None,
     in_background: bool | None = None,
 ) -> VerbReport:
-    """Send the dead, cancelled and expired members of a run group and of the groups within it back to their queues.
+    """Redrive the dead, cancelled and expired members of a run group, and return an `ActionReport`.
 
-    Lower ids first, so that what others wait for is back before them. A group that had failed is open again then; one
-    that is completed stays so.
+    This includes nested groups. Members are redriven in ID order, so dependencies return first. A failed group reopens,
+    and a completed group stays completed.
 
     Args:
-        meant: the group's id, or its name; ``#7`` is always the id.
-        actor, reason, source, using, tenant, in_background: as for ``cancel_group``.
-        keep_attempts: grant one attempt more than were used, instead of all of them anew.
-
-    Returns:
-        How many members went back, and which did not and why.
+        meant: The run group's ID or name. `"#7"` always means the ID 7.
+        actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
+        reason: The reason to record in the audit log, up to 200 characters.
+        keep_attempts: Allow one more attempt instead of resetting the attempt count.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
+        tenant: The tenant, required if several tenants have a run group with this name.
+        in_background: Whether a background job changes the members. By default, it does for more than 2,000 members.
 
     Raises:
-        VerbRefused: no member is dead, cancelled or expired.
-        GroupNotFound, InvalidOption, NotPermitted, BrokerDatabaseError: as for ``cancel_group``.
+        ActionRefused: No member is dead, cancelled or expired. See `cancel_group()` for other exceptions.
     """
     verb = verbs.REDRIVE_GROUP
     acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
@@ -114,7 +116,7 @@ def redrive_group(
         change = JobChange(verb, options, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[verb.name])
         report = _change(change, group, _find_within(gateway, group.id), in_background)
         _note_members(change, group, report)
-    return _refuse_nothing(report, f"no member of the run group {group.name!r} is dead, cancelled or expired")
+    return _refuse_nothing(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
 
 
 def seal_group(
@@ -126,12 +128,18 @@ def seal_group(
     using: str | None = None,
     tenant: str | None = None,
 ) -> bool:
-    """Close a run group for new members, so that it can end; waits for transactions that add some.
+    """Seal a run group, so that it accepts no new members and can finish.
 
-    Arguments and errors are those of ``cancel_group``.
+    This waits for transactions that are adding members. Arguments are the same as for `cancel_group()`, except for
+    `in_background`.
 
     Returns:
-        Whether anything changed; False when it was sealed already, and then nothing is audited.
+        `False` if the run group was already sealed, otherwise `True`.
+
+    Raises:
+        GroupNotFound: The run group does not exist.
+        NotPermitted: The user does not have permission for this action.
+        BrokerDatabaseError: A database error occurred.
     """
     verb = verbs.SEAL_GROUP
     acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
@@ -200,7 +208,10 @@ def _seal_all(gateway: CallerGateway, group_id: int, reason: str) -> tuple[list[
 def _find_within(gateway: CallerGateway, group_id: int) -> list[int]:
     found = find_nested_groups(gateway, group_id, MOST_NESTED)
     if len(found) >= MOST_NESTED:
-        raise VerbRefused(f"more than {MOST_NESTED:,} groups are within it; take the groups within it one by one")
+        raise VerbRefused(
+            f"The run group has more than {MOST_NESTED:,} nested groups. Apply the action to each nested group "
+            "separately."
+        )
     return found
 
 
@@ -249,7 +260,7 @@ def _change(change: JobChange, group: FoundGroup, within: Sequence[int], in_back
 
 def _refuse_nothing(report: VerbReport, why: str) -> VerbReport:
     if not _is_something(report):
-        raise VerbRefused(f"{why}: nothing was changed")
+        raise VerbRefused(f"{why} Nothing was changed.")
     return report
 
 

@@ -80,8 +80,8 @@ def store_linked_job(gateway: CallerGateway, spec: JobSpec, arguments: str, head
 def describe_new_names(spec: JobSpec) -> str:
     """What to say when names that have just been created are not seen."""
     return (
-        f"the queue {spec.queue!r}, the job type {spec.job_type!r} or the tenant {spec.tenant!r} has just been "
-        "created, after the snapshot of this transaction. Roll back and run the transaction again"
+        f"Queue {spec.queue!r}, job type {spec.job_type!r} or tenant {spec.tenant!r} was created after this "
+        "transaction took its snapshot. Roll back and retry the transaction."
     )
 
 
@@ -89,8 +89,8 @@ def _check_databases(alias: str, links: Links) -> None:
     for what, other in [("its run group", links.using), *((str(each.target), each.using) for each in links.edges)]:
         if other is not None and not is_same_database(alias, other):
             raise ForeignDependency(
-                f"{what} is in the database {other!r}, and the job would be stored in {alias!r}. Give using={other!r}, "
-                "or keep both in one database"
+                f"The job would be stored in database {alias!r}, but {what} is in {other!r}. Pass using={other!r} or "
+                "keep both in the same database."
             )
 
 
@@ -102,7 +102,10 @@ def _tie(gateway: CallerGateway, tenant: str, links: Links) -> _Ties:
     group_ids = [each.id for each in targets if each.kind is TargetKind.GROUP and each.id is not None]
     signals = [each.name for each in targets if each.kind is TargetKind.SIGNAL and each.name is not None]
     if links.group_id in group_ids:
-        raise SelfDependency(f"a member of run group {links.group_id} cannot wait for this group: it would never end")
+        raise SelfDependency(
+            f"A member of run group {links.group_id} cannot depend on its own group, because the group would never "
+            "finish."
+        )
     if signals:
         lock_signals_to_wait(gateway, tenant, signals)
     held = None
@@ -165,15 +168,14 @@ def _explain_ambiguity(target: Target, meanings: Sequence[Target]) -> str:
         TargetKind.KEY: {"kind": "job", "key": target.name},
         TargetKind.GROUP_NAME: {"kind": "group", "name": target.name},
     }
-    listed = ", ".join(f"{each}: {references[each.kind]}" for each in meanings)
-    return f"depends_on {target} may be several things; write the one that is meant: {listed}"
+    listed = " or ".join(f"{references[each.kind]} for {each}" for each in meanings)
+    return f"The name {target} in depends_on is ambiguous. Use the reference for the one you mean: {listed}."
 
 
 def _explain_missing(target: Target, tenant: str) -> str:
-    what = "nothing" if target.kind is TargetKind.TEXT else "no such thing"
     return (
-        f"depends_on {target}: there is {what} of this name in tenant {tenant!r}. Enqueue it first, or, where it comes "
-        "later, wrap a reference in Dependency(..., deferred=True, deadline=...)"
+        f"depends_on refers to {target}, which does not exist in tenant {tenant!r}. Enqueue it first. If it will be "
+        "enqueued later, wrap a reference in Dependency(..., deferred=True, deadline=...)."
     )
 
 
@@ -181,17 +183,22 @@ def _check_group(gateway: CallerGateway, tenant: str, group_id: int, held: HeldG
     if held is None:
         found = find_run_group(gateway, group_id=group_id)
         if found is None:
-            raise GroupNotFound(f"there is no run group {group_id}: never committed, or its history is pruned")
+            raise GroupNotFound(
+                f"Run group {group_id} does not exist. It was never committed or has been deleted by retention."
+            )
         if found.sealed_at is None:
-            raise GroupSealed(f"run group {found.name!r} takes no more members: it was to be sealed by {found.seal_by}")
+            raise GroupSealed(
+                f"Run group {found.name!r} no longer accepts members because it was due to be sealed by "
+                f"{found.seal_by}."
+            )
         raise GroupSealed(
-            f"run group {found.name!r} takes no more members: it was sealed at {found.sealed_at}. Make another group, "
-            "or add members before it is sealed"
+            f"Run group {found.name!r} was sealed at {found.sealed_at} and no longer accepts members. Add members "
+            "before sealing it, or create another group."
         )
     if held.tenant != tenant:
         raise ForeignDependency(
-            f"run group {held.name!r} belongs to tenant {held.tenant!r}, and the job to {tenant!r}. Give "
-            f"tenant={held.tenant!r}"
+            f"Run group {held.name!r} belongs to tenant {held.tenant!r}, but the job belongs to {tenant!r}. Pass "
+            f"tenant={held.tenant!r}."
         )
     return held
 
@@ -202,13 +209,13 @@ def _check_parent(edge: Edge, parents: dict[Target, FoundParent], tenant: str) -
     found = parents.get(edge.target)
     if found is None:
         raise MissingDependency(
-            f"depends_on {edge.target}: it does not exist. It was never committed, or its history is pruned; leave it "
-            "out if it is done"
+            f"depends_on refers to {edge.target}, which does not exist. It was never committed or has been deleted by "
+            "retention. If it has already completed, remove the dependency."
         )
     if found.tenant != tenant:
         raise ForeignDependency(
-            f"depends_on {found.shown}: it belongs to tenant {found.tenant!r}, and the job to {tenant!r}. Jobs wait "
-            "for those of their own tenant alone"
+            f"depends_on refers to {found.shown}, which belongs to tenant {found.tenant!r}, but the job belongs to "
+            f"{tenant!r}. Dependencies cannot cross tenants."
         )
 
 
@@ -225,12 +232,12 @@ def _check_cycle(gateway: CallerGateway, own: HeldGroup, parents: Iterable[Found
     culprit = outside[target].shown
     if is_own:
         raise SelfDependency(
-            f"a member of run group {own.name!r} cannot wait for {culprit}, of which this group is a part: it would "
-            "never end"
+            f"A member of run group {own.name!r} cannot depend on {culprit}, which contains this group. Neither would "
+            "ever finish."
         )
     raise CyclicDependency(
-        f"a member of run group {own.name!r} cannot wait for {culprit}, which waits for this group already, directly "
-        "or through others: neither would ever end. Leave the dependency out, or enqueue the job outside of the group"
+        f"A member of run group {own.name!r} cannot depend on {culprit}, which already depends on this group directly "
+        "or indirectly. Remove the dependency or enqueue the job outside the group."
     )
 
 
@@ -259,11 +266,11 @@ def _store_edge(
 
 def _explain_name(gateway: CallerGateway, constraint: str | None, tenant: str, links: Links) -> NameTaken | None:
     if constraint == "job_name_member":
-        target, what = Target(TargetKind.MEMBER, name=links.name), f"the name {links.name!r} of its run group"
+        target, what = Target(TargetKind.MEMBER, name=links.name), f"The name {links.name!r} in this run group"
     elif constraint == "job_name_key":
-        target, what = Target(TargetKind.KEY, name=links.key), f"the key {links.key!r} of tenant {tenant!r}"
+        target, what = Target(TargetKind.KEY, name=links.key), f"The key {links.key!r} in tenant {tenant!r}"
     else:
         return None
     found = find_named_parents(gateway, tenant, links.group_id, [target])
-    whose = f"job {found[target].id}'s" if found else "another job's"
-    return NameTaken(f"{what} is {whose} already. Names are given once: choose another, or use the job that has it")
+    whose = f"job {found[target].id}" if found else "another job"
+    return NameTaken(f"{what} is already used by {whose}. Choose a different one or use the existing job.")

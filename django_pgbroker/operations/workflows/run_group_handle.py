@@ -38,13 +38,13 @@ SEAL_TIMEOUT_MILLISECONDS = 3_000
 
 @dataclass(frozen=True, slots=True)
 class RunGroupHandle:
-    """One run group by its id; cheap, and may be made anew by ``find_group``.
+    """A reference to a run group, returned by `run_group()`, `open_group()` and `find_group()`.
 
-    Args:
-        id: of the group.
-        name: of the group, given once within its tenant.
-        tenant: whose it is; its members are too.
-        using: alias of its database; by default ``PGBROKER["DATABASE"]``.
+    Attributes:
+        id: The run group's ID.
+        name: The run group's name, which is unique within its tenant.
+        tenant: The tenant that owns the group and its members.
+        using: The database alias. Defaults to the `DATABASE` setting.
     """
 
     #: What it stands for in ``depends_on``.
@@ -58,42 +58,48 @@ class RunGroupHandle:
     def enqueue(
         self, job_type: str | JobType, arguments: Mapping[str, object] = NO_ARGUMENTS, **options: Any
     ) -> JobHandle:
-        """Store a job as a member. Takes and raises what ``enqueue`` does, but for ``group`` and ``using``.
+        """Enqueue a job as a member of this group and return its handle.
+
+        Args:
+            job_type: The name or alias of a job type, or a function decorated with `@job`.
+            arguments: The handler's arguments by name.
+            **options: Any options of the `enqueue()` function except `group` and `using`.
 
         Raises:
-            GroupSealed: it takes no more members.
+            GroupSealed: The group no longer accepts members. See the `enqueue()` function for other exceptions.
         """
         return enqueue(job_type, arguments, group=self, using=self.using, **options)
 
     async def aenqueue(
         self, job_type: str | JobType, arguments: Mapping[str, object] = NO_ARGUMENTS, **options: Any
     ) -> JobHandle:
-        """``enqueue`` for async code."""
+        """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)(job_type, arguments, **options)
 
     def add(self, signature: Signature) -> JobHandle:
-        """Store a job that ``JobType.s()`` has described as a member. Raises as ``enqueue`` does.
+        """Enqueue a signature, such as `handler.s(...)`, as a member of this group and return its handle.
 
         Raises:
-            InvalidOption: it is no signature.
+            InvalidOption: The argument is not a signature.
+            GroupSealed: The group no longer accepts members. See the `enqueue()` function for other exceptions.
         """
         if not isinstance(signature, Signature):
             raise InvalidOption(
-                f"add() takes a job as send_report.s(...) describes it, not {show_step(signature)}. Larger steps "
-                "become members by group(..., parent=handle).enqueue()"
+                f"add() requires a signature, such as handler.s(...), got {show_step(signature)}. To add a chain, "
+                "group or chord, use group(..., parent=handle).enqueue()."
             )
         return signature.using_options(group=self).enqueue()
 
     async def aadd(self, signature: Signature) -> JobHandle:
-        """``add`` for async code."""
+        """Async version of `add()`."""
         return await sync_to_async(self.add, thread_sensitive=True)(signature)
 
     def status(self) -> GroupState:
-        """Where the group stands, as far as it was judged: that is done seconds after its last member has ended.
+        """Return the group's state. It is updated a few seconds after the last member finishes.
 
         Raises:
-            GroupNotFound: there is no such group.
-            BrokerDatabaseError: the database refused.
+            GroupNotFound: The run group does not exist.
+            BrokerDatabaseError: A database error occurred.
         """
         with self._reading() as gateway:
             for found in find_run_groups(gateway, group_id=self.id):
@@ -101,15 +107,19 @@ class RunGroupHandle:
         raise self._describe_missing()
 
     async def astatus(self) -> GroupState:
-        """``status`` for async code."""
+        """Async version of `status()`."""
         return await sync_to_async(self.status, thread_sensitive=True)()
 
     def progress(self) -> GroupCounts:
-        """How many members there are and how many have ended how, to the latest commit.
+        """Return the current member counts.
+
+        Returns:
+            An object with the counts `members`, `open`, `completed`, `failed`, `cancelled` and `expired`, and the
+                `percent` of members that have finished.
 
         Raises:
-            GroupNotFound: there is no such group.
-            BrokerDatabaseError: the database refused.
+            GroupNotFound: The run group does not exist.
+            BrokerDatabaseError: A database error occurred.
         """
         with self._reading() as gateway:
             counts = count_group_members(gateway, [self.id], MOST_UNFOLDED).get(self.id)
@@ -118,40 +128,44 @@ class RunGroupHandle:
         return counts
 
     async def aprogress(self) -> GroupCounts:
-        """``progress`` for async code."""
+        """Async version of `progress()`."""
         return await sync_to_async(self.progress, thread_sensitive=True)()
 
     def results(self) -> ParentResults:
-        """What the members that have completed so far answered, in the order in which they were made.
+        """Return the results of the members that have completed so far, in the order they were enqueued.
+
+        Returns:
+            A list that also has `by_name` and `by_id` mappings.
 
         Raises:
-            TooManyResults: there are more than 10,000.
-            ResultNotStored: a member completed, but its result could not be stored, or is no longer in the history.
-            GroupNotFound: there is no such group.
-            BrokerDatabaseError: the database refused.
+            TooManyResults: More than 10,000 members have completed.
+            ResultNotStored: A result could not be stored or has been deleted by retention.
+            GroupNotFound: The run group does not exist.
+            BrokerDatabaseError: A database error occurred.
         """
         with self._reading() as gateway:
             found = find_parent_results(gateway, MOST_RESULTS + 1, group_id=self.id)
             if not found and find_run_group(gateway, group_id=self.id) is None:
                 raise self._describe_missing()
-        return collect_results(found, MOST_RESULTS, f"run group {self.name!r} has")
+        return collect_results(found, MOST_RESULTS, f"Run group {self.name!r} has")
 
     async def aresults(self) -> ParentResults:
-        """``results`` for async code."""
+        """Async version of `results()`."""
         return await sync_to_async(self.results, thread_sensitive=True)()
 
     def seal(self) -> bool:
-        """Take no more members, so that the group can be completed or fail.
+        """Seal the group, so that it accepts no new members and can complete or fail.
 
-        Waits for those that are being added: up to three seconds, or as long as the caller's transaction lets it.
+        This waits for transactions that are adding members, for up to three seconds or as long as your own transaction
+        allows.
 
         Returns:
-            False when it was sealed already.
+            `False` if the group was already sealed, otherwise `True`.
 
         Raises:
-            GroupNotFound: there is no such group.
-            BrokerDatabaseError: the database refused, or the wait was too long; outside of a transaction no member is
-                added any more all the same, and a duty seals the group.
+            GroupNotFound: The run group does not exist.
+            BrokerDatabaseError: A database error occurred or the wait timed out. Outside a transaction, the group still
+                stops accepting members, and a maintenance task seals it later.
         """
         gateway = open_caller_gateway(self.using)
         try:
@@ -166,7 +180,7 @@ class RunGroupHandle:
         return is_sealed
 
     async def aseal(self) -> bool:
-        """``seal`` for async code."""
+        """Async version of `seal()`."""
         return await sync_to_async(self.seal, thread_sensitive=True)()
 
     @contextmanager
@@ -177,4 +191,6 @@ class RunGroupHandle:
             raise wrap_database_error(error, f"look up run group {self.name!r}") from error
 
     def _describe_missing(self) -> GroupNotFound:
-        return GroupNotFound(f"there is no run group {self.id}: never committed, or its history is pruned")
+        return GroupNotFound(
+            f"Run group {self.id} does not exist. It was never committed or has been deleted by retention."
+        )

@@ -49,27 +49,43 @@ def run_group(
     created_by: str | None = None,
     using: str | None = None,
 ) -> Iterator[RunGroupHandle]:
-    """A run group whose members are all stored in the block: one transaction, or a savepoint in the caller's.
+    """Create a run group and add its members in a `with` block.
 
-    At the end of the block it is sealed; an exception leaves nothing of the group, its members and its callbacks.
+    The block is atomic, like `transaction.atomic()`. The group is sealed when the block ends. If the block raises an
+    exception, the group, its members and its callbacks are rolled back.
 
     Args:
-        name: given once within the tenant.
-        completion: ``all``, ``any``, ``all_finished``, ``at_least(3)`` or ``share(0.8)`` of the members.
-        on_completed, on_failed, on_ended: jobs that wait for that ending, described by ``JobType.s(...)``; they are
-            no members.
-        parent: a group that is not sealed, of which this one is a member.
-        fails_when_empty: whether a group without members fails; else it is completed.
-        tenant: whose it is; by default the parent's, or the default tenant.
-        created_by: who asked for it, up to 200 characters.
-        using: alias of the database; by default the parent's, or ``PGBROKER["DATABASE"]``.
+        name: A name that is unique within the tenant, up to 200 characters.
+        completion: Which members must complete for the group to complete. Use `"all"`, `"any"`, `at_least(3)` or
+            `share(0.8)`, or `"all_finished"` to accept any outcome.
+        on_completed: The signature of a job to run when the group completes. Callbacks are not members.
+        on_failed: The signature of a job to run when the group fails.
+        on_ended: The signature of a job to run when all members have finished, whatever the outcome.
+        parent: An unsealed run group to add this group to as a member.
+        fails_when_empty: Whether a group without members fails instead of completing.
+        tenant: The tenant that owns the group. Defaults to the parent's tenant, then to `"default"`.
+        created_by: Who requested the group, up to 200 characters.
+        using: The database alias. Defaults to that of the parent, then to the `DATABASE` setting.
+
+    Yields:
+        The handle of the new group.
 
     Raises:
-        InvalidOption, InvalidName: before any SQL.
-        NameTaken: the tenant has a group of this name.
-        GroupSealed, GroupNotFound, ForeignDependency: the parent takes no members, or is another tenant's.
-        EnqueueConflict: a concurrent transaction is in the way; run the caller's transaction again.
-        BrokerDatabaseError: the database refused.
+        InvalidOption: An option is invalid.
+        InvalidName: The tenant name is invalid.
+        NameTaken: The tenant already has a run group with this name.
+        GroupSealed: The parent no longer accepts members.
+        GroupNotFound: The parent does not exist.
+        ForeignDependency: The parent belongs to a different tenant or database.
+        EnqueueConflict: A concurrent transaction conflicts with this one. Retry your transaction.
+        BrokerDatabaseError: A database error occurred.
+
+    Examples:
+        ```python
+        with run_group("invoices-2026-01", on_completed=send_summary.s()) as invoices:
+            for pk in customer_ids:
+                invoices.add(create_invoice.s(customer_id=pk))
+        ```
     """
     spec = read_group(name, completion, parent, fails_when_empty, tenant, created_by)
     callbacks = read_callbacks(on_completed, on_failed, on_ended)
@@ -104,17 +120,17 @@ def open_group(
     created_by: str | None = None,
     using: str | None = None,
 ) -> RunGroupHandle:
-    """A run group that takes members, from any transaction and process, until its ``seal()``.
+    """Create a run group that accepts members from any transaction or process, and return its handle.
+
+    Call `seal()` on the handle after adding the last member. The other arguments and the exceptions are the same as for
+    `run_group()`.
 
     Args:
-        name: given once within the tenant; ``find_group(name)`` finds it elsewhere.
-        seal_by: when it takes no more members if nobody has sealed it: a span from now or an aware time.
-        at_deadline: then ``cancel`` the members that have not begun, or only ``seal`` it.
-        completion, on_completed, on_failed, on_ended, parent, fails_when_empty, tenant, created_by, using: as for
-            ``run_group``.
-
-    Raises:
-        as ``run_group``.
+        name: A name that is unique within the tenant. Use it with `find_group()` to get the group elsewhere.
+        seal_by: When the group stops accepting members if you have not sealed it, as a timedelta or seconds from now,
+            or an aware datetime. Defaults to one day.
+        at_deadline: What happens at `seal_by`. `"cancel"` cancels the members that have not started, and `"seal"` only
+            seals the group.
     """
     spec = read_group(name, completion, parent, fails_when_empty, tenant, created_by)._replace(
         seal_by=read_moment("seal_by", seal_by), at_deadline=_read_at_deadline(at_deadline)
@@ -126,13 +142,18 @@ def open_group(
 
 
 def find_group(name: str, *, tenant: str | None = None, using: str | None = None) -> RunGroupHandle:
-    """The run group of this name.
+    """Return the handle of the run group with this name.
+
+    Args:
+        name: The run group's name.
+        tenant: The tenant that owns the group. Defaults to `"default"`.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
-        GroupNotFound: the tenant has none of this name that the caller's transaction sees.
-        BrokerDatabaseError: the database refused.
+        GroupNotFound: The run group does not exist or is not visible to your transaction.
+        BrokerDatabaseError: A database error occurred.
     """
-    named = read_required_text("the name of a run group", name)
+    named = read_required_text("The run group name", name)
     owner = DEFAULT_TENANT if tenant is None else check_tenant_name(tenant)
     gateway = open_caller_gateway(using or get_settings().database)
     try:
@@ -140,7 +161,10 @@ def find_group(name: str, *, tenant: str | None = None, using: str | None = None
     except (DatabaseError, InterfaceError) as error:
         raise wrap_database_error(error, f"look up run group {named!r}") from error
     if found is None:
-        raise GroupNotFound(f"tenant {owner!r} has no run group {named!r}: never committed, or its history is pruned")
+        raise GroupNotFound(
+            f"Run group {named!r} does not exist in tenant {owner!r}. It was never committed or has been deleted by "
+            "retention."
+        )
     return RunGroupHandle(found.id, found.name, found.tenant, gateway.alias)
 
 
@@ -158,12 +182,12 @@ def read_group(  # noqa: PLR0917
         InvalidOption, InvalidName: one of them cannot be.
     """
     if parent is not None and not isinstance(parent, RunGroupHandle):
-        raise InvalidOption(f"parent must be the handle of a run group, not {show_value(parent)}")
+        raise InvalidOption(f"parent must be a RunGroupHandle, got {show_value(parent)}.")
     if tenant is None:
         tenant = parent.tenant if parent else DEFAULT_TENANT
     return GroupSpec(
         tenant=check_tenant_name(tenant),
-        name=read_required_text("the name of a run group", name),
+        name=read_required_text("The run group name", name),
         completion=read_completion(completion),
         fails_when_empty=bool(fails_when_empty),
         parent_id=parent.id if parent else None,
@@ -178,7 +202,7 @@ def _read_at_deadline(given: object) -> AtDeadline:
         if given == policy.label:
             return policy
     words = " or ".join(repr(policy.label) for policy in AtDeadline)
-    raise InvalidOption(f"at_deadline must be {words}, not {show_value(given)}")
+    raise InvalidOption(f"at_deadline must be {words}, got {show_value(given)}.")
 
 
 def read_callbacks(
@@ -195,9 +219,11 @@ def read_callbacks(
         if signature is None:
             continue
         if not isinstance(signature, Signature):
-            raise InvalidOption(f"{option} takes a job as send_report.s(...) describes it, not {show_step(signature)}")
+            raise InvalidOption(f"{option} must be a signature, such as handler.s(...), got {show_step(signature)}.")
         if signature.options.group is not None:
-            raise InvalidOption(f"{option}: a callback is no member of a group; leave group= out of its options")
+            raise InvalidOption(
+                f"{option} is a callback and cannot be a member of a run group. Remove group= from its options."
+            )
     return {ending: signature for ending, signature in given.items() if signature is not None}
 
 
@@ -205,8 +231,8 @@ def _open(using: str | None, parent: RunGroupHandle | None) -> CallerGateway:
     gateway = open_caller_gateway(using or (parent.using if parent else get_settings().database))
     if parent and not is_same_database(gateway.alias, parent.using):
         raise ForeignDependency(
-            f"the parent {parent.name!r} is in the database {parent.using!r}, and the group would be stored in "
-            f"{gateway.alias!r}; keep both in one database"
+            f"The run group would be stored in database {gateway.alias!r}, but its parent {parent.name!r} is in "
+            f"{parent.using!r}. Keep both in the same database."
         )
     return gateway
 
@@ -224,14 +250,14 @@ def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback
     except (DatabaseError, InterfaceError) as error:
         if isinstance(error, IntegrityError) and find_constraint(error) == "run_group_name_key":
             raise NameTaken(
-                f"tenant {spec.tenant!r} has a run group {spec.name!r} already. Names are given once: choose another, "
-                "such as one with the day in it, or take that group: find_group(...)"
+                f"Tenant {spec.tenant!r} already has a run group named {spec.name!r}. Choose a unique name, for "
+                "example by adding the date, or get the existing group with find_group()."
             ) from error
         raise wrap_database_error(error, f"store run group {spec.name!r}") from error
     if group_id is None:
         raise EnqueueConflict(
-            f"the tenant {spec.tenant!r} has just been created, after the snapshot of this transaction. Roll back and "
-            "run the transaction again"
+            f"Tenant {spec.tenant!r} was created after this transaction took its snapshot. Roll back and retry the "
+            "transaction."
         )
     group = RunGroupHandle(group_id, spec.name, spec.tenant, gateway.alias)
     for ending, signature in callbacks.items():
@@ -244,12 +270,15 @@ def _hold_parent(gateway: CallerGateway, spec: GroupSpec, parent_id: int) -> Non
     if held is None:
         found = find_run_group(gateway, group_id=parent_id)
         if found is None:
-            raise GroupNotFound(f"the parent of run group {spec.name!r} does not exist: group {parent_id}")
-        raise GroupSealed(f"run group {found.name!r} takes no more members, nor groups: it is sealed, or overdue")
+            raise GroupNotFound(f"Run group {parent_id}, the parent of {spec.name!r}, does not exist.")
+        raise GroupSealed(
+            f"Run group {found.name!r} no longer accepts members or nested groups because it is sealed or past its "
+            "seal_by time."
+        )
     if held.tenant != spec.tenant:
         raise ForeignDependency(
-            f"run group {held.name!r} belongs to tenant {held.tenant!r}, and its new member {spec.name!r} to "
-            f"{spec.tenant!r}. Give tenant={held.tenant!r}"
+            f"Run group {held.name!r} belongs to tenant {held.tenant!r}, but its nested group {spec.name!r} belongs "
+            f"to {spec.tenant!r}. Pass tenant={held.tenant!r}."
         )
 
 

@@ -32,30 +32,43 @@ def send_signal(
     reason: str | None = None,
     using: str | None = None,
 ) -> bool:
-    """Satisfy the dependencies on a signal, in the caller's transaction if there is one. It is sent once, and kept.
+    """Send a signal to unblock the jobs that depend on it.
 
-    The first thousand jobs go on with the commit, a duty brings the others. A job that is enqueued later and waits for
-    the signal does not wait at all.
+    The signal is part of your current transaction, if there is one. It can be sent only once and is stored, so jobs
+    enqueued later do not wait for it. The first 1,000 jobs are unblocked on commit, and a maintenance task unblocks the
+    rest.
 
     Args:
-        name: of the signal, up to 200 characters.
-        payload: strict JSON that handlers of the waiting jobs can read, within ``PAYLOAD_LIMIT_BYTES``.
-        tenant: whose jobs wait for it.
-        actor: a user, whose permissions are checked, or a trusted name; with one it is audited.
-        source, reason: of the audit: where the wish came from, and why.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+        name: The signal's name, up to 200 characters.
+        payload: A JSON value that the waiting handlers can read, up to `PAYLOAD_LIMIT_BYTES`.
+        tenant: The tenant whose jobs receive the signal. Defaults to `"default"`.
+        actor: A Django user, whose permissions are checked, or a trusted name. The signal is recorded in the audit log
+            only if you pass an actor.
+        source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
+        reason: The reason to record in the audit log, up to 200 characters.
+        using: The database alias. Defaults to the `DATABASE` setting.
 
     Returns:
-        False when it had been sent before; the payload of that time stays, and nothing has changed.
+        `True` if the signal was sent, or `False` if it had already been sent. The original payload is then kept.
 
     Raises:
-        InvalidOption, InvalidName, InvalidPayload, PayloadTooLarge: before any SQL.
-        NotPermitted: the user may not do this.
-        EnqueueConflict: a concurrent transaction is in the way; run the caller's transaction again.
-        BrokerDatabaseError: the database refused; nothing has changed.
+        InvalidOption: An argument is invalid.
+        InvalidName: The tenant name is invalid.
+        InvalidPayload: The payload cannot be stored as JSON, or is too large.
+        NotPermitted: The user does not have permission for this action.
+        EnqueueConflict: A concurrent transaction conflicts with this one. Retry your transaction.
+        BrokerDatabaseError: A database error occurred. Nothing was changed.
+
+    Examples:
+        ```python
+        paid = {"kind": "signal", "name": "order-42-paid", "deadline": timedelta(days=7)}
+        ship_order.using(depends_on=paid).enqueue(order_id=42)
+
+        send_signal("order-42-paid", {"amount": "19.90"})
+        ```
     """
     settings = get_settings()
-    named = read_required_text("the name of a signal", name)
+    named = read_required_text("The signal name", name)
     owner = DEFAULT_TENANT if tenant is None else check_tenant_name(tenant)
     acting = None if actor is None else read_actor(actor, source, reason)
     if acting is not None:
@@ -68,7 +81,7 @@ def send_signal(
     except BrokerDatabaseError:
         raise
     except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"send the signal {named!r}") from error
+        raise wrap_database_error(error, f"send signal {named!r}") from error
     if woken is None:
         return False
     if settings.listen:
@@ -87,7 +100,7 @@ async def asend_signal(
     reason: str | None = None,
     using: str | None = None,
 ) -> bool:
-    """``send_signal`` for async code."""
+    """Async version of `send_signal()`."""
     return await sync_to_async(send_signal, thread_sensitive=True)(
         name, payload, tenant=tenant, actor=actor, source=source, reason=reason, using=using
     )
@@ -105,8 +118,8 @@ def _send(
         added = add_signal(gateway, tenant, name, payload, sent_by)
     if added is None:
         raise EnqueueConflict(
-            f"the tenant {tenant!r} has just been created, after the snapshot of this transaction. Roll back and run "
-            "the transaction again"
+            f"Tenant {tenant!r} was created after this transaction took its snapshot. Roll back and retry the "
+            "transaction."
         )
     tenant_id, is_new = added
     if not is_new:

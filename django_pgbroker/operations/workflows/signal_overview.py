@@ -69,7 +69,7 @@ def is_awaited(name: str, tenant: str, using: str) -> bool:
         django.db.DatabaseError: as the server answered.
     """
     waiting = JobDependency.objects.using(using).filter(satisfied=False, failed_at__isnull=True)
-    return waiting.filter(tenant__name=tenant, signal=read_required_text("the name of a signal", name)).exists()
+    return waiting.filter(tenant__name=tenant, signal=read_required_text("The signal name", name)).exists()
 
 
 def list_sent_signals(*, before: int | None = None, limit: int = 100, using: str | None = None) -> Page:
@@ -97,7 +97,7 @@ def check_tenant(name: str, using: str | None = None) -> str:
     names = Tenant.objects.using(using or get_settings().database)
     if name != DEFAULT_TENANT and not names.filter(name=name).exists():
         near = suggest(name, names.values_list("name", flat=True))
-        raise InvalidOption(f"there is no tenant {name!r}. {near}".rstrip())
+        raise InvalidOption(f"Unknown tenant {name!r}. {near}".rstrip())
     return name
 
 
@@ -115,7 +115,4 @@ def describe_sent(name: str, *, tenant: str = DEFAULT_TENANT, using: str | None 
     signals = Signal.objects.using(using or get_settings().database)
     sent = signals.defer("payload").filter(name=name, tenant__name=tenant).first()
     when = f" at {sent.sent_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC by {sent.sent_by or 'code'}" if sent else ""
-    return (
-        f"the signal {name!r} was sent{when}, and a signal is sent once: the payload of that time stays, and nothing "
-        "has changed"
-    )
+    return f"Signal {name!r} was already sent{when}. A signal can be sent only once, so its original payload was kept."
