@@ -4,6 +4,7 @@ import os
 import sys
 from argparse import SUPPRESS, Namespace, RawDescriptionHelpFormatter
 from collections.abc import Callable
+from textwrap import fill
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
@@ -40,6 +41,7 @@ class BrokerCommand(BaseCommand):
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Add examples and exit codes to ``--help``."""
         parser = super().create_parser(prog_name, subcommand, epilog=_write_epilog(self.examples), **kwargs)
+        parser.description = fill(self.help)
         parser.formatter_class = RawDescriptionHelpFormatter
         return parser
 
@@ -65,7 +67,7 @@ class BrokerCommand(BaseCommand):
         own: CommandParser = parser.pgbroker_subcommands.add_parser(  # type: ignore[attr-defined]
             name,
             help=purpose,
-            description=purpose,
+            description=fill(purpose),
             epilog=_write_epilog(examples),
             formatter_class=RawDescriptionHelpFormatter,
         )
@@ -75,8 +77,8 @@ class BrokerCommand(BaseCommand):
 
     def add_read_options(self, parser: CommandParser) -> None:
         """Declare ``--json`` and ``--database``."""
-        parser.add_argument("--json", action="store_true", help="print one JSON object instead of text")
-        parser.add_argument("--database", help="alias of the database with the jobs (default: PGBROKER['DATABASE'])")
+        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
+        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
 
     def run(self, options: Namespace) -> None:
         """What a command without subcommands does."""
@@ -118,10 +120,10 @@ def _read_alias(given: str | None) -> str:
     alias = given or get_settings().database
     if alias not in connections.settings:
         raise CommandError(
-            f"--database: {alias!r} is no alias in DATABASES. {suggest(alias, connections.settings)}".rstrip()
+            f"--database: {alias!r} is not an alias in DATABASES. {suggest(alias, connections.settings)}".rstrip()
         )
     if connections[alias].vendor != "postgresql":
-        raise CommandError(f"--database: {alias!r} is {connections[alias].vendor}; jobs are stored in PostgreSQL only")
+        raise CommandError(f"--database: {alias!r} uses {connections[alias].vendor}, but pgbroker requires PostgreSQL.")
     return alias
 
 

@@ -18,8 +18,10 @@ def tell_refusal(alias: str, error: Error) -> str:
     """Why, and what to do: run the migrations, or see whether the database is up."""
     told, migrate = write_lines(error), f"manage.py migrate --database {alias}"
     if isinstance(error.__cause__, _UNMIGRATED):
-        return f"the database {alias!r} lacks tables of the broker ({told.splitlines()[0]}). Run {migrate} first"
-    return f"the database {alias!r} did not answer ({told}). Is it up, and has `{migrate}` been run?"
+        return (
+            f"Database {alias!r} is missing pgbroker tables or columns ({told.splitlines()[0]}). Run `{migrate}` first."
+        )
+    return f"Could not query database {alias!r} ({told}). Check that it is running and that you have run `{migrate}`."
 
 
 def write_lines(error: Exception) -> str:

@@ -28,16 +28,16 @@ def add_words(parser: CommandParser) -> None:
     """Declare the words that are used most; all others go into ``--definition``."""
     group = parser.add_argument_group("definition")
     for name, kind, metavar, text in (
-        ("job", str, "TYPE", "the job type that runs"),
-        ("arguments", read_object, "JSON", "of the handler, by name"),
-        ("queue", str, "NAME", "of the jobs; by default as the job type says"),
-        ("cron", str, "EXPR", "five fields, as in '0 7 * * mon-fri'"),
-        ("every", read_span, "SPAN", "an interval of elapsed time, as in 6h"),
-        ("at", str, "TIME", "one instant, as in 2026-12-24T18:00+01:00"),
-        ("tz", str, "ZONE", "the place whose clock counts, as in Europe/Berlin, or UTC"),
-        ("misfire", str, "POLICY", f"what becomes of missed occurrences: {', '.join(MisfirePolicy)}"),
-        ("overlap", str, "POLICY", f"while the one before has not ended: {', '.join(Overlap)}"),
-        ("definition", read_object, "JSON", "further words (docs/reference/schedules.md); those above win"),
+        ("job", str, "TYPE", "Enqueue jobs of this type."),
+        ("arguments", read_object, "JSON", "Pass these keyword arguments to the handler."),
+        ("queue", str, "NAME", "Enqueue the jobs in this queue. Defaults to the job type's queue."),
+        ("cron", str, "EXPR", "Run on this five-field cron expression, such as '0 7 * * mon-fri'."),
+        ("every", read_span, "DURATION", "Run at this fixed interval, such as 6h."),
+        ("at", str, "TIME", "Run once at this time, such as 2026-12-24T18:00+01:00."),
+        ("tz", str, "ZONE", "Use this time zone, such as Europe/Berlin or UTC."),
+        ("misfire", str, "POLICY", f"Set the policy for missed occurrences: {', '.join(MisfirePolicy)}."),
+        ("overlap", str, "POLICY", f"Set the policy for overlapping occurrences: {', '.join(Overlap)}."),
+        ("definition", read_object, "JSON", "Set any other schedule options. The flags above take precedence."),
     ):
         group.add_argument(f"--{name}", type=kind, metavar=metavar, help=text)
 
@@ -64,9 +64,9 @@ def read_object(text: str) -> dict[str, Any]:
     try:
         loaded = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise ArgumentTypeError(f"no JSON: {error}") from None
+        raise ArgumentTypeError(f"Invalid JSON: {error}.") from None
     if not isinstance(loaded, dict):
-        raise ArgumentTypeError('must be a JSON object, as in \'{"text": "x"}\'')
+        raise ArgumentTypeError('Expected a JSON object, such as \'{"text": "x"}\'.')
     return loaded
 
 
@@ -78,7 +78,7 @@ def read_instant(text: str) -> datetime:
     """
     moment = read_moment(text)
     if not isinstance(moment, datetime):
-        raise ArgumentTypeError(f"{text!r} is no time; write one with its zone, as in 2026-03-07T00:00Z")
+        raise ArgumentTypeError(f"{text!r} is not a time. Use a time with a time zone, such as 2026-03-07T00:00Z.")
     return moment
 
 
@@ -90,4 +90,4 @@ def read_count(text: str) -> int:
     """
     if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MOST_LISTED:
         return int(text)
-    raise ArgumentTypeError(f"{text!r} is no number of instants: a whole number from 1 to {MOST_LISTED:,}")
+    raise ArgumentTypeError(f"Expected an integer between 1 and {MOST_LISTED:,}, got {text!r}.")

@@ -11,8 +11,8 @@ from django_pgbroker.management.columns import make_printable
 from django_pgbroker.management.listing import write_moment, write_rows
 from django_pgbroker.operations.workflows.dependency_overview import SHOWN_EDGES, JobDependencies
 
-_WAITS_HEAD = ("waits for", "state", "stands", "else", "deadline", "reason")
-_WAITED_HEAD = ("job", "type", "state", "stands", "else", "reason")
+_WAITS_HEAD = ("dependency", "state", "status", "on failure", "deadline", "reason")
+_WAITED_HEAD = ("job", "type", "state", "status", "on failure", "reason")
 
 _FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
 
@@ -34,7 +34,7 @@ def encode_dependencies(found: JobDependencies) -> dict[str, Any]:
 def write_dependencies(out: OutputWrapper, found: JobDependencies) -> None:
     """Print both directions, as far as there are any, and what can be done about those that hold the job."""
     if found.waits_for:
-        out.write(f"\nwaits for{_bound(found.waits_for)}")
+        out.write(f"\nDependencies{_bound(found.waits_for)}:")
         rows = [
             (
                 name_parent(edge, found),
@@ -48,11 +48,11 @@ def write_dependencies(out: OutputWrapper, found: JobDependencies) -> None:
         ]
         write_rows(out, _WAITS_HEAD, rows)
     if found.waited_for_by:
-        out.write(f"\nwaited for by{_bound(found.waited_for_by)}")
+        out.write(f"\nDependent jobs{_bound(found.waited_for_by)}:")
         write_rows(out, _WAITED_HEAD, [_child_row(edge, found) for edge in found.waited_for_by])
     steps = list(dict.fromkeys(filter(None, (next_step(edge, found) for edge in found.waits_for))))
     if steps:
-        out.write("\nwhat to do next")
+        out.write("\nNext steps:")
         out.write("\n".join(f"  {make_printable(step)}" for step in steps))
 
 
@@ -158,4 +158,4 @@ def _encode_child(edge: Edge, found: JobDependencies) -> dict[str, Any]:
 
 
 def _bound(edges: tuple[Edge, ...]) -> str:
-    return f", the first {SHOWN_EDGES}" if len(edges) == SHOWN_EDGES else ""
+    return f" (first {SHOWN_EDGES})" if len(edges) == SHOWN_EDGES else ""

@@ -25,8 +25,10 @@ class DutyCommand(BaseCommand):
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Declare the options."""
-        parser.add_argument("--database", help="alias of the database with the jobs (default: PGBROKER['DATABASE'])")
-        parser.add_argument("--once", action="store_true", help="run each duty until nothing is left for it, and exit")
+        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
+        parser.add_argument(
+            "--once", action="store_true", help="Run each maintenance task until it has no work left, then exit."
+        )
 
     def handle(self, *, database: str | None, once: bool, **_options: Any) -> None:
         """Run the duties.
@@ -48,14 +50,16 @@ class DutyCommand(BaseCommand):
         try:
             reports = MaintenanceRunner(alias, self.duties, stopping, label=self.label).run_once()
         except (psycopg.Error, Error) as error:
-            raise CommandError(f"a duty failed, those before it have done their work: {error}".strip()) from error
+            raise CommandError(f"A maintenance task failed (earlier tasks completed): {error}".strip()) from error
         for report in reports:
-            done = "another process is in it" if report.moved is None else f"{report.moved} moved"
+            done = "skipped, running in another process" if report.moved is None else f"{report.moved} processed"
             self.stdout.write(f"{report.name}: {done}")
 
     def _run_until_stopped(self, alias: str, stopping: threading.Event) -> None:
         names = ", ".join(duty.name for duty in self.duties)
-        self.stdout.write(f"pgbroker {self.label} runs on database {alias!r}: {names}. Ctrl-C or SIGTERM stops it.")
+        self.stdout.write(
+            f"pgbroker {self.label} is running on database {alias!r}: {names}. Stop it with Ctrl-C or SIGTERM."
+        )
         self.stdout.flush()
         MaintenanceRunner(alias, self.duties, stopping, label=self.label).run_in_foreground()
         self.stdout.write(f"pgbroker {self.label} stopped.")

@@ -54,23 +54,23 @@ def write_error_detail(out: OutputWrapper, detail: ErrorDetail, acts: Sequence[A
     write_facts(out, _list_facts(group))
     if group.traceback:
         out.write("")
-        write_facts(out, [(f"traceback of {write_moment(group.sampled_at)}", group.traceback.rstrip())])
+        write_facts(out, [(f"Traceback from {write_moment(group.sampled_at)}:", group.traceback.rstrip())])
     if detail.members:
-        out.write("\nwhose jobs, the most seen first")
+        out.write("\nAffected jobs (most frequent first):")
         write_rows(out, _MEMBER_HEAD, [_member_row(member) for member in detail.members])
     if detail.dead_letters:
-        out.write("\ndead letters, newest first")
+        out.write("\nDead letters (newest first):")
         write_rows(out, _DEAD_HEAD, [_dead_row(job) for job in detail.dead_letters])
     if acts:
-        out.write("\naudit, newest first")
+        out.write("\nAudit log (newest first):")
         write_rows(out, AUDIT_HEAD, [audit_row(entry) for entry in acts])
-    out.write("\nwhat to do next")
+    out.write("\nNext steps:")
     out.write("\n".join(f"  {line}" for line in _next_steps(group)))
 
 
 def _list_facts(group: Any) -> list[tuple[str, str]]:
     facts = [
-        ("error", write_fingerprint(group.fingerprint)),
+        ("fingerprint", write_fingerprint(group.fingerprint)),
         ("class", group.error_class),
         ("message", group.message or ""),
         ("seen", f"{group.seen_count:,}"),
@@ -81,7 +81,7 @@ def _list_facts(group: Any) -> list[tuple[str, str]]:
         ("muted", _describe(group.muted_at, group.muted_by, group.mute_reason)),
         ("quarantined", _describe(group.quarantined_at, group.quarantined_by, group.quarantine_reason)),
         ("note", group.note or ""),
-        ("noted", _describe(group.noted_at, group.noted_by, None) if group.note else ""),
+        ("note added", _describe(group.noted_at, group.noted_by, None) if group.note else ""),
     ]
     return [(name, text) for name, text in facts if text]
 
@@ -89,7 +89,7 @@ def _list_facts(group: Any) -> list[tuple[str, str]]:
 def _describe(when: datetime | None, actor: str | None, reason: str | None) -> str:
     if when is None:
         return ""
-    return f"{write_moment(when)} by {actor or 'somebody'}" + (f": {reason}" if reason else "")
+    return f"{write_moment(when)} by {actor or 'unknown'}" + (f": {reason}" if reason else "")
 
 
 def _next_steps(group: Any) -> list[str]:
@@ -97,13 +97,13 @@ def _next_steps(group: Any) -> list[str]:
     command = f"manage.py pgbroker_errors {{}} {fingerprint}"
     steps = [f"manage.py pgbroker_jobs show {group.last_job_id}"]
     if group.muted_at is None:
-        steps.append(command.format("mute") + " --reason 'known: being fixed'")
+        steps.append(command.format("mute") + " --reason 'fix in progress'")
     else:
         steps.append(command.format("unmute"))
     if group.dead_count:
         steps.append(command.format("redrive") + " --dry-run")
         steps.append(command.format("redrive") + " --per-second 50 --reason 'fixed' --yes")
-        steps.append(command.format("discard") + " --reason 'not needed any more' --yes")
+        steps.append(command.format("discard") + " --reason 'no longer needed' --yes")
     return steps
 
 

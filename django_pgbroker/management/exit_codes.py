@@ -21,12 +21,12 @@ class ExitCode(IntEnum):
 
 
 EXIT_CODES_HELP = """exit status:
-  0  done
-  1  an error: impossible values, the database is away
-  2  wrong usage
-  3  done in part: some were refused, and each is told
-  4  not permitted, or not confirmed
-  5  nothing was changed: nothing matched, or all were refused
+  0  Success.
+  1  Error, such as an invalid value or an unreachable database.
+  2  Invalid command line.
+  3  Partial success. Each refused object is reported.
+  4  Permission denied, or not confirmed.
+  5  Nothing changed: nothing matched, or everything was refused.
 """
 
 #: What a shell reports of a command whose reader went away: 128 + SIGPIPE.

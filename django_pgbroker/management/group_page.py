@@ -13,7 +13,7 @@ from django_pgbroker.management.listing import write_facts, write_moment, write_
 from django_pgbroker.operations.workflows.group_overview import GroupDetail
 
 _MEMBER_HEAD = ("job", "state", "type", "queue", "created", "error")
-_EDGE_HEAD = ("job", "type", "state", "on", "stands", "else", "deadline", "reason")
+_EDGE_HEAD = ("job", "type", "state", "runs when", "status", "on failure", "deadline", "reason")
 
 
 def encode_group_detail(detail: GroupDetail, acts: Sequence[Any]) -> dict[str, Any]:
@@ -34,21 +34,21 @@ def encode_group_detail(detail: GroupDetail, acts: Sequence[Any]) -> dict[str, A
 def write_group_detail(out: OutputWrapper, detail: GroupDetail, acts: Sequence[Any]) -> None:
     """Print the group: facts, members, groups within it, callbacks, what waits, what was done, what to do next."""
     write_facts(out, _list_facts(detail))
-    for title, jobs in (("dead members", detail.dead_members), ("open members", detail.open_members)):
+    for title, jobs in (("Dead members", detail.dead_members), ("Unfinished members", detail.open_members)):
         if jobs:
-            out.write(f"\n{title}, newest first")
+            out.write(f"\n{title} (newest first):")
             write_rows(out, _MEMBER_HEAD, [_member_row(job) for job in jobs])
     if detail.nested:
-        out.write("\ngroups within it, newest first")
+        out.write("\nNested groups (newest first):")
         write_rows(out, GROUP_HEAD, [group_row(each) for each in detail.nested])
-    for title, edges in (("callbacks", detail.callbacks), ("jobs that wait for it", detail.waiting)):
+    for title, edges in (("Callbacks", detail.callbacks), ("Dependent jobs", detail.waiting)):
         if edges:
-            out.write(f"\n{title}")
+            out.write(f"\n{title}:")
             write_rows(out, _EDGE_HEAD, [_edge_row(edge, detail.labels) for edge in edges])
     if acts:
-        out.write("\naudit, newest first")
+        out.write("\nAudit log (newest first):")
         write_rows(out, AUDIT_HEAD, [audit_row(entry) for entry in acts])
-    out.write("\nwhat to do next")
+    out.write("\nNext steps:")
     out.write("\n".join(f"  {line}" for line in _next_steps(detail)))
 
 
@@ -59,17 +59,17 @@ def _list_facts(detail: GroupDetail) -> list[tuple[str, str]]:
         ("group", f"{group.name} (#{group.pk})"),
         ("state", ", ".join([overview.state.label, *overview.marks])),
         ("members", overview.sentence),
-        ("open", states if detail.is_open_exact else f"of the first 10,000: {states}"),
+        ("unfinished", states if detail.is_open_exact else f"{states} (first 10,000 only)"),
         ("tenant", group.tenant.name),
-        ("within", f"{group.parent.name} (#{group.parent_id})" if group.parent else ""),
-        ("culprit", f"job {overview.counts.culprit_id}" if overview.counts.culprit_id else ""),
+        ("parent group", f"{group.parent.name} (#{group.parent_id})" if group.parent else ""),
+        ("root cause", f"job {overview.counts.culprit_id}" if overview.counts.culprit_id else ""),
         ("reason", group.reason or ""),
         ("created", write_moment(group.created_at)),
         ("created by", group.created_by or ""),
         ("sealed", write_moment(group.sealed_at)),
-        ("to be sealed by", write_moment(group.seal_by) if overview.is_unsealed else ""),
-        ("decided", write_moment(group.finished_at)),
-        ("ended", write_moment(group.ended_at)),
+        ("seal deadline", write_moment(group.seal_by) if overview.is_unsealed else ""),
+        ("outcome decided", write_moment(group.finished_at)),
+        ("all finished", write_moment(group.ended_at)),
     ]
     return [(name, text) for name, text in facts if text]
 
@@ -79,7 +79,7 @@ def _next_steps(detail: GroupDetail) -> list[str]:
     steps = [command.format("graph")]
     counts = detail.overview.counts
     if detail.overview.is_unsealed:
-        steps.append(command.format("seal") + " --reason 'all are in'")
+        steps.append(command.format("seal") + " --reason 'all jobs added'")
     if counts.ended - counts.completed:
         steps.append(command.format("redrive") + " --reason 'fixed' --dry-run")
     if counts.open or detail.overview.is_unsealed:

@@ -26,8 +26,8 @@ class HealthPlace(NamedTuple):
         """
         if self.port + processes - 1 > _LAST_PORT:
             raise CommandError(
-                f"--health-port {self.port} with --processes {processes} needs the ports up to "
-                f"{self.port + processes - 1}, and the last one is {_LAST_PORT}: take a lower one"
+                f"--health-port {self.port} with --processes {processes} needs ports up to "
+                f"{self.port + processes - 1}, but the highest port is {_LAST_PORT}. Choose a lower port."
             )
         for port in range(self.port, self.port + processes) if self.port else ():
             with _refusing(self.host, port):
@@ -44,7 +44,7 @@ def read_health_place(number: int, *, health_port: int | None, health_host: str,
         return None
     port = health_port + number - 1 if health_port else 0
     if not 0 <= port <= _LAST_PORT:
-        raise CommandError(f"--health-port must be from 0 to {_LAST_PORT}, not {port}")
+        raise CommandError(f"--health-port must be between 0 and {_LAST_PORT}, got {port}.")
     return HealthPlace(health_host, port)
 
 
@@ -80,6 +80,6 @@ def _refusing(host: str, port: int) -> Iterator[None]:
         yield
     except (OSError, OverflowError) as error:
         raise CommandError(
-            f"--health-port: {host} port {port} cannot be had: {getattr(error, 'strerror', None) or error}. "
-            "Choose another one"
+            f"--health-port: Cannot listen on {host} port {port} ({getattr(error, 'strerror', None) or error}). "
+            "Choose another port."
         ) from error

@@ -18,7 +18,7 @@ from django_pgbroker.operations.failures.retry_outlook import foresee_retries
 from django_pgbroker.operations.job_detail import JobDetail
 from django_pgbroker.operations.workflows.dependency_overview import JobDependencies
 
-_EXECUTION_HEAD = ("attempt", "outcome", "started", "ended", "ran for", "worker", "error")
+_EXECUTION_HEAD = ("attempt", "outcome", "started", "finished", "duration", "worker", "error")
 
 
 def encode_detail(detail: JobDetail) -> dict[str, Any]:
@@ -65,14 +65,14 @@ def write_detail(out: OutputWrapper, detail: JobDetail) -> None:
         _write_json(out, f"step {step.name}" if step.name else "cursor", step.result)
     write_dependencies(out, detail.dependencies)
     if detail.executions:
-        out.write("\nexecutions, newest first")
+        out.write("\nExecutions (newest first):")
         write_rows(out, _EXECUTION_HEAD, [_execution_row(execution) for execution in detail.executions])
     failed = next((each for each in detail.executions if each.traceback), None)
     if failed is not None:
         out.write("")
-        write_facts(out, [(f"traceback of attempt {failed.attempt}", failed.traceback.rstrip())])
+        write_facts(out, [(f"Traceback from attempt {failed.attempt}:", failed.traceback.rstrip())])
     if detail.acts:
-        out.write("\naudit, newest first")
+        out.write("\nAudit log (newest first):")
         write_rows(out, AUDIT_HEAD, [audit_row(entry) for entry in detail.acts])
 
 
@@ -81,20 +81,20 @@ def _list_facts(detail: JobDetail) -> list[tuple[str, str]]:
     facts = [
         ("job", str(job.pk)),
         ("state", describe_state(job)),
-        *(("parked by", f"{name}; next: {step}") for name, step in _list_bars(detail)),
+        *(("parked by", f"{name}; run: {step}") for name, step in _list_bars(detail)),
         ("type", job.job_type.name),
         ("queue", job.queue.name),
         ("tenant", job.tenant.name),
         ("priority", str(job.priority)),
         ("attempt", f"{job.attempt} of {job.max_attempts}"),
-        ("worker deaths", str(job.deaths)),
+        ("worker crashes", str(job.deaths)),
         ("created", write_moment(job.created_at)),
         ("due", write_moment(job.available_at)),
         *_retry_facts(detail),
         *(_live_facts(job, detail.dependencies) if isinstance(job, Job) else _finished_facts(job)),
-        ("time-out", f"{job.timeout_seconds} s" if job.timeout_seconds else ""),
+        ("timeout", f"{job.timeout_seconds} s" if job.timeout_seconds else ""),
         ("created by", getattr(carrier, "created_by", None) or ""),
-        ("correlation id", getattr(carrier, "correlation_id", None) or ""),
+        ("correlation ID", getattr(carrier, "correlation_id", None) or ""),
         ("progress", _describe_progress(detail.progress) if detail.progress else ""),
     ]
     return [(name, text) for name, text in facts if text]
@@ -115,7 +115,7 @@ def _list_bars(detail: JobDetail) -> list[tuple[str, str]]:
 
 def _retry_facts(detail: JobDetail) -> list[tuple[str, str]]:
     outlook = foresee_retries(detail.job, detail.carrier)
-    return [] if outlook is None else [("retry", outlook.policy), ("next waits", outlook.next_waits)]
+    return [] if outlook is None else [("retry policy", outlook.policy), ("retry delays", outlook.next_waits)]
 
 
 def _encode_retry(detail: JobDetail) -> dict[str, Any] | None:
@@ -132,12 +132,12 @@ def _encode_retry(detail: JobDetail) -> dict[str, Any] | None:
 def _live_facts(job: Any, found: JobDependencies) -> list[tuple[str, str]]:
     asked = f"by {job.cancel_requested_by}: {job.cancel_reason or 'no reason given'}"
     return [
-        ("latest start", write_moment(job.expires_at)),
-        ("latest finish", write_moment(job.deadline_at)),
+        ("expires", write_moment(job.expires_at)),
+        ("deadline", write_moment(job.deadline_at)),
         ("worker", job.worker.name if job.worker else ""),
         ("claimed", write_moment(job.leased_at)),
-        ("lease ends", write_moment(job.lease_expires_at)),
-        ("waits for", describe_waiting(job.unmet, found) if job.unmet else ""),
+        ("lease expires", write_moment(job.lease_expires_at)),
+        ("waiting for", describe_waiting(job.unmet, found) if job.unmet else ""),
         ("cancel requested", f"{write_moment(job.cancel_requested_at)} {asked}" if job.cancel_requested_at else ""),
     ]
 

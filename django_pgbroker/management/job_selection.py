@@ -23,31 +23,33 @@ FILTER_EXAMPLES = "--state dead --queue mail --error 'no such order' --finished-
 def add_filter_options(parser: CommandParser) -> None:
     """Declare the options of a filter: all that are given must hold."""
     group = parser.add_argument_group(
-        "filter", "All that are given must hold. WHEN is a span that has passed (2h), or a time (2026-11-30T07:00Z)."
+        "filter", "Jobs must match every filter. WHEN is a duration ago (2h) or a time\n(2026-11-30T07:00Z)."
     )
     group.add_argument(
         "--state",
         action="append",
         choices=[state.label for state in JobState],
         metavar="STATE",
-        help=f"may be given more than once: {', '.join(state.label for state in JobState)}",
+        help=f"Match jobs in this state. Can be repeated. One of: {', '.join(state.label for state in JobState)}.",
     )
-    group.add_argument("--queue", metavar="NAME", help="in this queue")
-    group.add_argument("--type", metavar="NAME", help="of this job type")
-    group.add_argument("--tenant", metavar="NAME", help="of this tenant")
-    group.add_argument("--error-class", metavar="CLASS", help="whose last error is of this class, with its module")
-    group.add_argument("--error", metavar="TEXT", help="whose last error contains this text, in whatever case")
-    text = "that died of this error, as pgbroker_errors shows it; finds dead letters only"
+    group.add_argument("--queue", metavar="NAME", help="Match jobs in this queue.")
+    group.add_argument("--type", metavar="NAME", help="Match jobs of this type.")
+    group.add_argument("--tenant", metavar="NAME", help="Match jobs of this tenant.")
+    group.add_argument(
+        "--error-class", metavar="CLASS", help="Match the class of the last error, including its module."
+    )
+    group.add_argument("--error", metavar="TEXT", help="Match jobs whose last error contains this text, ignoring case.")
+    text = "Match dead letters with this error fingerprint (see pgbroker_errors)."
     group.add_argument("--fingerprint", type=read_fingerprint_word, metavar="FINGERPRINT", help=text)
     for name in _TIMES:
         event, _, side = name.partition("_")
-        words = f"{'enqueued' if event == 'created' else 'ended'} {'then or later' if side == 'after' else 'earlier'}"
+        words = f"Match jobs {event} {'at or after' if side == 'after' else 'before'} this time."
         group.add_argument(f"--{name.replace('_', '-')}", type=read_moment, metavar="WHEN", help=words)
 
 
 def add_selection(parser: CommandParser) -> None:
     """Declare ids and the options of a filter."""
-    parser.add_argument("ids", nargs="*", type=read_id, metavar="ID", help="of a job; or give a filter")
+    parser.add_argument("ids", nargs="*", type=read_id, metavar="ID", help="Job IDs. Omit them to use a filter.")
     add_filter_options(parser)
     add_foreground_option(parser)
 
@@ -57,7 +59,7 @@ def add_foreground_option(parser: CommandParser) -> None:
     parser.add_argument(
         "--foreground",
         action="store_true",
-        help="do a large number in this process, instead of leaving it to a job of the broker",
+        help="Apply a large change in this process instead of in a background job.",
     )
 
 
@@ -90,9 +92,9 @@ def read_selection(options: Namespace) -> list[int] | JobFilter:
     """
     has_filter = any(getattr(options, name) is not None for name in ("state", *_TEXTS, *_TIMES))
     if options.ids and has_filter:
-        raise CommandError("give ids or a filter, not both: the ids say already which jobs are meant")
+        raise CommandError("Pass either job IDs or a filter, not both.")
     if options.ids:
         return list(dict.fromkeys(options.ids))
     if not has_filter:
-        raise CommandError(f"which jobs? Give their ids, or a filter, as in {FILTER_EXAMPLES}")
+        raise CommandError(f"No jobs selected. Pass job IDs or a filter, such as {FILTER_EXAMPLES}.")
     return read_filter(options)

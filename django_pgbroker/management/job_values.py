@@ -8,8 +8,8 @@ from typing import Any
 
 from django_pgbroker.management.moments import MOMENT_HELP
 
-ARGUMENTS_HELP = "all of the handler's arguments as one JSON object; - reads it from stdin"
-LATER_HELP = f"not before {MOMENT_HELP} from now"
+ARGUMENTS_HELP = "Set all handler arguments from this JSON object. Use - to read it from stdin."
+LATER_HELP = f"Don't run before {MOMENT_HELP} from now."
 
 
 def read_arguments(text: str) -> dict[str, Any]:
@@ -21,14 +21,16 @@ def read_arguments(text: str) -> dict[str, Any]:
     try:
         value = json.loads(sys.stdin.read() if text == "-" else text, parse_constant=_refuse)
     except ValueError as error:
-        raise ArgumentTypeError(f"no JSON: {error}. Write an object by name, as in '{{\"order_id\": 7}}'") from None
+        raise ArgumentTypeError(
+            f"Invalid JSON: {error}. Pass an object of keyword arguments, such as '{{\"order_id\": 7}}'."
+        ) from None
     if not isinstance(value, dict):
-        raise ArgumentTypeError("no JSON object: write the arguments by name, as in '{\"order_id\": 7}'")
+        raise ArgumentTypeError("Expected a JSON object of keyword arguments, such as '{\"order_id\": 7}'.")
     return value
 
 
 def _refuse(word: str) -> None:
-    raise ValueError(f"{word} is no JSON")
+    raise ValueError(f"{word} is not allowed")
 
 
 def read_priority(text: str) -> int | str:

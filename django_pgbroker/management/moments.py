@@ -10,8 +10,8 @@ from django_pgbroker.operations.clock import read_clock
 _SPAN = re.compile(r"(\d{1,9})(s|min|m|h|d|w)")
 _UNITS = {"s": 1, "m": 60, "min": 60, "h": 3_600, "d": 86_400, "w": 604_800}
 
-SPAN_HELP = "as in 90s, 15min, 2h, 7d"
-MOMENT_HELP = "a time with its zone (2026-11-30T08:00+01:00, 2026-11-30T07:00Z) or a span (2h)"
+SPAN_HELP = "such as 90s, 15min, 2h or 7d"
+MOMENT_HELP = "a time (2026-11-30T08:00+01:00, 2026-11-30T07:00Z) or a duration (2h)"
 
 
 def read_span(text: str) -> timedelta:
@@ -23,7 +23,9 @@ def read_span(text: str) -> timedelta:
     found = _SPAN.fullmatch(text.strip())
     seconds = int(found[1]) * _UNITS[found[2]] if found else -1
     if not 0 <= seconds <= LONGEST_DELAY.total_seconds():
-        raise ArgumentTypeError(f"{text!r} is no span: write a number and a unit, {SPAN_HELP}; at most 100 years")
+        raise ArgumentTypeError(
+            f"{text!r} is not a valid duration. Use a number and a unit, {SPAN_HELP}, up to 100 years."
+        )
     return timedelta(seconds=seconds)
 
 
@@ -38,9 +40,9 @@ def read_moment(text: str) -> datetime | timedelta:
     try:
         moment = datetime.fromisoformat(text.strip())
     except ValueError:
-        raise ArgumentTypeError(f"{text!r} is neither: write {MOMENT_HELP}") from None
+        raise ArgumentTypeError(f"{text!r} is not a valid time or duration. Use {MOMENT_HELP}.") from None
     if moment.utcoffset() is None:
-        raise ArgumentTypeError(f"{text!r} has no time zone: append Z for UTC, or an offset as in +01:00")
+        raise ArgumentTypeError(f"{text!r} has no time zone. Append Z for UTC, or an offset such as +01:00.")
     return moment
 
 

@@ -18,7 +18,7 @@ def repeat_command(argv: Sequence[str] | None) -> list[str]:
     own = list(argv or [])[1:]
     if not own or sys.orig_argv[-len(own) :] != own:
         raise CommandError(
-            "several worker processes need a command line of their own: run manage.py pgbroker_worker --processes N, "
-            "not call_command()"
+            "Worker subprocesses cannot be started from call_command(). Run `manage.py pgbroker_worker` from the "
+            "command line to use --processes or --reload."
         )
     return [sys.executable, *sys.orig_argv[1:]]

@@ -12,19 +12,23 @@ from django_pgbroker.operations.pages import MOST_ROWS, Page
 
 def add_paging_options(parser: CommandParser) -> None:
     """Declare ``--after`` and ``--limit``."""
-    parser.add_argument("--after", type=read_id, metavar="ID", help="go on after this one, the last of the page before")
+    parser.add_argument(
+        "--after", type=read_id, metavar="ID", help="Continue after this ID, the last of the previous page."
+    )
     add_limit_option(parser)
 
 
 def add_limit_option(parser: CommandParser) -> None:
     """Declare ``--limit`` alone, for a list whose positions are no ids."""
-    parser.add_argument("--limit", type=_read_limit, default=100, metavar="N", help="rows at most (default: 100)")
+    parser.add_argument(
+        "--limit", type=_read_limit, default=100, metavar="N", help="List at most N rows. Defaults to 100."
+    )
 
 
 def tell_more(err: OutputWrapper, page: Page) -> None:
     """Say on ``stderr`` how to go on, where the list does."""
     if page.next_before is not None:
-        err.write(f"There may be more: go on with --after {page.next_before}", lambda text: text)
+        err.write(f"There may be more results. Continue with --after {page.next_before}", lambda text: text)
 
 
 def read_id(text: str) -> int:
@@ -35,7 +39,7 @@ def read_id(text: str) -> int:
     """
     if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= LARGEST_ID:
         return int(text)
-    raise ArgumentTypeError(f"{text!r} is no id: a whole number from 1 on")
+    raise ArgumentTypeError(f"{text!r} is not a valid ID. Use a positive integer.")
 
 
 def read_fingerprint_word(text: str) -> str:
@@ -53,4 +57,4 @@ def read_fingerprint_word(text: str) -> str:
 def _read_limit(text: str) -> int:
     if text.isascii() and text.isdigit() and 0 < int(text[:20]) <= MOST_ROWS:
         return int(text)
-    raise ArgumentTypeError(f"{text!r} is no limit: a whole number from 1 to {MOST_ROWS:,}")
+    raise ArgumentTypeError(f"Expected an integer between 1 and {MOST_ROWS:,}, got {text!r}.")

@@ -63,9 +63,11 @@ class ReloadingSupervisor:
     def _note_change(self, file_path: Path, **_: Any) -> bool:
         if self._supervisor.stopping.drain.is_set():
             return True
-        _say(f"{file_path} has changed.")
+        _say(f"{file_path} changed.")
         if not self._can_load():
-            _say("The code cannot be loaded, see above: the worker goes on with the old one, until the next change.")
+            _say(
+                "The new code failed to load (see above). The worker keeps running the old code until the next change."
+            )
             return True
         self._has_changed = True
         os.kill(os.getpid(), signal.SIGTERM)

@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.verb_report import RefusalKind, VerbReport
 from django_pgbroker.domain.verbs import find_verb
 from django_pgbroker.management.columns import make_printable
@@ -57,8 +58,9 @@ class Telling:
         if not self.is_something:
             return f"Nothing was {done}." + (refused or " Nothing matched.")
         if not report.changed:
-            return f"{self._count(report.requested)} had been asked to end before.{refused}"
-        running = f" {report.requested:,} of them run, and are asked to end." if report.requested else ""
+            return f"Cancellation was already requested for {self._count(report.requested)}.{refused}"
+        asked = "would be asked" if self.is_trial else "was asked" if report.requested == 1 else "were asked"
+        running = f" {counted(report.requested, 'running job')} {asked} to stop." if report.requested else ""
         if self.is_trial:
             return f"{self._count(report.changed)} would be {done}{self._name_some()}.{running}{refused}"
         return f"{self._count(report.changed)} {done}{self._name_some()}.{running}{refused}"
@@ -106,26 +108,23 @@ class Telling:
         done, job_id = find_verb(self.report.verb).done, self.report.background_job_id
         if not self.is_trial:
             obstacle = self.report.obstacle
-            waits = f" It waits, for {obstacle}: see to that, or cancel it and give --foreground." if obstacle else ""
+            waits = f" It can't start yet: {obstacle}. Fix that, or cancel it and use --foreground." if obstacle else ""
             return (
-                f"Job {job_id} of the broker does it. Watch it: manage.py pgbroker_jobs show {job_id}. "
-                f"Stop it: manage.py pgbroker_jobs cancel {job_id}.{waits}"
+                f"Started background job {job_id}. Run `manage.py pgbroker_jobs show {job_id}` to see its progress, "
+                f"or `manage.py pgbroker_jobs cancel {job_id}` to stop it.{waits}"
             )
         if self.matches is None:
-            return f"All that match would be {done}, by a job of the broker."
+            return f"All matching jobs would be {done} by a background job."
         at_least = "" if self.matches.is_exact else "At least "
-        return f"{at_least}{self._count(self.matches.count)} would be {done}, by a job of the broker."
+        return f"{at_least}{self._count(self.matches.count)} would be {done} by a background job."
 
     def _count(self, number: int) -> str:
-        each = self.noun or find_verb(self.report.verb).subject
-        return f"{number:,} {each}{'' if number == 1 else 's'}"
+        return counted(number, self.noun or find_verb(self.report.verb).subject.replace("_", " "))
 
     def _name_some(self) -> str:
         old = _name_ids(self.report.ids) or make_printable(self.target or "")
         new = _name_ids(self._created)
-        if new and self.new_noun:
-            new = f"{self.new_noun} {new}"
-        some = f"{old}, as {new}" if old and new else old or new
+        some = f"{old} (new {self.new_noun or 'ID'} {new})" if old and new else old or new
         return f": {some}" if some else ""
 
 

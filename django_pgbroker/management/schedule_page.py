@@ -8,6 +8,7 @@ from typing import Any
 from django.core.management.base import OutputWrapper
 
 from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
 from django_pgbroker.management.audit_rows import AUDIT_HEAD, audit_row, encode_entry
 from django_pgbroker.management.graph_drawing import can_draw
@@ -26,6 +27,14 @@ from django_pgbroker.management.schedule_rows import (
 from django_pgbroker.operations.schedules.schedule_history import HeatStrip
 from django_pgbroker.operations.schedules.schedule_overview import ScheduleDetail
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
+
+#: Labels for the policy names, which are JSON keys and cannot change.
+_POLICY_LABELS = {
+    "while the one before runs": "overlap",
+    "when the clock changes": "clock changes",
+    "a time that the clock jumps over": "if the time is skipped",
+    "a time that comes twice": "if the time occurs twice",
+}
 
 
 def encode_schedule_detail(detail: ScheduleDetail, strip: HeatStrip | None, acts: Sequence[Any]) -> dict[str, Any]:
@@ -51,26 +60,31 @@ def write_schedule_detail(
     if detail.preview is not None:
         write_preview(out, replace(detail.preview, to_come=[]) if detail.overview.is_resting else detail.preview)
     if detail.runs:
-        out.write("\noccurrences, the latest first")
+        out.write("\nOccurrences (newest first):")
         write_rows(out, RUN_HEAD, [run_row(each) for each in detail.runs])
     if strip is not None and detail.runs:
-        out.write("\nthe last weeks, Monday first")
+        out.write("\nRecent weeks (Monday to Sunday):")
         out.write("\n".join(draw_strip(strip, is_plain=not can_draw(out))))
         if strip.is_cut:
-            out.write("Earlier days had more occurrences than are counted.")
+            out.write("Earlier days are incomplete: there are too many occurrences to count.")
     if acts:
-        out.write("\naudit, newest first")
+        out.write("\nAudit log (newest first):")
         write_rows(out, AUDIT_HEAD, [audit_row(entry) for entry in acts])
-    out.write("\nwhat to do next")
+    out.write("\nNext steps:")
     out.write("\n".join(f"  {line}" for line in _next_steps(detail)))
 
 
 def write_preview(out: OutputWrapper, preview: SchedulePreview) -> None:
     """Print the instants around now."""
-    for title, instants in (("last instants", preview.past), ("next instants", preview.to_come)):
+    for title, instants in (("Previous times:", preview.past), ("Next times:", preview.to_come)):
         if instants:
             out.write(f"\n{title}")
             write_rows(out, INSTANT_HEAD, instant_rows(instants), is_whole=True)
+
+
+def label_policies(preview: SchedulePreview) -> list[tuple[str, str]]:
+    """Return the policies as (label, description) pairs."""
+    return [(_POLICY_LABELS.get(name, name), text) for name, text in preview.policies]
 
 
 def _list_facts(detail: ScheduleDetail) -> list[tuple[str, str]]:
@@ -78,27 +92,27 @@ def _list_facts(detail: ScheduleDetail) -> list[tuple[str, str]]:
     now = row.read_at
     lateness = "" if row.last_lateness is None else describe_seconds(row.last_lateness.total_seconds())
     counts = [
-        (row.made_count, "made"), (row.missed_count, "missed"), (row.skipped_count, "skipped"),
-        (row.conflict_count, "made before already"), (row.failed_count, "failures to make one"),
+        (row.made_count, "created"), (row.missed_count, "missed"), (row.skipped_count, "skipped"),
+        (row.conflict_count, "already existed"), (row.failed_count, "could not be created"),
     ]  # fmt: skip
     facts = [
         ("schedule", f"{row.name} (#{row.pk})"),
-        ("standing", overview.standing.value),
+        ("status", overview.standing.value),
         ("runs", overview.target),
         ("when", overview.words),
-        *((detail.preview.policies) if detail.preview else []),
+        *(label_policies(detail.preview) if detail.preview else []),
         (
             "next",
-            f"none while it is {overview.standing.value}" if overview.is_resting else _tell_next(row.next_run_at, now),
+            f"none ({overview.standing.value})" if overview.is_resting else _tell_next(row.next_run_at, now),
         ),
-        ("last made", f"{write_moment(row.last_run_at)}, {lateness} late" if row.last_run_at else ""),
+        ("last run", f"{write_moment(row.last_run_at)}, {lateness} late" if row.last_run_at else ""),
         ("occurrences", ", ".join(f"{count:,} {word}" for count, word in counts if count)),
-        ("failing", f"{row.failures} times in a row: {row.failure}" if row.failures else ""),
+        ("failing", f"{counted(row.failures, 'consecutive failure')}: {row.failure}" if row.failures else ""),
         ("disabled", _tell_disabled(row)),
-        ("declared by", f"{row.owner} (edit it there)" if row.owner else ""),
-        ("gone from the code", write_moment(row.removed_at)),
+        ("declared by", f"{row.owner} (read-only here)" if row.owner else ""),
+        ("removed from code", write_moment(row.removed_at)),
         ("tenant", row.tenant.name),
-        ("created", f"{write_moment(row.created_at)} by {row.created_by or 'nobody known'}"),
+        ("created", f"{write_moment(row.created_at)} by {row.created_by or 'unknown'}"),
         ("definition", json.dumps(row.definition, ensure_ascii=False, sort_keys=True)),
     ]
     return [(name, text) for name, text in facts if text]
@@ -106,7 +120,7 @@ def _list_facts(detail: ScheduleDetail) -> list[tuple[str, str]]:
 
 def _tell_next(next_run_at: Any, now: Any) -> str:
     if next_run_at is None:
-        return "never again"
+        return "never"
     return f"{write_moment(next_run_at)}, {tell_wait(next_run_at, now)}"
 
 
@@ -124,7 +138,7 @@ def _next_steps(detail: ScheduleDetail) -> list[str]:
     if standing is ScheduleStanding.DISABLED:
         steps.append(command.format("enable"))
     elif standing is not ScheduleStanding.REMOVED:
-        steps.append(command.format("disable") + " --reason 'too loud'")
+        steps.append(command.format("disable") + " --reason 'not needed for now'")
     if standing is ScheduleStanding.LATE:
-        steps.append("manage.py pgbroker_scheduler   (or a worker without --no-maintenance: nobody makes occurrences)")
+        steps.append("manage.py pgbroker_scheduler  # or start a worker without --no-maintenance")
     return steps

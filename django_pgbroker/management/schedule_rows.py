@@ -11,9 +11,9 @@ from django_pgbroker.operations.schedules.schedule_history import HeatStrip, Run
 from django_pgbroker.operations.schedules.schedule_overview import ScheduleOverview
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
 
-SCHEDULE_HEAD = ("id", "schedule", "tenant", "runs", "when", "next", "standing", "last", "owner")
-UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "standing")
-RUN_HEAD = ("due", "made after", "cause", "outcome", "of it", "missed")
+SCHEDULE_HEAD = ("id", "schedule", "tenant", "runs", "when", "next", "status", "last", "owner")
+UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "status")
+RUN_HEAD = ("due", "delay", "cause", "outcome", "created", "missed")
 INSTANT_HEAD = ("local", "UTC", "note")
 
 
@@ -150,5 +150,5 @@ def draw_strip(strip: HeatStrip, *, is_plain: bool) -> list[str]:
         if number == 0 or day.day.weekday() == 0:
             lines.append(f"{day.day:%Y-%m-%d}  {' ' * day.day.weekday()}")
         lines[-1] += glyphs[day.worst]
-    key = ", ".join(f"{glyphs[word]} {word}" for word in ("none", "made", "skipped", "missed", "failed"))
+    key = ", ".join(f"{glyph} {'created' if word == 'made' else word}" for word, glyph in glyphs.items())
     return [*lines, key]

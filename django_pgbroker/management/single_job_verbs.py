@@ -30,45 +30,52 @@ class SingleJobVerbs(BulkVerbCommand):
             parser,
             "edit",
             self.edit,
-            "Replace the arguments of one job that waits or is dead; they are checked against its handler.",
+            "Replace the arguments of a waiting or dead job. They are validated against its handler.",
             "manage.py pgbroker_jobs edit 4711 --arguments '{\"order_id\": 8}'",
         )
-        edit.add_argument("id", type=read_id, metavar="ID", help="of the job")
+        edit.add_argument("id", type=read_id, metavar="ID", help="The job ID.")
         edit.add_argument("--arguments", type=read_arguments, metavar="JSON", required=True, help=ARGUMENTS_HELP)
-        self.add_verb_options(edit)
+        self.add_verb_options(edit, verbs.EDIT_JOB)
         clone = self.add_subcommand(
             parser,
             "clone",
             self.clone,
-            "Enqueue a new job that carries what another one carries, live or finished.",
+            "Enqueue a copy of a job in any state.",
             "manage.py pgbroker_jobs clone 4711 --queue bulk",
         )
-        clone.add_argument("id", type=read_id, metavar="ID", help="of the original")
-        clone.add_argument("--queue", metavar="NAME", help="where it is to wait (default: as the original)")
-        clone.add_argument("--priority", type=read_priority, help="of the new job (default: as the original)")
+        clone.add_argument("id", type=read_id, metavar="ID", help="The ID of the job to copy.")
+        clone.add_argument("--queue", metavar="NAME", help="Enqueue the copy in this queue instead of the original's.")
+        clone.add_argument(
+            "--priority", type=read_priority, help="Give the copy this priority instead of the original's."
+        )
         clone.add_argument("--arguments", type=read_arguments, metavar="JSON", help=ARGUMENTS_HELP)
-        self.add_verb_options(clone)
+        self.add_verb_options(clone, verbs.CLONE_JOB)
 
         enqueue = self.add_subcommand(
             parser,
             "enqueue",
             self.enqueue,
-            "Enqueue a job by hand; its arguments are checked against the handler.",
+            "Enqueue a job. Its arguments are validated against the handler.",
             "manage.py pgbroker_jobs enqueue shop.send_receipt --arguments '{\"order_id\": 7}'\n"
             "manage.py pgbroker_jobs enqueue shop.report --queue bulk --at 2h --reason 'asked by finance'",
         )
-        enqueue.add_argument("type", metavar="TYPE", help="name of the job type")
+        enqueue.add_argument("type", metavar="TYPE", help="The job type.")
         enqueue.add_argument("--arguments", type=read_arguments, default={}, metavar="JSON", help=ARGUMENTS_HELP)
-        enqueue.add_argument("--queue", metavar="NAME", help="where it is to wait (default: as the job type says)")
-        enqueue.add_argument("--priority", type=read_priority, help="-100 to 100, or a named level")
+        enqueue.add_argument("--queue", metavar="NAME", help="Use this queue instead of the job type's.")
+        enqueue.add_argument("--priority", type=read_priority, help="Set the priority: -100 to 100, or a named level.")
         enqueue.add_argument("--at", type=read_moment, metavar="WHEN", help=LATER_HELP)
         enqueue.add_argument(
-            "--expires", type=read_moment, metavar="WHEN", help=f"latest start: {MOMENT_HELP} from now"
+            "--expires",
+            type=read_moment,
+            metavar="WHEN",
+            help=f"Expire the job if it hasn't started by {MOMENT_HELP} from now.",
         )
-        enqueue.add_argument("--max-attempts", type=int, metavar="N", help="1 to 1000")
-        enqueue.add_argument("--tenant", metavar="NAME", help="whose job it is")
-        enqueue.add_argument("--correlation-id", metavar="TEXT", help="follows the job through logs and history")
-        self.add_verb_options(enqueue)
+        enqueue.add_argument("--max-attempts", type=int, metavar="N", help="Allow up to N attempts (1 to 1000).")
+        enqueue.add_argument("--tenant", metavar="NAME", help="Enqueue the job for this tenant.")
+        enqueue.add_argument(
+            "--correlation-id", metavar="TEXT", help="Set an ID that identifies the job in logs and history."
+        )
+        self.add_verb_options(enqueue, verbs.ENQUEUE_JOB)
 
     def edit(self, options: Namespace) -> None:
         """One job."""

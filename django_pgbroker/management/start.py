@@ -24,7 +24,7 @@ def check_database(alias: str) -> None:
     except (OperationalError, InterfaceError):
         return
     except Error as error:
-        raise CommandError(f"the database {alias!r} cannot be used: {error}".strip()) from error
+        raise CommandError(f"Cannot use database {alias!r}: {error}".strip()) from error
     finally:
         _disconnect(alias)
 
@@ -65,6 +65,6 @@ def _require_migrations(alias: str) -> None:
         return
     if state.missing and state.is_recorded:
         raise CommandError(
-            f"the database {alias!r} cannot be used: it lacks {', '.join(state.missing)} of django_pgbroker. "
-            f"Run manage.py migrate --database {alias} first, then start the processes of this release"
+            f"Database {alias!r} has unapplied django_pgbroker migrations: {', '.join(state.missing)}. Run `manage.py "
+            f"migrate --database {alias}` before you start this release."
         )

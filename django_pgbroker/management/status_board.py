@@ -118,20 +118,20 @@ class StatusBoard:
             ("pgbroker", "bold"), f" on {make_printable(self._database)}   {done:,.1f} done/s   ",
             (f"{failed:,.1f} failed/s", "red" if failed else ""),
         )  # fmt: skip
-        grid.add_row(title, Text(f"{board.read_at.astimezone(UTC):%H:%M:%S} UTC, Ctrl-C ends", "dim"))
+        grid.add_row(title, Text(f"{board.read_at.astimezone(UTC):%H:%M:%S} UTC, Ctrl-C to quit", "dim"))
         return grid
 
     def _draw_queues(self, board: Board, lines: int) -> Table:
         queues = board.queues
         most = max((queue.pending or 0 for queue in queues), default=0)
         table = _make_table(
-            "queue", "pending:", "", "lately", "running:", "later:", "oldest:", "done/s:", title_ratio=(0,)
+            "queue", "pending:", "", "trend", "running:", "later:", "oldest:", "done/s:", title_ratio=(0,)
         )
         unserved = name_unserved(queues, board.workers)
         for queue in queues[:lines]:
             mark = "paused" if queue.is_paused else "no worker" if queue.name in unserved else ""
             table.add_row(*self._queue_cells(queue, most, board.rates.get(queue.name, Rate()), mark))
-        _add_rest(table, len(queues) - lines, "No queue yet." if not queues else "")
+        _add_rest(table, len(queues) - lines, "No queues yet." if not queues else "")
         return table
 
     def _queue_cells(self, queue: QueueOverview, most: int, rate: Rate, mark: str) -> list[Text]:
@@ -155,10 +155,10 @@ class StatusBoard:
 
     def _draw_workers(self, board: Board, lines: int) -> Table:
         workers = board.workers
-        table = _make_table("worker", "presence", "running:", "", "heartbeat:", "queues", title_ratio=(0, 5))
+        table = _make_table("worker", "status", "running:", "", "heartbeat:", "queues", title_ratio=(0, 5))
         for worker in workers[:lines]:
             table.add_row(*self._worker_cells(worker))
-        _add_rest(table, len(workers) - lines, "No worker: nothing is being run." if not workers else "")
+        _add_rest(table, len(workers) - lines, "No workers are running." if not workers else "")
         return table
 
     def _worker_cells(self, worker: WorkerOverview) -> list[Text]:
@@ -172,7 +172,7 @@ class StatusBoard:
         ]
 
     def _draw_dead_letters(self, board: Board, lines: int) -> Table:
-        table = _make_table("dead letter", "died:", "type", "error", title_ratio=(2, 3))
+        table = _make_table("dead letter", "failed:", "type", "error", title_ratio=(2, 3))
         for dead in board.dead_letters[:lines]:
             table.add_row(
                 Text(str(dead.job_id)),
@@ -180,16 +180,16 @@ class StatusBoard:
                 Text(make_printable(dead.job_type)),
                 Text(make_printable(dead.error), "red"),
             )
-        _add_rest(table, 0, "None." if not board.dead_letters else "")
+        _add_rest(table, 0, "No dead letters." if not board.dead_letters else "")
         return table
 
     def _notices(self, board: Board) -> Iterator[RenderableType]:
         if self._outage:
             away = describe_seconds(time.monotonic() - self._outage.since)
-            text = f"The database has been away for {away}; the picture is old. {self._outage.error}"
+            text = f"Database unreachable for {away}; data is stale. {self._outage.error}"
             yield Text(text, "bold red", no_wrap=True, overflow="ellipsis")
         elif any(queue.is_stale for queue in board.queues):
-            text = "Figures marked * are old: is a worker or pgbroker_reaper running?"
+            text = "Counts marked * are stale. Is a worker or pgbroker_reaper running?"
             yield Text(text, "magenta", no_wrap=True, overflow="ellipsis")
 
     @property
@@ -224,13 +224,13 @@ def _make_table(*heads: str, title_ratio: tuple[int, ...]) -> Table:
             no_wrap=True,
             overflow="ellipsis",
             ratio=1 if is_wide else None,
-            min_width=_CURVE if head == "lately" else _BAR if not head else None,
+            min_width=_CURVE if head == "trend" else _BAR if not head else None,
         )
     return table
 
 
 def _add_rest(table: Table, hidden: int, empty: str) -> None:
-    caption = empty or (f"and {hidden} more: pgbroker_status" if hidden > 0 else "")
+    caption = empty or (f"and {hidden} more (see pgbroker_status)" if hidden > 0 else "")
     if caption:
         table.caption = Text(caption, "dim")
         table.caption_justify = "left"

@@ -5,6 +5,7 @@ import pwd
 import sys
 from argparse import Namespace
 from collections.abc import Callable
+from typing import Any
 
 from django.contrib.auth import get_user_model
 from django.core.management.base import CommandError, CommandParser
@@ -12,7 +13,7 @@ from django.db import transaction
 
 from django_pgbroker.domain.options import LONGEST_TEXT
 from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.domain.verbs import find_verb
+from django_pgbroker.domain.verbs import Verb, find_verb
 from django_pgbroker.management.broker_command import BrokerCommand
 from django_pgbroker.management.columns import make_printable
 from django_pgbroker.management.exit_codes import ExitCode
@@ -26,18 +27,50 @@ from django_pgbroker.runtime.new_names import undoing_new_names
 class VerbCommand(BrokerCommand):
     """A command some of whose subcommands are verbs."""
 
-    def add_verb_options(self, parser: CommandParser) -> None:
+    _has_printed_json = False
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        """Run the subcommand. With ``--json``, an action prints its result even if it is refused.
+
+        Raises:
+            CommandError: The action failed, was refused or changed nothing.
+        """
+        self._has_printed_json = False
+        try:
+            super().handle(*args, **options)
+        except CommandError as error:
+            is_refused = error.returncode in {ExitCode.NOT_PERMITTED, ExitCode.NOTHING}
+            if is_refused and "verb" in options and options["json"] and not self._has_printed_json:
+                self.write_result(self.encode_no_change(Namespace(**options)))
+            raise
+
+    def encode_no_change(self, options: Namespace) -> dict[str, Any]:
+        """Return the JSON result of an action that was refused before it produced a report."""
+        return Telling(VerbReport(options.verb.name), is_trial=options.dry_run).as_json()
+
+    def write_result(self, result: dict[str, Any]) -> None:
+        """Print the JSON result of an action."""
+        write_json(self.stdout, result)
+        self._has_printed_json = True
+
+    def add_verb_options(self, parser: CommandParser, verb: Verb) -> None:
         """Declare what every verb takes."""
-        group = parser.add_argument_group("who, why and how")
+        parser.set_defaults(verb=verb)
+        group = parser.add_argument_group("action options")
         group.add_argument(
             "--as",
             dest="username",
             metavar="USER",
-            help="act as this user of Django, whose permissions are checked (default: the system, which is trusted)",
+            help="Act as this Django user and check their permissions. By default, the command acts as the "
+            "system, which has all permissions.",
         )
-        group.add_argument("--reason", metavar="TEXT", help="why, for the audit; up to 200 characters")
-        group.add_argument("--dry-run", action="store_true", help="tell what would happen, and change nothing")
-        group.add_argument("--yes", action="store_true", help="do not ask before more than one object is changed")
+        group.add_argument(
+            "--reason", metavar="TEXT", help="Record this reason in the audit log (up to 200 characters)."
+        )
+        group.add_argument("--dry-run", action="store_true", help="Show what would happen without changing anything.")
+        group.add_argument(
+            "--yes", action="store_true", help="Don't ask for confirmation before changing multiple objects."
+        )
         self.add_read_options(parser)
 
     def read_asking(self, options: Namespace) -> Asking:
@@ -79,8 +112,8 @@ class VerbCommand(BrokerCommand):
         asks = is_many and not options.yes and not options.dry_run
         if asks and not sys.stdin.isatty():
             raise CommandError(
-                "this may change more than one object, and nobody can be asked: give --yes, or --dry-run to see what "
-                "would happen",
+                "This action may change multiple objects, and stdin is not a terminal. Pass --yes to confirm, or "
+                "--dry-run to preview it.",
                 returncode=ExitCode.NOT_PERMITTED,
             )
         if asks or options.dry_run:
@@ -88,8 +121,8 @@ class VerbCommand(BrokerCommand):
                 report = (trial or act)()
                 # its announcements are undone too
                 transaction.set_rollback(True, using=options.database)
-            counted = matches() if matches and report.background_job_id else None
-            telling = Telling(report, target, noun, is_trial=True, matches=counted)
+            found = matches() if matches and report.background_job_id else None
+            telling = Telling(report, target, noun, is_trial=True, matches=found)
             if options.dry_run:
                 self._print(telling, as_json=options.json)
                 return
@@ -103,18 +136,18 @@ class VerbCommand(BrokerCommand):
         self.stderr.write(f"{telling.sentence} {label}? [y/N] ", lambda text: text, ending="")
         self.stderr.flush()
         if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
-            raise CommandError("not confirmed: nothing was changed", returncode=ExitCode.NOT_PERMITTED)
+            raise CommandError("Not confirmed. Nothing was changed.", returncode=ExitCode.NOT_PERMITTED)
 
     def _print(self, telling: Telling, *, as_json: bool) -> None:
         if as_json:
-            write_json(self.stdout, telling.as_json())
+            self.write_result(telling.as_json())
         elif not self.stdout.isatty():
             write_rows(self.stdout, ("object", "outcome", "why"), telling.rows)
         elif telling.code is ExitCode.DONE:
             self.stdout.write(telling.sentence)
         elif telling.report.refusals:
             refused = [(str(refusal.job_id), refusal.why) for refusal in telling.report.refusals]
-            write_rows(self.stdout, ("refused", "because"), refused, is_whole=True)
+            write_rows(self.stdout, ("refused", "reason"), refused, is_whole=True)
         if telling.code is not ExitCode.DONE:
             raise CommandError(telling.sentence, returncode=telling.code)
 
@@ -122,12 +155,12 @@ class VerbCommand(BrokerCommand):
 def _find_user(username: str) -> Person:
     users = get_user_model()
     if not username.isprintable():
-        raise CommandError("--as: the name has characters that no user's has", returncode=ExitCode.ERROR)
+        raise CommandError("--as: The username contains unprintable characters.", returncode=ExitCode.ERROR)
     try:
         found: Person = users._default_manager.get(**{users.USERNAME_FIELD: username})
     except users.DoesNotExist:
         raise CommandError(
-            f"--as: there is no user {username!r}. Leave --as out to act as the system", returncode=ExitCode.ERROR
+            f"--as: User {username!r} does not exist. Omit --as to act as the system.", returncode=ExitCode.ERROR
         ) from None
     return found
 

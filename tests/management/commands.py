@@ -72,7 +72,7 @@ def run(command: str, *arguments: str, terminal: bool = False) -> Ran:
 
 def follow(advice: str) -> None:
     """Run every command that the advice names, as it stands there; none may be refused."""
-    lines = re.findall(r"manage\.py (.+?)(?:[.;](?: |$)|$)", advice, re.MULTILINE)
+    lines = re.findall(r"manage\.py (.+?)(?:`|[.;](?: |$)|$)", advice, re.MULTILINE)
     assert lines, advice
     for line in lines:
         ran = run(*shlex.split(line))

@@ -98,7 +98,7 @@ def test_the_graph_is_drawn_with_shared_jobs_once(diamond):
 
     assert groups("graph", "daily").out.splitlines() == [
         f"extract (job {extract.pk}, shop.send_receipt) pending",
-        f"├─ load (job {load.pk}, shop.send_receipt) blocked [waiting, else hold]",
+        f"├─ load (job {load.pk}, shop.send_receipt) blocked [waiting, hold on failure]",
         f"│  └─ report (job {report.pk}, shop.send_receipt) blocked [waiting]",
         f"└─ check (job {check.pk}, shop.send_receipt) blocked [waiting]",
         "   └─ report ↑ above [failed, job 3 (shop.check) is dead]",

@@ -232,7 +232,7 @@ def test_spans_are_ago_and_by_the_clock_of_the_database():
         (["edit", "7", "--arguments", '{"a": NaN}'], ["NaN"]),
         (["list", "--limit", "0"], ["--limit", "'0'"]),
         (["list", "--error", "x"], ["finished"]),
-        (["list", "--state", "dead", "--state", "pending"], ["invalid_option", "finished"]),
+        (["list", "--state", "dead", "--state", "pending"], ["invalid_option", "unfinished"]),
         (["list", "--type", "no.such"], ["unknown_job_type", "no.such"]),
     ],
 )

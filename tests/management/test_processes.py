@@ -33,7 +33,7 @@ def test_an_impossible_number_is_refused(broker_database, number):
 
 
 def test_python_code_that_calls_the_command_is_told_to_start_a_process(broker_database):
-    with pytest.raises(CommandError, match=mentioning("manage.py pgbroker_worker --processes", "call_command")):
+    with pytest.raises(CommandError, match=mentioning("manage.py pgbroker_worker", "--processes", "call_command")):
         call_command("pgbroker_worker", "--processes=2")
 
 

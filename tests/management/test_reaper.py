@@ -17,7 +17,7 @@ def test_once_runs_each_duty_and_says_what_it_did(rows, capsys):
     job = rows.job(rows.queue(), expires_in=-1)
     call_command("pgbroker_reaper", "--once")
     lines = capsys.readouterr().out.splitlines()
-    assert "expirer: 1 moved" in lines
+    assert [numbers_in(line) for line in lines if line.startswith("expirer:")] == [[1]]
     assert [line.partition(":")[0] for line in lines] == [
         "reclaimer", "expirer", "gatekeeper", "overdue", "partitioner", "presence", "retention", "sampler",
         "stat_pruner", "unknown_types", "error_grouper", "error_pruner", "blocked_sweeper", "workflow_pruner",

@@ -6,7 +6,7 @@ from django.core.management import call_command
 from django_pgbroker.domain.states import JobState
 from tests.maintenance.waiting import wait_until
 from tests.management.processes import manage
-from tests.messages import mentions
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.slow
 
@@ -15,10 +15,10 @@ def test_once_promotes_and_resumes_what_is_due_and_says_so(rows, capsys):
     job = rows.job(rows.queue(), JobState.SCHEDULED, due_in=-1)
     rows.run("update pgbroker.queue set paused_at = now() - interval '2 s', resume_at = now() - interval '1 s'")
     call_command("pgbroker_scheduler", "--once")
-    assert capsys.readouterr().out == (
-        "scheduler: 0 moved\npromoter: 1 moved\nresumer: 1 moved\ngroup_folder: 0 moved\nsettler: 0 moved\n"
-        "deferred: 0 moved\nsignals: 0 moved\n"
-    )
+    assert [(line.partition(":")[0], *numbers_in(line)) for line in capsys.readouterr().out.splitlines()] == [
+        ("scheduler", 0), ("promoter", 1), ("resumer", 1), ("group_folder", 0), ("settler", 0), ("deferred", 0),
+        ("signals", 0),
+    ]  # fmt: skip
     assert rows.state_of(job) is JobState.PENDING
     assert rows.one("select paused_at from pgbroker.queue") is None
 

@@ -93,7 +93,7 @@ def test_one_is_shown_with_its_words_instants_and_what_came_of_it(schedules):
     words = ("--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--misfire", "skip", "--json")
     policies = command("check", *words, "--definition", '{"overlap": "skip", "grace": 300}').json["policies"]
     assert policies
-    assert all(f"{label}\t{policy}\n" in out for label, policy in policies.items())
+    assert all(f"\t{policy}\n" in out for policy in policies.values())
     assert "Sat 2026-12-05 02:30:00 CET\t2026-12-05T01:30:00Z\t\n" in out
     assert f"2026-12-02T01:30:00Z\t2.0 s\tdue\tpending\tjob {job_id}\t\n" in out
     assert "2026-12-03T01:30:00Z\t2.0 s\tdue\tskipped\t\t\n" in out

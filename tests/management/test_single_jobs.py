@@ -6,7 +6,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, JobPayload
 from tests import factories
 from tests.management.commands import Typed, jobs, make, make_user
-from tests.messages import mentions
+from tests.messages import mentions, numbers_in
 
 pytestmark = pytest.mark.django_db(transaction=True)
 
@@ -53,7 +53,7 @@ def test_a_clone_is_a_new_job(job):
     [new] = ran.json["created"]
     assert new != job.pk
     assert Job.objects.get(pk=new).queue.name == "other"
-    assert f"as {new + 1}." in jobs("clone", str(job.pk), terminal=True).out
+    assert numbers_in(jobs("clone", str(job.pk), terminal=True).out) == [1, job.pk, new + 1]
 
 
 def test_a_dry_run_clones_nothing(job):

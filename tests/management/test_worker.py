@@ -78,7 +78,7 @@ def test_an_unknown_database_is_refused_with_the_names_that_exist(broker_databas
     [
         (("--types", "tests.managment.*"), ["tests.managment.*"]),
         (("--types", ","), ["mail.*,shop.charge"]),
-        (("--exclude-types", "*"), ["exclude", "*"]),
+        (("--exclude-types", "*"), ["*"]),
         (("--queues", "a:2,b", "--strict"), [":2", "--strict"]),
     ],
 )

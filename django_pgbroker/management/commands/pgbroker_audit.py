@@ -15,7 +15,9 @@ from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 class Command(BrokerCommand):
     """Prints entries of the audit log."""
 
-    help = "Shows what operators did, newest first: from the admin, commands and code."
+    help = (
+        "List audit log entries, newest first. The log records actions taken in the admin, by commands and from code."
+    )
     examples = """
 manage.py pgbroker_audit --since 2h
 manage.py pgbroker_audit --job 4711
@@ -25,16 +27,20 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
-        parser.add_argument("--actor", help="who did it, exactly")
-        parser.add_argument("--action", help="the verb, as in job.cancel or queue.pause")
-        parser.add_argument("--source", help="from where: ui, command, code or duty")
-        parser.add_argument("--since", type=read_moment, metavar="WHEN", help=f"{MOMENT_HELP} ago")
-        parser.add_argument("--until", type=read_moment, metavar="WHEN", help="up to then; as --since")
-        parser.add_argument("--job", type=int, metavar="ID", help="what was done to this job")
-        parser.add_argument("--queue", metavar="NAME", help="what was done to this queue")
-        text = "what was done to this error, or to its dead letters"
+        parser.add_argument("--actor", help="Show actions by this actor (exact match).")
+        parser.add_argument("--action", help="Show only this action, such as job.cancel or queue.pause.")
+        parser.add_argument(
+            "--source", help="Show actions from this source: ui, command, code or duty (a maintenance task)."
+        )
+        parser.add_argument("--since", type=read_moment, metavar="WHEN", help=f"Show entries since {MOMENT_HELP} ago.")
+        parser.add_argument(
+            "--until", type=read_moment, metavar="WHEN", help="Show entries up to this time. Same format as --since."
+        )
+        parser.add_argument("--job", type=int, metavar="ID", help="Show actions on this job.")
+        parser.add_argument("--queue", metavar="NAME", help="Show actions on this queue.")
+        text = "Show actions on this error or its dead letters."
         parser.add_argument("--error", type=read_fingerprint_word, metavar="FINGERPRINT", help=text)
-        parser.add_argument("--worker", type=int, metavar="ID", help="what was done to this worker")
+        parser.add_argument("--worker", type=int, metavar="ID", help="Show actions on this worker.")
         add_paging_options(parser)
         self.add_read_options(parser)
 
@@ -56,5 +62,5 @@ manage.py pgbroker_audit --queue mail --until 2026-11-30T08:00+01:00
             entries = [encode_entry(entry) for entry in page.rows]
             write_json(self.stdout, {"entries": entries, "next_after": page.next_before})
         else:
-            write_rows(self.stdout, AUDIT_HEAD, list(map(audit_row, page.rows)), empty="No entry in the audit log.")
+            write_rows(self.stdout, AUDIT_HEAD, list(map(audit_row, page.rows)), empty="No audit log entries found.")
         tell_more(self.stderr, page)

@@ -26,6 +26,7 @@ from django_pgbroker.bench.shapes import SHAPES
 from django_pgbroker.bench.workflow import measure_workflow
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
 
 #: What a shell reports for a process that Ctrl-C ended.
@@ -52,8 +53,8 @@ class Measurement(NamedTuple):
     run: Callable[..., Report]
 
 
-_JOBS = Option(20_000, 100, 10_000_000, "jobs of one run")
-_RUNS = Option(3, 1, 100, "interleaved pairs; the medians count")
+_JOBS = Option(20_000, 100, 10_000_000, "Use this many jobs per run.")
+_RUNS = Option(3, 1, 100, "Repeat the comparison this many times and report the medians.")
 
 
 def _drain(alias: str, *, processes: int, **options: Any) -> Report:
@@ -64,75 +65,84 @@ def _drain(alias: str, *, processes: int, **options: Any) -> Report:
 
 MEASUREMENTS = {
     "enqueue": Measurement(
-        "jobs enqueued one by one, beside the bare statement",
+        "Measure single-job enqueues against the equivalent raw SQL.",
         "--jobs 20000 --runs 5",
         {"jobs": _JOBS, "runs": _RUNS},
         measure_enqueue,
     ),
     "drain": Measurement(
-        "a full queue emptied by one worker process beside its floor, or by several beside one",
+        "Measure how fast a worker empties a full queue, compared with raw SQL.",
         "--jobs 20000 --processes 4 --json",
         {
             "jobs": _JOBS,
             "runs": _RUNS,
-            "concurrency": Option(10, 1, 1_000, "slots of a worker"),
-            "processes": Option(1, 1, 50, "worker processes; several are compared with one instead of the floor"),
+            "concurrency": Option(10, 1, 1_000, "Run this many jobs at once in each worker."),
+            "processes": Option(
+                1,
+                1,
+                50,
+                "Run this many worker processes. Multiple processes are compared with one process instead of raw SQL.",
+            ),
         },
         _drain,
     ),
     "latency": Measurement(
-        "from the commit of an enqueue to the start of its handler in an idle worker",
+        "Measure the time from committing an enqueue to the start of its handler in an idle worker.",
         "--jobs 200 --gap-seconds 1",
         {
-            "jobs": Option(200, 1, 100_000, "jobs, one at a time"),
-            "gap_seconds": Option(0.07, 0, 600, "mean pause before each, which varies from 2/7 to 12/7 of it"),
+            "jobs": Option(200, 1, 100_000, "Enqueue this many jobs, one at a time."),
+            "gap_seconds": Option(
+                0.07, 0, 600, "Pause this long on average before each job. Pauses vary from 2/7 to 12/7 of this value."
+            ),
         },
         measure_latency,
     ),
     "backlog": Measurement(
-        f"claims of {BATCH} jobs from a large queue, beside a small one",
+        f"Measure claims of {BATCH} jobs from a large queue and from a small queue.",
         "--pending 10000000 --claims 300",
         {
-            "pending": Option(1_000_000, BATCH, 100_000_000, "jobs in the large queue"),
-            "small_pending": Option(10_000, BATCH, 100_000_000, "jobs in the small queue"),
-            "claims": Option(300, 1, 100_000, "claims from each"),
+            "pending": Option(1_000_000, BATCH, 100_000_000, "Put this many jobs in the large queue."),
+            "small_pending": Option(10_000, BATCH, 100_000_000, "Put this many jobs in the small queue."),
+            "claims": Option(300, 1, 100_000, "Claim from each queue this many times."),
         },
         measure_backlog,
     ),
     "churn": Measurement(
-        "a long run at full speed: what tables, indexes and claims become",
+        "Measure table size, index size and claim time under sustained load.",
         "--seconds 600 --old-snapshot-seconds 60",
         {
-            "seconds": Option(600.0, 4, _A_DAY, "how long"),
-            "old_snapshot_seconds": Option(0.0, 0, _A_DAY // 2, "how long a snapshot is held in the middle of it"),
+            "seconds": Option(600.0, 4, _A_DAY, "Run for this many seconds."),
+            "old_snapshot_seconds": Option(
+                0.0, 0, _A_DAY // 2, "Hold a snapshot open for this many seconds in the middle of the run."
+            ),
         },
         measure_churn,
     ),
     "workflow": Measurement(
-        "no-op jobs with dependencies or in a run group, beside the same jobs without",
+        "Measure no-op jobs with dependencies or in a run group against independent jobs.",
         "--shape group --jobs 100000 --processes 4",
         {
             "jobs": _JOBS,
             "runs": _RUNS,
-            "concurrency": Option(10, 1, 1_000, "slots of a worker"),
-            "processes": Option(1, 1, 50, "worker processes"),
+            "concurrency": Option(10, 1, 1_000, "Run this many jobs at once in each worker."),
+            "processes": Option(1, 1, 50, "Run this many worker processes."),
         },
         measure_workflow,
     ),
     "schedules": Measurement(
-        "one tick of the scheduler, beside its statements alone; next instants; a tick where nothing is due",
+        "Measure a scheduler tick against raw SQL, the calculation of next run times, and an idle tick.",
         "--schedules 1000 --planned 10000",
         {
-            "schedules": Option(1_000, 1, MOST_TOGETHER, "schedules that are due at once"),
-            "planned": Option(10_000, 1, 1_000_000, "schedules whose next instant is worked out"),
+            "schedules": Option(1_000, 1, MOST_TOGETHER, "Make this many schedules due at once."),
+            "planned": Option(10_000, 1, 1_000_000, "Calculate the next run time for this many schedules."),
             "runs": _RUNS,
         },
         measure_schedules,
     ),
     "idle": Measurement(
-        "memory, processor time and transactions of a worker without work; needs Linux",
+        "Measure the memory, CPU time and transactions of an idle worker (Linux only).",
         "--seconds 60",
-        {"seconds": Option(60.0, 1, _A_DAY, "how long")},
+        {"seconds": Option(60.0, 1, _A_DAY, "Run for this many seconds.")},
         measure_idle,
     ),
 }
@@ -142,52 +152,53 @@ class Command(BaseCommand):
     """Measures in a database of its own on the project's server, which is dropped afterwards."""
 
     help = (
-        "Measure the broker in a database made for it and dropped, beside a floor measured in the same run. "
-        "Example: manage.py pgbroker_bench drain --jobs 20000 --json. "
-        "Each measurement has options of its own: manage.py pgbroker_bench drain --help"
+        "Run a benchmark in a temporary database and compare the result with a baseline from the same run. Example: "
+        "manage.py pgbroker_bench drain --jobs 20000 --json. For the options of a benchmark, run manage.py "
+        "pgbroker_bench drain --help."
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Declare the measurements, each with its options."""
-        measurements = parser.add_subparsers(dest="what", required=True, title="measurements", metavar="measurement")
+        measurements = parser.add_subparsers(dest="what", required=True, title="benchmarks", metavar="BENCHMARK")
         for what, measurement in MEASUREMENTS.items():
             example = f"Example: manage.py pgbroker_bench {what} {measurement.example}"
-            one = measurements.add_parser(
-                what, help=measurement.help, description=f"Measure {measurement.help}. {example}"
-            )
+            one = measurements.add_parser(what, help=measurement.help, description=f"{measurement.help} {example}")
             for name, option in measurement.options.items():
                 one.add_argument(
                     f"--{name.replace('_', '-')}",
                     type=_number(option),
                     default=option.default,
-                    help=f"{option.help} (default: {option.default:,g})",
+                    help=f"{option.help} Defaults to {option.default:,.10g}.",
                 )
             for common in ("--settings", "--pythonpath"):
                 # Django has read them before; they may stand behind the measurement too
                 one.add_argument(common, default=SUPPRESS, help=SUPPRESS)
-            one.add_argument("--json", action="store_true", help="print one JSON object, and progress to stderr")
-            one.add_argument("--database", help="alias whose server is used (default: PGBROKER['DATABASE'])")
+            one.add_argument("--json", action="store_true", help="Print one JSON object. Progress goes to stderr.")
+            one.add_argument(
+                "--database", help="Use the server of this database alias. Defaults to PGBROKER['DATABASE']."
+            )
             if what == "drain":
-                one.add_argument("--explain", action="store_true", help="print the SQL of the floor first")
+                one.add_argument("--explain", action="store_true", help="Print the baseline SQL first.")
                 one.add_argument(
                     "--handler",
                     choices=HANDLERS,
                     default="noop",
-                    help="what the jobs do: nothing in a thread, on the event loop, in a child process or within all "
-                    "ready middleware; or a read and a write by Django's ORM, each for itself or in a transactional "
-                    "job (default: noop)",
+                    help="Choose what the jobs do. noop (the default), async, process and middleware do nothing "
+                    "in a thread, on the event loop, in a child process or inside all built-in middleware. "
+                    "orm reads and writes a row; atomic does so in a transactional job. failing makes one "
+                    "job in ten fail once. tripped adds as many jobs behind an open circuit breaker.",
                 )
             if what == "workflow":
                 one.add_argument(
                     "--shape",
                     choices=list(SHAPES),
                     default="chains",
-                    help="chains of ten; one group; one group that a further job waits for; as many jobs again that "
-                    "stay blocked (default: chains)",
+                    help="Choose the workflow: chains of ten jobs, one group, one group with a dependent job, or "
+                    "an equal number of extra jobs that stay blocked. Defaults to chains.",
                 )
             if what == "latency":
                 one.add_argument(
-                    "--no-listen", action="store_false", dest="listens", help="without notifications: polling alone"
+                    "--no-listen", action="store_false", dest="listens", help="Use polling only, without LISTEN/NOTIFY."
                 )
 
     def handle(self, *, what: str, **options: Any) -> None:
@@ -212,21 +223,23 @@ class Command(BaseCommand):
             output.write(line)
             output.flush()
 
-        tell(f"{what}: in a database made for it, which takes a few seconds")
+        tell(f"{what}: creating a temporary database, which takes a few seconds")
         try:
             with sigterm_interrupts():
                 report = MEASUREMENTS[what].run(alias, **own, tell=tell)
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (Error, psycopg.Error) as error:
-            raise CommandError(f"the database cannot be used: {error}".strip()) from error
+            raise CommandError(f"Cannot use the database: {error}".strip()) from error
         except KeyboardInterrupt:
-            tell("stopped; the scratch database is gone")
+            tell("Interrupted. The temporary database was dropped.")
             sys.exit(_STOPPED)
         if options["json"]:
             self.stdout.write(json.dumps({"measurement": what, **asdict(report)}))
             return
-        self.stdout.write(f"{what}: {report.summary()}; PostgreSQL {report.server_version}, {report.cpus} processors")
+        self.stdout.write(
+            f"{what}: {report.summary()}; PostgreSQL {report.server_version}, {counted(report.cpus, 'CPU')}"
+        )
 
 
 def _number(option: Option) -> Callable[[str], float]:
@@ -237,9 +250,9 @@ def _number(option: Option) -> Callable[[str], float]:
         try:
             value = kind(text)
         except ValueError:
-            raise ArgumentTypeError(f"must be a {'whole ' if kind is int else ''}number, not {text!r}") from None
+            raise ArgumentTypeError(f"Expected {'an integer' if kind is int else 'a number'}, got {text!r}.") from None
         if not option.low <= value <= option.high:
-            raise ArgumentTypeError(f"must be from {option.low:,} to {option.high:,}, not {text}")
+            raise ArgumentTypeError(f"Expected a value between {option.low:,} and {option.high:,}, got {text}.")
         return value
 
     return read
@@ -248,12 +261,12 @@ def _number(option: Option) -> Callable[[str], float]:
 def _check(what: str, own: dict[str, Any], alias: str, *, explain: bool) -> None:
     """What no single option can tell."""
     if alias not in connections:
-        raise CommandError(f"there is no database {alias!r}; choose one of {', '.join(connections)}")
+        raise CommandError(f"Unknown database alias {alias!r}. Choose one of: {', '.join(connections)}.")
     if connections[alias].vendor != "postgresql":
-        raise CommandError(f"the database {alias!r} is no PostgreSQL; name another one by --database")
+        raise CommandError(f"Database {alias!r} is not PostgreSQL. Choose another with --database.")
     if explain and (own["handler"] != "noop" or own["processes"] > 1):
-        raise CommandError("--explain prints the SQL of the floor of one process with --handler noop; drop the others")
+        raise CommandError("--explain requires --handler noop and --processes 1.")
     if what == "churn" and own["old_snapshot_seconds"] > own["seconds"] / 2:
         raise CommandError(
-            "--old-snapshot-seconds may be half of --seconds at most: the rest is what it is compared with"
+            "--old-snapshot-seconds must be at most half of --seconds. The rest of the run is the baseline."
         )

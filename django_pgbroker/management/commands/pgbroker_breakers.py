@@ -9,6 +9,7 @@ from django.core.management.base import CommandParser
 from django_pgbroker.domain import verbs
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.management.listing import write_json, write_moment, write_rows
@@ -29,13 +30,13 @@ class Command(VerbCommand):
     """Lists breakers and changes them."""
 
     help = (
-        "Lists circuit breakers, and opens and closes them by hand. The code declares them: "
-        "@job(breaker=CircuitBreaker(…)). See `pgbroker_breakers SUBCOMMAND --help`."
+        "List, open and close circuit breakers. You declare breakers in code with @job(breaker=CircuitBreaker(...)). "
+        "Run `pgbroker_breakers SUBCOMMAND --help` for details."
     )
     examples = """
 manage.py pgbroker_breakers list
 manage.py pgbroker_breakers show resource:stripe
-manage.py pgbroker_breakers open resource:stripe --reason 'their maintenance'
+manage.py pgbroker_breakers open resource:stripe --reason 'Stripe maintenance'
 manage.py pgbroker_breakers close resource:stripe
 """
 
@@ -45,21 +46,23 @@ manage.py pgbroker_breakers close resource:stripe
             parser,
             "list",
             self.list_all,
-            "List breakers, those that hold something back first, with what they have counted within their window.",
+            "List circuit breakers, tripped breakers first, with the counts for their current window.",
             "manage.py pgbroker_breakers list\nmanage.py pgbroker_breakers list --json",
         )
         self.add_read_options(listing)
-        show = self._add(parser, "show", self.show, "Show one: its rules, what it guards, its latest changes.")
+        show = self._add(parser, "show", self.show, "Show a breaker's rules, job types and recent state changes.")
         self.add_read_options(show)
-        opening = self._add(parser, "open", self.open, "Hold back what it guards until somebody closes it.")
-        self.add_verb_options(opening)
-        closing = self._add(parser, "close", self.close, "Let everything through; it has counted nothing then.")
-        self.add_verb_options(closing)
+        opening = self._add(parser, "open", self.open, "Open a breaker. Its jobs wait until you close it.")
+        self.add_verb_options(opening, verbs.OPEN_BREAKER)
+        closing = self._add(parser, "close", self.close, "Close a breaker and reset its counts.")
+        self.add_verb_options(closing, verbs.CLOSE_BREAKER)
 
     def _add(self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str) -> CommandParser:
         example = f"manage.py pgbroker_breakers {name} resource:stripe"
         own = self.add_subcommand(parser, name, run, purpose, example)
-        own.add_argument("breaker", metavar="BREAKER", help="type:JOB_TYPE, queue:QUEUE or resource:RESOURCE")
+        own.add_argument(
+            "breaker", metavar="BREAKER", help="The breaker name: type:JOB_TYPE, queue:QUEUE or resource:RESOURCE."
+        )
         return own
 
     def list_all(self, options: Namespace) -> None:
@@ -68,7 +71,7 @@ manage.py pgbroker_breakers close resource:stripe
         if options.json:
             write_json(self.stdout, {"breakers": [_as_json(each) for each in breakers]})
         else:
-            write_rows(self.stdout, _HEAD, [_row(each) for each in breakers], empty="No breaker is declared.")
+            write_rows(self.stdout, _HEAD, [_row(each) for each in breakers], empty="No circuit breakers are declared.")
 
     def show(self, options: Namespace) -> None:
         """Read one and print it."""
@@ -83,22 +86,22 @@ manage.py pgbroker_breakers close resource:stripe
             (write_moment(each.occurred_at), each.from_state, each.to_state, each.actor or "", each.reason or "")
             for each in history
         ]
-        write_rows(self.stdout, _HISTORY_HEAD, rows, empty="It has never changed its state.")
+        write_rows(self.stdout, _HISTORY_HEAD, rows, empty="No state changes yet.")
 
     def open(self, options: Namespace) -> None:
         """Open one."""
-        self._steer(options, verbs.OPEN_BREAKER, open_breaker, "is held open by hand already")
+        self._steer(options, verbs.OPEN_BREAKER, open_breaker, "was already opened manually")
 
     def close(self, options: Namespace) -> None:
         """Close one."""
-        self._steer(options, verbs.CLOSE_BREAKER, close_breaker, "is closed")
+        self._steer(options, verbs.CLOSE_BREAKER, close_breaker, "is already closed")
 
     def _steer(self, options: Namespace, verb: Verb, act: Callable[..., bool], otherwise: str) -> None:
         asking = self.read_asking(options)
 
         def steer() -> VerbReport:
             if not act(options.breaker, **asking):
-                raise VerbRefused(f"the breaker {options.breaker!r} {otherwise}: nothing was changed")
+                raise VerbRefused(f"Breaker {options.breaker!r} {otherwise}. Nothing was changed.")
             return VerbReport(verb.name, changed=1)
 
         self.carry_out(options, steer, is_many=False, target=options.breaker)
@@ -123,15 +126,15 @@ def _row(breaker: BreakerOverview) -> tuple[str, ...]:
 
 def _describe_probes(breaker: BreakerOverview) -> str:
     if breaker.state == "open":
-        return f"from {write_moment(breaker.probes_at)}" if breaker.probes_at else "never: held open by hand"
+        return f"from {write_moment(breaker.probes_at)}" if breaker.probes_at else "none (opened manually)"
     return ", ".join(map(str, breaker.probe_ids))
 
 
 def _facts(breaker: BreakerOverview) -> list[tuple[str, str]]:
     rules = (
-        f"{breaker.failure_count} failures that are at least {breaker.failure_share:.0%} of the calls within "
-        f"{describe_seconds(breaker.window_seconds)}; open for {describe_seconds(breaker.open_seconds)}; "
-        f"probes: {breaker.probe_count}"
+        f"opens at {counted(breaker.failure_count, 'failure')} and a {breaker.failure_share:.0%} failure rate within "
+        f"{describe_seconds(breaker.window_seconds)}; stays open for {describe_seconds(breaker.open_seconds)}; "
+        f"{counted(breaker.probe_count, 'probe')}"
     )
     return [
         ("breaker", breaker.name),
@@ -140,7 +143,10 @@ def _facts(breaker: BreakerOverview) -> list[tuple[str, str]]:
         ("by", breaker.changed_by or ""),
         ("reason", breaker.change_reason or ""),
         ("probes", _describe_probes(breaker)),
-        ("counted", f"{breaker.failures} failures, {breaker.successes} successes"),
+        (
+            "current window",
+            f"{counted(breaker.failures, 'failure')}, {counted(breaker.successes, 'success', 'successes')}",
+        ),
         ("rules", rules),
         ("job types", ", ".join(breaker.job_types)),
         ("queue", breaker.queue or ""),

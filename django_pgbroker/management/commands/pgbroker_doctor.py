@@ -11,6 +11,7 @@ from django.db import DatabaseError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.columns import align_columns, make_printable
 from django_pgbroker.operations.doctor.examination import Diagnosis, examine
 from django_pgbroker.operations.doctor.finding import Level
@@ -21,23 +22,32 @@ _FAILED = 3
 _EXIT_STATUS = {Level.OK: 0, Level.WARNING: 1, Level.ALARM: 2}
 
 JSON_HELP = """
-exit status: 0 all is well, 1 warnings, 2 alarms, 3 the database could not be examined at all
+exit status:
+  0  No problems found.
+  1  At least one warning.
+  2  At least one alarm.
+  3  The database could not be checked.
 
 --json prints one object:
-  database   the alias
-  level      the worst: ok, warning or alarm
-  findings   list: topic, level (ok, unseen, warning, alarm), summary, remedy (empty: nothing to do),
-             figures (an object of its own for each topic; seconds, bytes and counts as numbers)
+  database  The database alias.
+  level     The most severe level found: ok, warning or alarm.
+  findings  A list of objects with these keys:
+    topic    The name of the check.
+    level    ok, unseen, warning or alarm.
+    summary  The finding, as text.
+    remedy   The suggested fix. Empty if there is nothing to do.
+    figures  Data specific to the topic. Seconds, bytes and counts are numbers.
 
-A topic is unseen where this role may not look; that does not change the exit status. docs/how-to/doctor.md explains the
-topics and when they warn.
+"unseen" means that a check could not run in full, usually because the database
+role lacks a privilege. It doesn't affect the exit status. The topics and their
+thresholds are listed in docs/how-to/doctor.md.
 """
 
 
 class Command(BaseCommand):
     """``manage.py pgbroker_doctor [--json] [--database ALIAS]``."""
 
-    help = "Examines the database of the broker: each finding with its figures and a remedy. Changes nothing."
+    help = "Check the database and workers for problems and suggest fixes. Changes nothing."
     # the doctor is asked when something is wrong: a failing check elsewhere shall not keep it from looking
     requires_system_checks = []
 
@@ -49,8 +59,8 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
-        parser.add_argument("--json", action="store_true", help="print one JSON object instead of text")
-        parser.add_argument("--database", help="alias of the database with the jobs (default: PGBROKER['DATABASE'])")
+        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
+        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
 
     def handle(self, *, database: str | None, **options: Any) -> None:
         """Examine, print, and leave with the status of the worst finding.
@@ -65,7 +75,7 @@ class Command(BaseCommand):
         except ConfigurationError as error:
             raise CommandError(str(error), returncode=_FAILED) from error
         except (DatabaseError, psycopg.Error) as error:
-            raise CommandError(f"The database did not answer: {str(error).strip()}", returncode=_FAILED) from error
+            raise CommandError(f"Could not query the database: {str(error).strip()}", returncode=_FAILED) from error
         if options["json"]:
             self.stdout.write(json.dumps(_as_json(alias, diagnosis), indent=2, default=str))
         else:
@@ -102,7 +112,7 @@ def _as_lines(diagnosis: Diagnosis) -> list[str]:
             lines.append(f"{indent}-> {make_printable(finding.remedy)}")
     counts = {level: sum(finding.level is level for finding in diagnosis.findings.values()) for level in Level}
     lines.append(
-        f"{counts[Level.ALARM]} alarms, {counts[Level.WARNING]} warnings, {counts[Level.UNSEEN]} unseen, "
-        f"{counts[Level.OK]} ok"
+        f"{counted(counts[Level.ALARM], 'alarm')}, {counted(counts[Level.WARNING], 'warning')}, "
+        f"{counts[Level.UNSEEN]} unseen, {counts[Level.OK]} ok"
     )
     return lines

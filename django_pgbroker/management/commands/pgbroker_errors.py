@@ -32,15 +32,16 @@ _SWITCHES: tuple[tuple[str, Verb, Callable[..., bool], str, str, str], ...] = (
         "mute",
         verbs.MUTE_ERROR,
         error_groups.mute_error,
-        "Have deaths by this error alarm nobody; they are counted, kept and shown as before.",
+        "Mute an error, so that its dead letters are logged at a lower level and don't trigger alerts. They are "
+        "still counted, kept and listed.",
         "1f2c41d06b7e5a38 --reason 'the bank is down until noon'",
-        "is muted for this reason already",
+        "is already muted with this reason",
     ),
     (
         "unmute",
         verbs.UNMUTE_ERROR,
         error_groups.unmute_error,
-        "Have deaths by this error alarm again.",
+        "Unmute an error.",
         "1f2c41d06b7e5a38",
         "is not muted",
     ),
@@ -48,17 +49,17 @@ _SWITCHES: tuple[tuple[str, Verb, Callable[..., bool], str, str, str], ...] = (
         "quarantine",
         verbs.QUARANTINE_ERROR,
         quarantine.quarantine_error,
-        "Have jobs that would be tried again after this error wait until it is released.",
+        "Quarantine an error. Jobs that fail with it are parked instead of retried until you release it.",
         "1f2c41d06b7e5a38 --reason 'each attempt charges a fee'",
-        "is quarantined already",
+        "is already quarantined",
     ),
     (
         "release",
         verbs.RELEASE_ERROR,
         quarantine.release_error,
-        "Let the jobs go on that wait because of this error, those that killed their workers too.",
+        "Release an error and the jobs parked because of it, including jobs that crashed their workers.",
         "1f2c41d06b7e5a38",
-        "is not quarantined, and no job waits because of it",
+        "is not quarantined and has no parked jobs",
     ),
 )
 
@@ -66,10 +67,7 @@ _SWITCHES: tuple[tuple[str, Verb, Callable[..., bool], str, str, str], ...] = (
 class Command(BulkVerbCommand):
     """Lists errors, shows one, and changes it or its dead letters."""
 
-    help = (
-        "Lists the faults that jobs failed by, each with all that failed by it, and does to them what operators do. "
-        "See `pgbroker_errors SUBCOMMAND --help`."
-    )
+    help = "List and manage job errors, grouped by fingerprint. Run `pgbroker_errors SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_errors list --dead
 manage.py pgbroker_errors show 1f2c41d06b7e5a38
@@ -83,34 +81,43 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
         self._add_job_verbs(parser)
         for name, verb, act, purpose, example, otherwise in _SWITCHES:
             run = partial(self.switch, verb=verb, act=act, otherwise=otherwise)
-            self._add(parser, name, run, purpose, example)
+            self._add(parser, name, run, purpose, example, verb=verb)
         note = self._add(
             parser,
             "note",
             self.note,
-            "Write down what is known about this error, in place of the former note.",
+            "Set or replace the note on an error.",
             "1f2c41d06b7e5a38 'see the runbook, chapter 4'\n1f2c41d06b7e5a38 ''",
+            verb=verbs.NOTE_ERROR,
         )
-        note.add_argument("text", metavar="TEXT", help="up to 2,000 characters; an empty one takes the note away")
+        note.add_argument("text", metavar="TEXT", help="The note, up to 2,000 characters. An empty string removes it.")
 
     def _add_reads(self, parser: CommandParser) -> None:
         listing = self.add_subcommand(
             parser,
             "list",
             self.list_matching,
-            "List errors, the latest seen first. Counts are a few seconds old.",
+            "List errors, most recently seen first. Counts can be a few seconds old.",
             "manage.py pgbroker_errors list --dead --since 24h\n"
             "manage.py pgbroker_errors list --queue mail --text refused --json\n"
             "manage.py pgbroker_errors list --no-muted --limit 20",
         )
         for name, words in (("queue", "queue"), ("type", "job type"), ("tenant", "tenant")):
-            listing.add_argument(f"--{name}", metavar="NAME", help=f"seen in jobs of this {words}")
-        for name, words in (("dead", "with dead letters"), ("muted", "muted"), ("quarantined", "in quarantine")):
-            text = f"only those {words}; --no-{name}: only the others"
+            listing.add_argument(f"--{name}", metavar="NAME", help=f"Show errors seen in this {words}.")
+        for name, words in (
+            ("dead", "errors with dead letters"),
+            ("muted", "muted errors"),
+            ("quarantined", "quarantined errors"),
+        ):
+            text = f"Show only {words}. Use --no-{name} to exclude them."
             listing.add_argument(f"--{name}", action=BooleanOptionalAction, help=text)
-        listing.add_argument("--text", metavar="TEXT", help="whose latest message contains this, in whatever case")
-        listing.add_argument("--since", type=read_moment, metavar="WHEN", help=f"seen since: {MOMENT_HELP} ago")
-        text = "go on after this position, which the page before told"
+        listing.add_argument(
+            "--text", metavar="TEXT", help="Show errors whose latest message contains this text, ignoring case."
+        )
+        listing.add_argument(
+            "--since", type=read_moment, metavar="WHEN", help=f"Show errors seen since {MOMENT_HELP} ago."
+        )
+        text = "Continue from the position printed with the previous page."
         listing.add_argument("--after", metavar="POSITION", help=text)
         add_limit_option(listing)
         self.add_read_options(listing)
@@ -118,7 +125,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             parser,
             "show",
             self.show,
-            "Show everything about one error: counts, whose jobs, a traceback, dead letters, what to do next.",
+            "Show an error's counts, affected jobs, traceback and dead letters.",
             "manage.py pgbroker_errors show 1f2c41d06b7e5a38\nmanage.py pgbroker_errors show 1f2c41d06b7e5a38 --json",
         )
         _add_fingerprint(show)
@@ -129,30 +136,39 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             parser,
             "redrive",
             self.redrive,
-            "Send all dead letters of this error back to their queues, as the same jobs.",
+            "Return all dead letters with this error to their queues. The jobs keep their IDs.",
             "1f2c41d06b7e5a38 --dry-run\n1f2c41d06b7e5a38 --per-second 50 --reason 'bank is back' --yes",
+            verb=verbs.REDRIVE_JOB,
         )
-        text = "grant one attempt more than were used, instead of all of them anew"
+        text = "Allow one more attempt instead of resetting the attempt count."
         redrive.add_argument("--keep-attempts", action="store_true", help=text)
-        text = "at most so many a second; may be a fraction"
+        text = "Redrive at most N jobs per second. N can be a fraction."
         redrive.add_argument("--per-second", type=float, metavar="N", help=text)
         discard = self._add(
             parser,
             "discard",
             self.discard,
-            "End the stay of all dead letters of this error: they are cancelled, and go with the history.",
+            "Discard all dead letters with this error. They become cancelled jobs, which retention later deletes.",
             "1f2c41d06b7e5a38 --reason 'ordered twice' --yes",
+            verb=verbs.DISCARD_JOB,
         )
         for each in (redrive, discard):
             add_foreground_option(each)
 
     def _add(
-        self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str, examples: str
+        self,
+        parser: CommandParser,
+        name: str,
+        run: Callable[[Namespace], None],
+        purpose: str,
+        examples: str,
+        *,
+        verb: Verb,
     ) -> CommandParser:
         lines = "\n".join(f"manage.py pgbroker_errors {name} {line}" for line in examples.splitlines())
         own = self.add_subcommand(parser, name, run, purpose, lines)
         _add_fingerprint(own)
-        self.add_verb_options(own)
+        self.add_verb_options(own, verb)
         return own
 
     def list_matching(self, options: Namespace) -> None:
@@ -173,7 +189,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
             write_json(self.stdout, {"errors": groups, "next_after": page.next_before})
         else:
             rows = [error_row(group) for group in page.rows]
-            write_rows(self.stdout, ERROR_HEAD, rows, empty="No error matches.", spare=SPARE_COLUMNS)
+            write_rows(self.stdout, ERROR_HEAD, rows, empty="No errors found.", spare=SPARE_COLUMNS)
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
@@ -200,7 +216,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
         def write(fingerprint: str, **asking: object) -> bool:
             return error_groups.note_error(fingerprint, options.text, **asking)  # type: ignore[arg-type]
 
-        self.switch(options, verbs.NOTE_ERROR, write, "has this note already")
+        self.switch(options, verbs.NOTE_ERROR, write, "already has this note")
 
     def switch(self, options: Namespace, verb: Verb, act: Callable[..., bool], otherwise: str) -> None:
         """Carry out a verb on one error."""
@@ -208,7 +224,7 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
 
         def change() -> VerbReport:
             if not act(options.fingerprint, **asking):
-                raise VerbRefused(f"the error {options.fingerprint} {otherwise}: nothing was changed")
+                raise VerbRefused(f"Error {options.fingerprint} {otherwise}. Nothing was changed.")
             return VerbReport(verb.name, changed=1)
 
         self.carry_out(options, change, is_many=False, target=options.fingerprint)
@@ -216,5 +232,8 @@ manage.py pgbroker_errors redrive 1f2c41d06b7e5a38 --dry-run
 
 def _add_fingerprint(parser: CommandParser) -> None:
     parser.add_argument(
-        "fingerprint", type=read_fingerprint_word, metavar="FINGERPRINT", help="of the error: 16 hexadecimal digits"
+        "fingerprint",
+        type=read_fingerprint_word,
+        metavar="FINGERPRINT",
+        help="The error fingerprint (16 hexadecimal digits).",
     )

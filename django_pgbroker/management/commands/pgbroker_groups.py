@@ -32,10 +32,7 @@ _SHOWN_ACTS = 20
 class Command(VerbCommand):
     """Lists run groups and changes them."""
 
-    help = (
-        "Lists run groups, shows one and draws what its jobs wait for, and cancels, redrives and seals it. "
-        "See `pgbroker_groups SUBCOMMAND --help`."
-    )
+    help = "List, inspect, cancel, redrive and seal run groups. Run `pgbroker_groups SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_groups list --state failed
 manage.py pgbroker_groups show daily-2026-11-30
@@ -46,49 +43,51 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the subcommands."""
         self._add_listing(parser)
-        show = self._add(parser, "show", self.show, "Show one: how far it is, its members, what waits for it.")
+        show = self._add(parser, "show", self.show, "Show a run group's progress, members and dependent jobs.")
         self.add_read_options(show)
         self._add_graph(parser)
         cancel = self._add(
             parser,
             "cancel",
             self.cancel,
-            "Seal it, cancel all members that wait and ask those that run to stop; in the groups within it too.",
+            "Cancel a run group and its nested groups: seal them, cancel waiting jobs and ask running jobs to stop.",
             " --reason 'wrong data' --yes",
         )
         add_foreground_option(cancel)
-        self.add_verb_options(cancel)
+        self.add_verb_options(cancel, verbs.CANCEL_GROUP)
         redrive = self._add(
             parser,
             "redrive",
             self.redrive,
-            "Send its dead, cancelled and expired members back to their queues; of the groups within it too.",
+            "Return the dead, cancelled and expired jobs of a run group and its nested groups to their queues.",
             " --reason 'the bank is back' --yes",
         )
-        text = "grant one attempt more than were used, instead of all of them anew"
+        text = "Allow one more attempt instead of resetting the attempt count."
         redrive.add_argument("--keep-attempts", action="store_true", help=text)
         add_foreground_option(redrive)
-        self.add_verb_options(redrive)
-        seal = self._add(parser, "seal", self.seal, "Close it for new members, so that it can end.")
-        self.add_verb_options(seal)
+        self.add_verb_options(redrive, verbs.REDRIVE_GROUP)
+        seal = self._add(parser, "seal", self.seal, "Seal a run group, so that it accepts no more jobs and can finish.")
+        self.add_verb_options(seal, verbs.SEAL_GROUP)
 
     def _add_listing(self, parser: CommandParser) -> None:
         listing = self.add_subcommand(
             parser,
             "list",
             self.list_matching,
-            "List run groups, the newest first.",
+            "List run groups, newest first.",
             "manage.py pgbroker_groups list --state failed\n"
             "manage.py pgbroker_groups list --overdue --json\n"
             "manage.py pgbroker_groups list --text daily --limit 20",
         )
         states = [state.label for state in GroupState]
-        listing.add_argument("--state", choices=states, metavar="STATE", help=", ".join(states))
-        for name, words in (("unsealed", "that still take members"), ("overdue", "that should be sealed by now")):
-            text = f"only those {words}; --no-{name}: only the others"
+        listing.add_argument(
+            "--state", choices=states, metavar="STATE", help=f"Show groups in this state: {', '.join(states)}."
+        )
+        for name, words in (("unsealed", "that still accept jobs"), ("overdue", "that are past their seal deadline")):
+            text = f"Show only groups {words}. Use --no-{name} to exclude them."
             listing.add_argument(f"--{name}", action=BooleanOptionalAction, help=text)
-        listing.add_argument("--tenant", metavar="NAME", help="of this tenant")
-        listing.add_argument("--text", metavar="TEXT", help="whose name contains this, in whatever case")
+        listing.add_argument("--tenant", metavar="NAME", help="Show groups of this tenant.")
+        listing.add_argument("--text", metavar="TEXT", help="Show groups whose name contains this text, ignoring case.")
         add_paging_options(listing)
         self.add_read_options(listing)
 
@@ -97,15 +96,17 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             parser,
             "graph",
             self.graph,
-            f"Draw what waits for what, in and around a group or a job; up to {MOST_NODES} jobs.",
+            f"Draw the dependency graph of a run group or a job, up to {MOST_NODES} jobs.",
             "manage.py pgbroker_groups graph daily-2026-11-30\n"
             "manage.py pgbroker_groups graph --job 4711\n"
             "manage.py pgbroker_groups graph daily-2026-11-30 --ascii",
         )
-        graph.add_argument("group", nargs="?", metavar="GROUP", help="its name, its id, or #id; or give --job")
-        graph.add_argument("--job", type=read_id, metavar="ID", help="draw what is around this job")
+        graph.add_argument(
+            "group", nargs="?", metavar="GROUP", help="The group's name, ID or #ID. Omit it to use --job."
+        )
+        graph.add_argument("--job", type=read_id, metavar="ID", help="Draw the graph around this job.")
         _add_tenant(graph)
-        graph.add_argument("--ascii", action="store_true", help="draw with ASCII alone")
+        graph.add_argument("--ascii", action="store_true", help="Use only ASCII characters.")
         self.add_read_options(graph)
 
     def _add(
@@ -113,7 +114,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
     ) -> CommandParser:
         line = f"manage.py pgbroker_groups {name} daily-2026-11-30{example}"
         own = self.add_subcommand(parser, name, run, purpose, line)
-        own.add_argument("group", metavar="GROUP", help="its name, its id, or #id")
+        own.add_argument("group", metavar="GROUP", help="The group's name, ID or #ID.")
         _add_tenant(own)
         return own
 
@@ -131,7 +132,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             groups = [encode_group(each) for each in page.rows]
             write_json(self.stdout, {"groups": groups, "next_after": page.next_before})
         else:
-            write_rows(self.stdout, GROUP_HEAD, [group_row(each) for each in page.rows], empty="No run group matches.")
+            write_rows(self.stdout, GROUP_HEAD, [group_row(each) for each in page.rows], empty="No run groups found.")
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
@@ -151,7 +152,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             CommandError: neither a group nor a job was given, or both.
         """
         if (options.group is None) == (options.job is None):
-            raise CommandError("the graph of what? Give a group, or --job ID")
+            raise CommandError("Pass exactly one of GROUP and --job.")
         home = None
         if options.job is not None:
             graph = read_job_graph(options.job, using=options.database)
@@ -164,7 +165,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
             return
         paint = self._paint if self.stdout.isatty() else str
         drawn = draw_graph(graph, is_plain=options.ascii or not can_draw(self.stdout), home=home, paint=paint)
-        self.stdout.write("\n".join(drawn or ["It has no member."]))
+        self.stdout.write("\n".join(drawn or ["The run group has no members."]))
 
     def cancel(self, options: Namespace) -> None:
         """Cancel one."""
@@ -183,7 +184,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
 
         def seal() -> VerbReport:
             if not act(**asking):
-                raise VerbRefused(f"the run group {options.group!r} is sealed already: nothing was changed")
+                raise VerbRefused(f"Run group {options.group!r} is already sealed. Nothing was changed.")
             return VerbReport(verbs.SEAL_GROUP.name, changed=1)
 
         self.carry_out(options, seal, is_many=False, target=options.group, noun="run group")
@@ -212,4 +213,4 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
 
 
 def _add_tenant(parser: CommandParser) -> None:
-    parser.add_argument("--tenant", metavar="NAME", help="whose, where several tenants have a group of this name")
+    parser.add_argument("--tenant", metavar="NAME", help="Select the tenant if several have a group with this name.")

@@ -20,27 +20,29 @@ from django_pgbroker.operations.listing import list_jobs
 
 #: Subcommands without options of their own: name, verb, function, purpose, an example.
 _PLAIN = (
-    ("cancel", verbs.CANCEL_JOB, job_verbs.cancel_jobs, "Cancel jobs: those that run are asked to end.", "4711"),
+    ("cancel", verbs.CANCEL_JOB, job_verbs.cancel_jobs, "Cancel jobs. Running jobs are asked to stop.", "4711"),
     (
         "retry",
         verbs.RETRY_JOB,
         job_verbs.retry_jobs,
-        "Try jobs again now: scheduled ones are due at once, dead, cancelled and expired ones come back.",
-        "--state dead --error-class builtins.TimeoutError --yes",
+        "Retry jobs now. Scheduled jobs become due; dead, cancelled and expired jobs return to their queues. Filters "
+        "match only scheduled jobs; use pgbroker_redrive for dead letters.",
+        "--state scheduled --queue mail --yes",
     ),
-    ("run-now", verbs.RUN_JOB_NOW, job_verbs.run_jobs_now, "Make scheduled jobs due at once.", "--queue mail --yes"),
+    ("run-now", verbs.RUN_JOB_NOW, job_verbs.run_jobs_now, "Make scheduled jobs due now.", "--queue mail --yes"),
     (
         "release",
         verbs.RELEASE_JOB,
         job_verbs.release_jobs,
-        "Make parked jobs pending; one whose reason still holds may be parked again.",
+        "Release parked or blocked jobs. A job may be parked again if the cause remains. Filters match only parked "
+        "jobs; release blocked jobs by ID.",
         "--type shop.charge --yes",
     ),
     (
         "discard",
         verbs.DISCARD_JOB,
         job_verbs.discard_jobs,
-        "End the stay of dead letters: they are cancelled, and go with the history when it is old.",
+        "Discard dead letters. They become cancelled jobs, which retention later deletes.",
         "--state dead --finished-before 90d --reason 'too old' --yes",
     ),
 )
@@ -49,12 +51,12 @@ _PLAIN = (
 class Command(SingleJobVerbs):
     """Lists jobs, shows one, and changes them."""
 
-    help = "Lists jobs, shows one, and does to them what operators do. See `pgbroker_jobs SUBCOMMAND --help`."
+    help = "List, inspect and change jobs. Run `pgbroker_jobs SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_jobs list --state running
 manage.py pgbroker_jobs show 4711
 manage.py pgbroker_jobs cancel 4711 --reason 'ordered twice'
-manage.py pgbroker_jobs retry --state dead --queue mail --dry-run
+manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -64,7 +66,7 @@ manage.py pgbroker_jobs retry --state dead --queue mail --dry-run
             run = partial(self.change_selected, verb=verb, act=act)
             own = self.add_subcommand(parser, name, run, purpose, f"manage.py pgbroker_jobs {name} {example}")
             add_selection(own)
-            self.add_verb_options(own)
+            self.add_verb_options(own, verb)
         self._add_changes(parser)
         self.add_single_verbs(parser)
 
@@ -73,15 +75,15 @@ manage.py pgbroker_jobs retry --state dead --queue mail --dry-run
             parser,
             "list",
             self.list_matching,
-            "List jobs, the latest enqueued first: those that wait or run, or finished ones.",
+            "List jobs, newest first. By default, only unfinished jobs are listed.",
             "manage.py pgbroker_jobs list --state running --state pending\n"
             "manage.py pgbroker_jobs list --state dead --type shop.charge --finished-after 24h --json\n"
             "manage.py pgbroker_jobs list --finished --limit 1000 --after 4711\n"
             "manage.py pgbroker_jobs list --group daily-2026-11-30",
         )
         add_filter_options(listing)
-        listing.add_argument("--finished", action="store_true", help="list finished jobs, of whatever state")
-        text = "members of this run group: its name, its id, or #id"
+        listing.add_argument("--finished", action="store_true", help="List finished jobs instead of unfinished jobs.")
+        text = "List the jobs in this run group (name, ID or #ID)."
         listing.add_argument("--group", metavar="GROUP", help=text)
         add_paging_options(listing)
         self.add_read_options(listing)
@@ -89,10 +91,10 @@ manage.py pgbroker_jobs retry --state dead --queue mail --dry-run
             parser,
             "show",
             self.show,
-            "Show everything about one job: state, times, arguments, executions, dependencies, acts.",
+            "Show a job's state, arguments, executions, dependencies and audit log.",
             "manage.py pgbroker_jobs show 4711\nmanage.py pgbroker_jobs show 4711 --json",
         )
-        show.add_argument("id", type=read_id, metavar="ID", help="of the job")
+        show.add_argument("id", type=read_id, metavar="ID", help="The job ID.")
         self.add_read_options(show)
 
     def _add_changes(self, parser: CommandParser) -> None:
@@ -100,35 +102,35 @@ manage.py pgbroker_jobs retry --state dead --queue mail --dry-run
             parser,
             "postpone",
             self.postpone,
-            "Have jobs start later; one that would expire before that is refused.",
+            "Postpone jobs. Jobs that would expire first are refused.",
             "manage.py pgbroker_jobs postpone 4711 --until 2h\n"
             "manage.py pgbroker_jobs postpone --queue bulk --until 2026-12-01T03:00+01:00 --yes",
         )
         add_selection(postpone)
         postpone.add_argument("--until", type=read_moment, metavar="WHEN", required=True, help=LATER_HELP)
-        self.add_verb_options(postpone)
+        self.add_verb_options(postpone, verbs.POSTPONE_JOB)
         move = self.add_subcommand(
             parser,
             "move",
             self.move,
-            "Have jobs wait in another queue.",
-            "manage.py pgbroker_jobs move --queue mial --to mail --yes",
+            "Move waiting jobs to another queue.",
+            "manage.py pgbroker_jobs move --queue default --to mail --yes",
         )
         add_selection(move)
-        move.add_argument("--to", metavar="QUEUE", required=True, help="where they are to wait; must exist")
-        self.add_verb_options(move)
+        move.add_argument("--to", metavar="QUEUE", required=True, help="Move the jobs to this queue, which must exist.")
+        self.add_verb_options(move, verbs.MOVE_JOB)
         priority = self.add_subcommand(
             parser,
             "priority",
             self.set_priority,
-            "Give jobs that wait another priority.",
+            "Change the priority of waiting jobs.",
             "manage.py pgbroker_jobs priority 4711 --to 50\n"
             "manage.py pgbroker_jobs priority --tenant acme --to backfill --yes",
         )
         add_selection(priority)
-        text = "-100 to 100, higher runs first, or a named level"
+        text = "Set this priority: -100 to 100 (higher runs first), or a named level."
         priority.add_argument("--to", type=read_priority, metavar="PRIORITY", required=True, help=text)
-        self.add_verb_options(priority)
+        self.add_verb_options(priority, verbs.SET_JOB_PRIORITY)
 
     def list_matching(self, options: Namespace) -> None:
         """Read one page and print it."""
@@ -144,10 +146,10 @@ manage.py pgbroker_jobs retry --state dead --queue mail --dry-run
             write_json(self.stdout, {"jobs": [encode_job(job) for job in page.rows], "next_after": page.next_before})
         elif options.finished or any(state in _FINISHED for state in options.state or ()):
             rows = [finished_row(job) for job in page.rows]
-            write_rows(self.stdout, FINISHED_HEAD, rows, empty="No finished job matches.")
+            write_rows(self.stdout, FINISHED_HEAD, rows, empty="No finished jobs found.", spare=("created", "attempt"))
         else:
             rows = [live_row(job) for job in page.rows]
-            write_rows(self.stdout, LIVE_HEAD, rows, empty="No job that waits or runs matches.")
+            write_rows(self.stdout, LIVE_HEAD, rows, empty="No waiting or running jobs found.", spare=("created",))
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:

@@ -13,6 +13,7 @@ from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.errors import UnknownQueue, VerbRefused
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb
@@ -52,12 +53,12 @@ _HEAD = (
 class Command(VerbCommand):
     """Lists queues and changes them."""
 
-    help = "Lists queues, and does to them what operators do. See `pgbroker_queues SUBCOMMAND --help`."
+    help = "List, pause, resume, configure and purge queues. Run `pgbroker_queues SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_queues list
 manage.py pgbroker_queues pause mail --reason 'the relay is down' --until 2h
 manage.py pgbroker_queues set mail --ageing 10
-manage.py pgbroker_queues purge mial --dry-run
+manage.py pgbroker_queues purge mail --dry-run
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -66,7 +67,7 @@ manage.py pgbroker_queues purge mial --dry-run
             parser,
             "list",
             self.list_all,
-            "List queues, the longest wait first. Counts are sampled every few seconds: pgbroker_status tells how old.",
+            "List queues, longest wait first. Counts are sampled every few seconds; pgbroker_status shows their age.",
             "manage.py pgbroker_queues list\nmanage.py pgbroker_queues list --json",
         )
         self.add_read_options(listing)
@@ -74,37 +75,47 @@ manage.py pgbroker_queues purge mial --dry-run
             parser,
             "pause",
             self.pause,
-            "Stop the claims of a queue; what runs goes on. A second pause takes the place of the first.",
+            "Pause a queue. Running jobs continue. Pausing again replaces the previous reason and end time.",
             "mail --reason 'the relay is down'\nmail --until 2h --as ada",
+            verb=verbs.PAUSE_QUEUE,
         )
-        text = f"resume by itself then: {MOMENT_HELP} from now (default: it stays paused)"
+        text = f"Resume automatically at {MOMENT_HELP} from now. By default, the queue stays paused."
         pause.add_argument("--until", type=read_moment, metavar="WHEN", help=text)
-        self._add(parser, "resume", self.resume, "Let a paused queue be claimed again.", "mail")
+        self._add(parser, "resume", self.resume, "Resume a paused queue.", "mail", verb=verbs.RESUME_QUEUE)
         change = self._add(
             parser,
             "set",
             self.set,
-            "Change by how much waiting outweighs priority, and bring the jobs that are there into the new order.",
+            "Change a queue's priority ageing and reorder its jobs.",
             "mail --ageing 10",
+            verb=verbs.SET_QUEUE,
         )
-        text = "a job counts as one priority higher for every so many seconds that it waits; 0: priority counts nothing"
+        text = "Treat a job as one priority level higher for every SECONDS it waits. Use 0 to ignore priorities."
         change.add_argument("--ageing", type=int, metavar="SECONDS", required=True, help=text)
         purge = self._add(
             parser,
             "purge",
             self.purge,
-            "Cancel all pending jobs of a queue; what is scheduled, blocked, parked or running stays.",
-            "mial --dry-run\nmial --reason 'a typing error' --yes",
+            "Cancel all pending jobs in a queue. Scheduled, blocked, parked and running jobs are not affected.",
+            "mail --dry-run\nmail --reason 'enqueued by mistake' --yes",
+            verb=verbs.PURGE_QUEUE,
         )
         add_foreground_option(purge)
 
     def _add(
-        self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str, examples: str
+        self,
+        parser: CommandParser,
+        name: str,
+        run: Callable[[Namespace], None],
+        purpose: str,
+        examples: str,
+        *,
+        verb: Verb,
     ) -> CommandParser:
         lines = "\n".join(f"manage.py pgbroker_queues {name} {line}" for line in examples.splitlines())
         own = self.add_subcommand(parser, name, run, purpose, lines)
-        own.add_argument("queue", metavar="QUEUE", help="its name")
-        self.add_verb_options(own)
+        own.add_argument("queue", metavar="QUEUE", help="The queue name.")
+        self.add_verb_options(own, verb)
         return own
 
     def list_all(self, options: Namespace) -> None:
@@ -113,12 +124,15 @@ manage.py pgbroker_queues purge mial --dry-run
         if options.json:
             write_json(self.stdout, {"queues": [asdict(queue) | {"is_paused": queue.is_paused} for queue in queues]})
         else:
-            write_rows(self.stdout, _HEAD, [_row(queue) for queue in queues], empty="No queue yet.")
+            write_rows(self.stdout, _HEAD, [_row(queue) for queue in queues], empty="No queues yet.")
 
     def pause(self, options: Namespace) -> None:
         """Pause one."""
         self._switch(
-            options, verbs.PAUSE_QUEUE, partial(pause_queue, until=options.until), "is paused in this way already"
+            options,
+            verbs.PAUSE_QUEUE,
+            partial(pause_queue, until=options.until),
+            "is already paused with these options",
         )
 
     def resume(self, options: Namespace) -> None:
@@ -130,7 +144,7 @@ manage.py pgbroker_queues purge mial --dry-run
 
         def switch() -> VerbReport:
             if not act(options.queue, **asking):
-                raise VerbRefused(f"the queue {options.queue!r} {otherwise}: nothing was changed")
+                raise VerbRefused(f"Queue {options.queue!r} {otherwise}. Nothing was changed.")
             return VerbReport(verb.name, changed=1)
 
         self.carry_out(options, switch, is_many=False, target=options.queue)
@@ -147,28 +161,36 @@ manage.py pgbroker_queues purge mial --dry-run
             change = set_queue(options.queue, ageing_seconds=options.ageing, **asking)
         self._print_change(options, change)
 
+    def encode_no_change(self, options: Namespace) -> dict[str, Any]:
+        """Use the JSON keys of ``set`` for that subcommand."""
+        if options.verb is verbs.SET_QUEUE:
+            return _encode_change(QueueChange(is_changed=False, reordered=0, is_complete=False), options)
+        return super().encode_no_change(options)
+
     def _print_change(self, options: Namespace, change: QueueChange) -> None:
+        is_partial = not options.dry_run and not change.is_complete
+        is_unchanged = not (change.is_changed or change.reordered)
         would = "would be " if options.dry_run else ""
-        sentence = (
-            f"ageing of {options.queue} {would}{'changed' if change.is_changed else 'as it was'}: {options.ageing} s"
-        )
-        if not options.dry_run:
-            sentence += f"; {change.reordered:,} jobs have another place now"
+        status = f"{would or 'was '}changed to" if change.is_changed else "is already"
+        sentence = f"The ageing of queue {options.queue!r} {status} {options.ageing} s."
+        if change.reordered:
+            sentence += f" {counted(change.reordered, 'job was', 'jobs were')} reordered."
         if options.json:
-            write_json(self.stdout, change._asdict() | {"verb": verbs.SET_QUEUE.name, "is_dry_run": options.dry_run})
+            self.write_result(_encode_change(change, options))
         elif self.stdout.isatty():
-            self.stdout.write(f"{sentence}.")
+            if not (is_partial or is_unchanged):
+                self.stdout.write(sentence)
         else:
             rows = [(options.queue, f"{would}{'changed' if change.is_changed else 'unchanged'}", str(change.reordered))]
             write_rows(self.stdout, ("object", "outcome", "reordered"), rows)
-        if not options.dry_run and not change.is_complete:
+        if is_partial:
             raise CommandError(
-                f"{sentence}. Some may be left in the old order: a transaction that enqueues stays open. Run this "
-                "again later, with the same value",
+                f"{sentence} Some jobs may still be in the old order because an enqueuing transaction is open. Run "
+                "this command again later with the same value.",
                 returncode=ExitCode.IN_PART,
             )
-        if not (change.is_changed or change.reordered):
-            raise CommandError(f"{sentence}: nothing was changed", returncode=ExitCode.NOTHING)
+        if is_unchanged:
+            raise CommandError(f"{sentence} Nothing was changed.", returncode=ExitCode.NOTHING)
 
     def purge(self, options: Namespace) -> None:
         """Cancel what is pending."""
@@ -188,10 +210,14 @@ manage.py pgbroker_queues purge mial --dry-run
         )
 
 
+def _encode_change(change: QueueChange, options: Namespace) -> dict[str, Any]:
+    return change._asdict() | {"verb": verbs.SET_QUEUE.name, "is_dry_run": options.dry_run}
+
+
 def _find(options: Namespace) -> QueueOverview:
     queues = {queue.name: queue for queue in list_queues(options.database)}
     if options.queue not in queues:
-        raise UnknownQueue(f"there is no queue {options.queue!r}. {suggest(options.queue, queues)}".rstrip())
+        raise UnknownQueue(f"Unknown queue {options.queue!r}. {suggest(options.queue, queues)}".rstrip())
     return queues[options.queue]
 
 

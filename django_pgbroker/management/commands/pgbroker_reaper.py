@@ -8,8 +8,8 @@ class Command(DutyCommand):
     """The duties that keep the broker tidy, in a process of their own; any number of such processes may run."""
 
     help = (
-        "Takes back jobs of dead workers, expires jobs, keeps partitions, presence and figures. "
-        "Workers do this too unless they are started with --no-maintenance."
+        "Run the cleanup maintenance tasks: recover jobs from lost workers, expire jobs, manage partitions and "
+        "sample queue statistics. Workers also run these tasks unless you start them with --no-maintenance."
     )
     label = "reaper"
     duties = REAPER_DUTIES

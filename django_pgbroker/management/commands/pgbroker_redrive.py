@@ -15,12 +15,12 @@ class Command(BulkVerbCommand):
     """Redrives by id or by filter."""
 
     help = (
-        "Sends dead letters back to their queues, as the same jobs: id, history and steps stay. A filter without "
-        "--state means dead letters; cancelled and expired jobs come back where --state names them. Many are left to a "
-        "job of the broker, which can be watched and cancelled."
+        "Return dead letters to their queues. The jobs keep their IDs, history and steps. Filters match dead letters "
+        "by default; use --state to redrive cancelled or expired jobs. Large redrives run in a background job that "
+        "you can monitor and cancel."
     )
     examples = """
-manage.py pgbroker_redrive 4711 4712
+manage.py pgbroker_redrive 4711 4712 --yes
 manage.py pgbroker_redrive --state dead --dry-run
 manage.py pgbroker_redrive --queue mail --error 'connection refused' --finished-after 2h --yes
 manage.py pgbroker_redrive --type shop.charge --per-second 50 --keep-attempts --reason 'bank is back' --yes
@@ -32,10 +32,12 @@ manage.py pgbroker_redrive --type shop.charge --per-second 50 --keep-attempts --
         parser.add_argument(
             "--keep-attempts",
             action="store_true",
-            help="grant one attempt more than were used, instead of all of them anew",
+            help="Allow one more attempt instead of resetting the attempt count.",
         )
-        parser.add_argument("--per-second", type=float, metavar="N", help="at most so many a second; may be a fraction")
-        self.add_verb_options(parser)
+        parser.add_argument(
+            "--per-second", type=float, metavar="N", help="Redrive at most N jobs per second. N can be a fraction."
+        )
+        self.add_verb_options(parser, REDRIVE_JOB)
 
     def run(self, options: Namespace) -> None:
         """Redrive."""

@@ -13,6 +13,7 @@ from psycopg.errors import LockNotAvailable
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.sizes import describe_bytes
 from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.runner import MaintenanceRunner
@@ -22,22 +23,26 @@ from django_pgbroker.operations.retention import DuePartition, RetentionPlan, pl
 
 JSON_HELP = """
 --json prints one object:
-  retention_days  the limit in days, or null: history is kept for ever
-  is_dry_run      whether nothing was changed
-  partitions      list, oldest first, of those that went (or would go): parent, name, lower, upper, rows (an estimate),
-                  bytes (with indexes)
-  default_rows    old rows deleted from (or to be deleted from) the default partitions, counted up to 100001 in each
-  left            partitions that are past the limit and still there
+  retention_days  The retention period, or null if history is kept forever.
+  is_dry_run      Whether this was a dry run.
+  partitions      The partitions that were (or would be) dropped, oldest first:
+                  parent, name, lower, upper, rows (an estimate) and bytes
+                  (including indexes).
+  default_rows    The number of rows that were (or would be) deleted from the
+                  default partitions, counted up to 100001 per partition.
+  left            The partitions past the retention period that still exist.
 
-Only whole partitions go, so history lives up to one PARTITION_PERIOD longer. Dead letters never go by age. Safe beside
-running workers, which do the same by themselves every ten minutes: an acknowledge waits 200 ms at most.
+Only whole partitions are dropped, so history can be kept for up to one extra
+PARTITION_PERIOD. Dead letters are never deleted automatically. Workers run the
+same cleanup every ten minutes. You can run this command while workers are
+running: it delays an acknowledgement by at most 200 ms.
 """
 
 
 class Command(BaseCommand):
     """``manage.py pgbroker_retention [--dry-run [--days N]] [--json] [--database ALIAS]``."""
 
-    help = "Drops the history that is older than PGBROKER['RETENTION_DAYS']; --dry-run shows what would go."
+    help = "Delete job history older than PGBROKER['RETENTION_DAYS']."
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Add the description of the JSON to ``--help``."""
@@ -47,10 +52,10 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
-        parser.add_argument("--dry-run", action="store_true", help="show what would go, and change nothing")
-        parser.add_argument("--days", type=int, help="with --dry-run: what would go under this limit instead")
-        parser.add_argument("--json", action="store_true", help="print one JSON object instead of text")
-        parser.add_argument("--database", help="alias of the database with the jobs (default: PGBROKER['DATABASE'])")
+        parser.add_argument("--dry-run", action="store_true", help="Show what would be deleted without deleting it.")
+        parser.add_argument("--days", type=int, help="Preview a different retention period. Requires --dry-run.")
+        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
+        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
 
     def handle(self, *, dry_run: bool, days: int | None, database: str | None, **options: Any) -> None:
         """Show or drop.
@@ -59,9 +64,11 @@ class Command(BaseCommand):
             CommandError: the options or the database cannot be used, or a partition could not go.
         """
         if days is not None and not dry_run:
-            raise CommandError("--days only shows another limit, with --dry-run; to apply it set RETENTION_DAYS")
+            raise CommandError(
+                "--days requires --dry-run. To change the retention period, set PGBROKER['RETENTION_DAYS']."
+            )
         if days is not None and days < 1:
-            raise CommandError("--days must be 1 or more")
+            raise CommandError(f"--days must be at least 1, got {days}.")
         try:
             alias = database or get_settings().database
             before = plan_retention(alias, days)
@@ -81,11 +88,12 @@ def _drop(alias: str) -> None:
         MaintenanceRunner(alias, [Retention], threading.Event(), label="retention").run_once()
     except LockNotAvailable as error:
         raise CommandError(
-            "Somebody reads or vacuums the history, so a partition could not go now; those before it have gone. "
-            "Run this again, or leave it to the workers; pgbroker_doctor shows who holds what."
+            "Could not drop a partition because a query or vacuum holds a lock on it. Earlier partitions were "
+            "dropped. Try again later or let the workers drop it. Run `manage.py pgbroker_doctor` to find "
+            "long-running transactions."
         ) from error
     except psycopg.Error as error:
-        raise CommandError(f"A partition could not go; the others have gone: {str(error).strip()}") from error
+        raise CommandError(f"Could not drop a partition (the others were dropped): {str(error).strip()}") from error
 
 
 def _as_json(before: RetentionPlan, after: RetentionPlan, *, is_dry_run: bool) -> dict[str, Any]:
@@ -102,18 +110,19 @@ def _as_json(before: RetentionPlan, after: RetentionPlan, *, is_dry_run: bool) -
 
 def _as_text(outcome: dict[str, Any]) -> str:
     if outcome["retention_days"] is None:
-        return "PGBROKER['RETENTION_DAYS'] is None: history is kept for ever."
+        return "PGBROKER['RETENTION_DAYS'] is None, so history is kept forever."
     partitions = [DuePartition(**each) for each in outcome["partitions"]]
     if not partitions and not outcome["default_rows"]:
-        return f"No partition is older than {outcome['retention_days']} days as a whole: nothing goes."
-    verb = "would go" if outcome["is_dry_run"] else "went"
+        return f"Nothing to delete. No partition is entirely older than {counted(outcome['retention_days'], 'day')}."
+    verb = "Would delete" if outcome["is_dry_run"] else "Deleted"
     lines = []
     if partitions:
         lines += align_columns(("partition", "from", "until", "rows (estimate)", "size"), [_row(p) for p in partitions])
     lines.append(
-        f"{len(partitions)} partitions with about {sum(p.rows for p in partitions):,} rows and "
-        f"{describe_bytes(sum(p.bytes for p in partitions))}, and {outcome['default_rows']:,} rows of default "
-        f"partitions {verb}: all of it older than {outcome['retention_days']} days. Dead letters stay."
+        f"{verb} history older than {counted(outcome['retention_days'], 'day')}: "
+        f"{counted(len(partitions), 'partition')} (about {counted(sum(p.rows for p in partitions), 'row')}, "
+        f"{describe_bytes(sum(p.bytes for p in partitions))}) and {counted(outcome['default_rows'], 'row')} in "
+        "default partitions. Dead letters are kept."
     )
     return "\n".join(lines)
 

@@ -14,8 +14,8 @@ class Command(BrokerCommand):
     """Makes groups, and gives them the permissions of their role."""
 
     help = (
-        "Makes the groups 'pgbroker viewer', 'pgbroker operator' and 'pgbroker admin', and gives them the permissions "
-        "that they lack. May be run again after every upgrade; takes nothing away."
+        "Create the groups 'pgbroker viewer', 'pgbroker operator' and 'pgbroker admin', and add any missing "
+        "permissions. Permissions are never removed, so you can run this after every upgrade."
     )
     examples = """
 manage.py pgbroker_roles --dry-run
@@ -24,8 +24,10 @@ manage.py pgbroker_roles
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
-        parser.add_argument("--dry-run", action="store_true", help="tell what would be added, and change nothing")
-        parser.add_argument("--json", action="store_true", help="print one JSON object instead of text")
+        parser.add_argument(
+            "--dry-run", action="store_true", help="Show what would be added without changing anything."
+        )
+        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
 
     def run(self, options: Namespace) -> None:
         """Make them, and tell what was added."""
@@ -33,15 +35,17 @@ manage.py pgbroker_roles
         if options.json:
             write_json(self.stdout, {"is_dry_run": options.dry_run, "roles": [asdict(each) for each in reports]})
             return
-        write_rows(self.stdout, ("group", "is", "had", "added", "permissions added"), [_row(each) for each in reports])
+        write_rows(
+            self.stdout, ("group", "status", "existing", "added", "permissions added"), [_row(each) for each in reports]
+        )
         if options.dry_run and self.stdout.isatty():
-            self.stdout.write("Nothing was changed: this was a dry run.")
+            self.stdout.write("Dry run. Nothing was changed.")
 
 
 def _row(report: RoleReport) -> tuple[str, ...]:
     return (
         report.group,
-        "new" if report.is_new else "there",
+        "new" if report.is_new else "exists",
         str(report.had),
         str(len(report.added)),
         ", ".join(report.added),

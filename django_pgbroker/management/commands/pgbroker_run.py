@@ -24,15 +24,15 @@ class Command(BaseCommand):
     """One job, in the main thread."""
 
     help = (
-        "Run one pending job in the foreground, in the main thread, so that breakpoint() works. It is claimed and "
-        "recorded like in any worker; time-outs are not enforced. Status: 0 completed, 1 not completed, 2 not claimed."
+        "Run one pending job in the main thread, so that breakpoint() works. The job is claimed and recorded as in a "
+        "worker, but timeouts are not enforced. Exit status: 0 completed, 1 not completed, 2 not claimed."
     )
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Declare the options."""
-        parser.add_argument("job_id", type=int, metavar="JOB_ID")
-        parser.add_argument("--now", action="store_true", help="run a scheduled job before it is due")
-        parser.add_argument("--database", help="alias of the database with the jobs (default: PGBROKER['DATABASE'])")
+        parser.add_argument("job_id", type=int, metavar="JOB_ID", help="The job ID.")
+        parser.add_argument("--now", action="store_true", help="Run a scheduled job before it is due.")
+        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
 
     def handle(self, *, job_id: int, now: bool, database: str | None, **_: Any) -> None:
         """Run the job.
@@ -51,7 +51,7 @@ class Command(BaseCommand):
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (psycopg.Error, Error) as error:
-            raise CommandError(f"the database cannot be used: {describe_error(error)}") from error
+            raise CommandError(f"Cannot use the database: {describe_error(error)}") from error
         self._show(job_id, ended)
         if not (ended.is_recorded and ended.verdict.outcome is Outcome.COMPLETED):
             sys.exit(1)
@@ -70,9 +70,12 @@ class Command(BaseCommand):
         if verdict.result is not None:
             self.stdout.write(f"Result: {verdict.result}")
         if not ended.is_recorded:
-            self.stdout.write("That was not recorded: the claim was lost meanwhile, or the database did not answer.")
+            self.stdout.write(
+                "The outcome was not recorded because the claim was lost or the database was unreachable."
+            )
         if ended.state is not None:
             waits = ended.state is JobState.SCHEDULED and verdict.delay_seconds
             self.stdout.write(
-                f"It is {ended.state.label} now" + (f", again in {verdict.delay_seconds:.1f} s." if waits else ".")
+                f"The job is now {ended.state.label}"
+                + (f" and will run again in {verdict.delay_seconds:.1f} s." if waits else ".")
             )

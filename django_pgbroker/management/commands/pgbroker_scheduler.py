@@ -8,8 +8,8 @@ class Command(DutyCommand):
     """The duties that make jobs due, in a process of their own; any number of such processes may run."""
 
     help = (
-        "Makes scheduled jobs pending when their time has come. "
-        "Workers do this too unless they are started with --no-maintenance."
+        "Run the scheduling maintenance tasks: make due jobs pending, enqueue jobs for schedules, resolve "
+        "dependencies and end timed pauses. Workers also run these tasks unless you start them with --no-maintenance."
     )
     label = "scheduler"
     duties = SCHEDULER_DUTIES

@@ -10,6 +10,7 @@ from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.domain import verbs
 from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleFilter, ScheduleStanding
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb
@@ -24,7 +25,12 @@ from django_pgbroker.management.exit_codes import ExitCode
 from django_pgbroker.management.listing import write_json, write_moment, write_rows
 from django_pgbroker.management.moments import MOMENT_HELP, place_in_past, read_moment, read_span
 from django_pgbroker.management.paging import add_limit_option, add_paging_options, tell_more
-from django_pgbroker.management.schedule_page import encode_schedule_detail, write_preview, write_schedule_detail
+from django_pgbroker.management.schedule_page import (
+    encode_schedule_detail,
+    label_policies,
+    write_preview,
+    write_schedule_detail,
+)
 from django_pgbroker.management.schedule_rows import (
     SCHEDULE_HEAD,
     UPCOMING_HEAD,
@@ -60,10 +66,7 @@ _EXAMPLE = "--job shop.report --cron '0 7 * * mon-fri' --tz Europe/Berlin"
 class Command(VerbCommand):
     """Lists schedules and changes them."""
 
-    help = (
-        "Lists schedules, shows when they are due and what came of it, tries definitions, and changes them. "
-        "See `pgbroker_schedules SUBCOMMAND --help`."
-    )
+    help = "List, preview, create and change schedules. Run `pgbroker_schedules SUBCOMMAND --help` for details."
     examples = f"""
 manage.py pgbroker_schedules list --standing failing
 manage.py pgbroker_schedules show nightly-report
@@ -76,36 +79,56 @@ manage.py pgbroker_schedules sync
         """Declare the subcommands."""
         self._add_reading(parser)
         self._add_defining(parser)
-        self._add(parser, "enable", self.enable, "Have a disabled one run again, from now on.")
-        reason = " --reason 'too loud'"
-        self._add(parser, "disable", self.disable, "Have one rest until it is enabled, also one of the code.", reason)
-        text = "Make an occurrence now; its rhythm stays as it is."
-        self._add(parser, "run-now", self.run_now, text, " --reason 'needed today'")
+        self._add(
+            parser, "enable", self.enable, "Enable a disabled schedule, starting from now.", verb=verbs.ENABLE_SCHEDULE
+        )
+        reason = " --reason 'not needed for now'"
+        self._add(
+            parser,
+            "disable",
+            self.disable,
+            "Disable a schedule, even one declared in code.",
+            reason,
+            verb=verbs.DISABLE_SCHEDULE,
+        )
+        text = "Run a schedule now without changing its regular times."
+        self._add(parser, "run-now", self.run_now, text, " --reason 'needed today'", verb=verbs.RUN_SCHEDULE)
         backfill = self._add(
             parser,
             "backfill",
             self.backfill,
-            "Make the occurrences of a range of the past that have not been made, all or none.",
+            "Create the missing occurrences in a past time range. Either all are created or none.",
             " --from 2026-11-01T00:00Z --to 2026-11-08T00:00Z --dry-run",
+            verb=verbs.BACKFILL_SCHEDULE,
         )
-        for name, purpose in (("from", "the first instant of the range"), ("to", "its end, which is not in it")):
+        for name, purpose in (("from", "Start of the range (inclusive)"), ("to", "End of the range (exclusive)")):
             backfill.add_argument(
                 f"--{name}",
                 dest=name,
                 type=read_moment,
                 required=True,
                 metavar="WHEN",
-                help=f"{purpose}: {MOMENT_HELP}",
+                help=f"{purpose}: {MOMENT_HELP} ago.",
             )
         backfill.add_argument(
-            "--most", type=read_count, default=1000, metavar="N", help="refuse more than this (default: 1000)"
+            "--most",
+            type=read_count,
+            default=1000,
+            metavar="N",
+            help="Refuse to create more than N occurrences. Defaults to 1000.",
         )
-        self._add(parser, "delete", self.delete, "Forget one, and in time its occurrences; their jobs stay.")
+        self._add(
+            parser,
+            "delete",
+            self.delete,
+            "Delete a schedule and, later, its occurrence history. Its jobs are kept.",
+            verb=verbs.DELETE_SCHEDULE,
+        )
         sync = self.add_subcommand(
             parser,
             "sync",
             self.sync,
-            "Bring the schedules that the code declares into the database, as migrate does.",
+            "Sync the schedules declared in code to the database, as migrate does.",
             "manage.py pgbroker_schedules sync\nmanage.py pgbroker_schedules sync --json",
         )
         self.add_read_options(sync)
@@ -115,28 +138,41 @@ manage.py pgbroker_schedules sync
             parser,
             "list",
             self.list_matching,
-            "List schedules, by name.",
+            "List schedules by name.",
             "manage.py pgbroker_schedules list --standing failing\n"
             "manage.py pgbroker_schedules list --type shop.report --json",
         )
         standings = [each.value for each in ScheduleStanding]
-        listing.add_argument("--standing", choices=standings, metavar="WORD", help=", ".join(standings))
-        listing.add_argument("--tenant", metavar="NAME", help="of this tenant")
-        listing.add_argument("--type", metavar="NAME", help="whose jobs are of this type")
-        listing.add_argument("--text", metavar="TEXT", help="whose name contains this, in whatever case")
+        listing.add_argument(
+            "--standing",
+            choices=standings,
+            metavar="STATUS",
+            help=f"Show schedules with this status: {', '.join(standings)}.",
+        )
+        listing.add_argument("--tenant", metavar="NAME", help="Show schedules of this tenant.")
+        listing.add_argument("--type", metavar="NAME", help="Show schedules for this job type.")
+        listing.add_argument(
+            "--text", metavar="TEXT", help="Show schedules whose name contains this text, ignoring case."
+        )
         add_paging_options(listing)
         self.add_read_options(listing)
-        show = self._add_named(parser, "show", self.show, "Show one: when it is due, its policies, what came of it.")
+        show = self._add_named(
+            parser, "show", self.show, "Show a schedule's run times, policies and recent occurrences."
+        )
         self.add_read_options(show)
         upcoming = self.add_subcommand(
             parser,
             "next",
             self.upcoming,
-            "List what is due next, over all enabled schedules.",
+            "List the enabled schedules that are due next.",
             "manage.py pgbroker_schedules next --within 2h",
         )
         upcoming.add_argument(
-            "--within", type=read_span, default=timedelta(days=1), metavar="SPAN", help="from now on (default: 1d)"
+            "--within",
+            type=read_span,
+            default=timedelta(days=1),
+            metavar="DURATION",
+            help="Look this far ahead. Defaults to 1d.",
         )
         add_limit_option(upcoming)
         self.add_read_options(upcoming)
@@ -146,27 +182,38 @@ manage.py pgbroker_schedules sync
             parser,
             "check",
             self.check_definition,
-            "Tell when a definition would be due, with the notes about changes of the clock. Nothing is stored.",
+            "Validate a schedule definition and preview its run times, including daylight saving changes. Nothing is "
+            "saved.",
             f"manage.py pgbroker_schedules check {_EXAMPLE}\n"
             "manage.py pgbroker_schedules check --cron '30 2 * * *' --tz America/New_York --as-of 2026-03-07T00:00Z",
         )
         add_words(check)
         check.add_argument(
-            "--count", type=read_count, default=SHOWN_INSTANTS, metavar="N", help="instants either way (default: 10)"
+            "--count",
+            type=read_count,
+            default=SHOWN_INSTANTS,
+            metavar="N",
+            help="Show N past and N future times. Defaults to 10.",
         )
-        check.add_argument("--as-of", type=read_instant, metavar="TIME", help="counted from this time, not from now")
+        check.add_argument("--as-of", type=read_instant, metavar="TIME", help="Preview from this time instead of now.")
         self.add_read_options(check)
         create = self._add(
-            parser, "create", self.create, "Store one; its first occurrence is the first after now.", f" {_EXAMPLE}"
+            parser,
+            "create",
+            self.create,
+            "Create a schedule, starting from now.",
+            f" {_EXAMPLE}",
+            verb=verbs.CREATE_SCHEDULE,
         )
         add_words(create)
-        create.add_argument("--disabled", action="store_true", help="let it rest until it is enabled")
+        create.add_argument("--disabled", action="store_true", help="Create the schedule in the disabled state.")
         edit = self._add(
             parser,
             "edit",
             self.edit,
-            "Give one other words; what is not given stays. Another timing counts from now.",
+            "Change a schedule. Options you omit keep their values. A new timing applies from now.",
             " --cron '0 8 * * *'",
+            verb=verbs.EDIT_SCHEDULE,
         )
         add_words(edit)
 
@@ -175,15 +222,24 @@ manage.py pgbroker_schedules sync
     ) -> CommandParser:
         line = f"manage.py pgbroker_schedules {name} nightly-report{example}"
         own = self.add_subcommand(parser, name, run, purpose, line)
-        own.add_argument("schedule", metavar="SCHEDULE", help="its name, its id, or #id")
-        own.add_argument("--tenant", metavar="NAME", help="whose, where several tenants have a schedule of this name")
+        own.add_argument("schedule", metavar="SCHEDULE", help="The schedule's name, ID or #ID.")
+        own.add_argument(
+            "--tenant", metavar="NAME", help="Specify the schedule's tenant. Required if several tenants use this name."
+        )
         return own
 
     def _add(
-        self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str, example: str = ""
+        self,
+        parser: CommandParser,
+        name: str,
+        run: Callable[[Namespace], None],
+        purpose: str,
+        example: str = "",
+        *,
+        verb: Verb,
     ) -> CommandParser:
         own = self._add_named(parser, name, run, purpose, example)
-        self.add_verb_options(own)
+        self.add_verb_options(own, verb)
         return own
 
     def list_matching(self, options: Namespace) -> None:
@@ -197,7 +253,7 @@ manage.py pgbroker_schedules sync
             write_json(self.stdout, {"schedules": schedules, "next_after": page.next_before})
         else:
             rows = [schedule_row(each) for each in page.rows]
-            write_rows(self.stdout, SCHEDULE_HEAD, rows, empty="No schedule matches.")
+            write_rows(self.stdout, SCHEDULE_HEAD, rows, empty="No schedules found.")
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
@@ -219,7 +275,7 @@ manage.py pgbroker_schedules sync
             write_json(self.stdout, {"schedules": [encode_schedule(each) for each in found]})
         else:
             rows = [upcoming_row(each) for each in found]
-            write_rows(self.stdout, UPCOMING_HEAD, rows, empty="Nothing is due in this time.")
+            write_rows(self.stdout, UPCOMING_HEAD, rows, empty="No schedules are due in this period.")
 
     def check_definition(self, options: Namespace) -> None:
         """Work out when a definition would be due and print it."""
@@ -229,7 +285,7 @@ manage.py pgbroker_schedules sync
             write_json(self.stdout, encode_preview(preview))
             return
         self.stdout.write(preview.words)
-        for name, sentence in preview.policies:
+        for name, sentence in label_policies(preview):
             self.stdout.write(f"  {name}: {sentence}")
         write_preview(self.stdout, preview)
 
@@ -249,17 +305,17 @@ manage.py pgbroker_schedules sync
         found = find_schedule(options.schedule, tenant=options.tenant, using=options.database).overview.schedule
         words = merge_words(found.definition, collect_words(options))
         act = partial(edit_schedule, f"#{found.pk}", words, tenant=options.tenant)
-        self._change(options, verbs.EDIT_SCHEDULE, act, "says the same already")
+        self._change(options, verbs.EDIT_SCHEDULE, act, "already has this definition")
 
     def enable(self, options: Namespace) -> None:
         """Enable one."""
         act = partial(enable_schedule, options.schedule, tenant=options.tenant)
-        self._change(options, verbs.ENABLE_SCHEDULE, act, "is enabled already")
+        self._change(options, verbs.ENABLE_SCHEDULE, act, "is already enabled")
 
     def disable(self, options: Namespace) -> None:
         """Disable one."""
         act = partial(disable_schedule, options.schedule, tenant=options.tenant)
-        self._change(options, verbs.DISABLE_SCHEDULE, act, "is disabled already")
+        self._change(options, verbs.DISABLE_SCHEDULE, act, "is already disabled")
 
     def run_now(self, options: Namespace) -> None:
         """Run one by hand."""
@@ -292,16 +348,22 @@ manage.py pgbroker_schedules sync
         def make() -> VerbReport:
             done: Backfill = act()
             if not done.made:
-                raise VerbRefused(f"nothing to make: {_count(done)}")
+                raise VerbRefused(f"Nothing to backfill. {_count(done)}")
             return VerbReport(verbs.BACKFILL_SCHEDULE.name, changed=len(done.made))
 
         self.carry_out(options, make, is_many=True, target=options.schedule, noun="occurrence")
+
+    def encode_no_change(self, options: Namespace) -> dict[str, Any]:
+        """Use the JSON keys of ``backfill --dry-run`` for that subcommand."""
+        if options.verb is verbs.BACKFILL_SCHEDULE and options.dry_run:
+            return {"instants": [], "there_already": 0}
+        return super().encode_no_change(options)
 
     def _tell_backfill(self, found: Backfill, *, as_json: bool) -> None:
         if as_json:
             write_json(self.stdout, {"instants": found.made, "there_already": found.there_already})
             return
-        write_rows(self.stdout, ("would be made",), [(write_moment(each),) for each in found.made])
+        write_rows(self.stdout, ("would be created",), [(write_moment(each),) for each in found.made])
         self.stderr.write(_count(found), lambda text: text)
 
     def sync(self, options: Namespace) -> None:
@@ -314,14 +376,21 @@ manage.py pgbroker_schedules sync
         if options.json:
             write_json(self.stdout, vars(report))
         else:
-            write_rows(self.stdout, ("outcome", "schedule", "why"), _sync_rows(report), empty="The code declares none.")
+            write_rows(
+                self.stdout,
+                ("outcome", "schedule", "reason"),
+                _sync_rows(report),
+                empty="No schedules are declared in code.",
+            )
         if report.refused:
             raise CommandError(
-                f"{len(report.refused)} of the schedules in the code were refused", returncode=ExitCode.IN_PART
+                f"{counted(len(report.refused), 'schedule')} declared in code could not be synced.",
+                returncode=ExitCode.IN_PART,
             )
         if report.held:
             raise CommandError(
-                f"another transaction holds {len(report.held)} of the schedules: sync again once it has ended",
+                f"{counted(len(report.held), 'schedule is', 'schedules are')} locked by another transaction. Run sync "
+                "again after it finishes.",
                 returncode=ExitCode.IN_PART,
             )
 
@@ -333,7 +402,7 @@ manage.py pgbroker_schedules sync
         def change() -> VerbReport:
             made = act(**asking)
             if made is False:
-                raise VerbRefused(f"the schedule {options.schedule!r} {nothing}: nothing was changed")
+                raise VerbRefused(f"Schedule {options.schedule!r} {nothing}. Nothing was changed.")
             return VerbReport(verb.name, changed=1, created=_find_new(made))
 
         self.carry_out(options, change, is_many=False, target=options.schedule, noun="schedule", new_noun=new_noun)
@@ -347,7 +416,10 @@ def _find_new(made: object) -> tuple[int, ...]:
 
 
 def _count(found: Backfill) -> str:
-    return f"{len(found.instants):,} in the range, {found.there_already:,} of them are in the history already"
+    return (
+        f"The range has {counted(len(found.instants), 'occurrence')}; "
+        f"{counted(found.there_already, 'already exists', 'already exist')}."
+    )
 
 
 def _sync_rows(report: SyncReport) -> list[tuple[str, ...]]:

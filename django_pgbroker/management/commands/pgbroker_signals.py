@@ -37,10 +37,7 @@ _AWAITED, _SENT = "awaited", "sent"
 class Command(VerbCommand):
     """Lists signals and sends one."""
 
-    help = (
-        "Lists the signals that jobs wait for and those that were sent, and sends one. "
-        "See `pgbroker_signals SUBCOMMAND --help`."
-    )
+    help = "List and send workflow signals. Run `pgbroker_signals SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_signals list
 manage.py pgbroker_signals list --state awaited
@@ -53,10 +50,10 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
             parser,
             "list",
             self.list_all,
-            f"List the first {MOST_AWAITED} signals that jobs wait for, then those that were sent, the latest first.",
+            f"List up to {MOST_AWAITED} signals that jobs are waiting for, then sent signals, newest first.",
             "manage.py pgbroker_signals list\nmanage.py pgbroker_signals list --state awaited --json",
         )
-        text = f"only those that are {_AWAITED}, or {_SENT}"
+        text = f"Show only signals in this state: {_AWAITED} or {_SENT}."
         listing.add_argument("--state", choices=(_AWAITED, _SENT), metavar="STATE", help=text)
         add_paging_options(listing)
         self.add_read_options(listing)
@@ -64,15 +61,21 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
             parser,
             "send",
             self.send,
-            "Send one: jobs that wait for it go on, and those to come do not wait. It is sent once, and kept.",
+            "Send a signal to unblock the jobs waiting for it. A signal can be sent only once. It is stored, so "
+            "later jobs don't wait for it.",
             "manage.py pgbroker_signals send paid-order-7 --reason 'paid by cheque'\n"
             'manage.py pgbroker_signals send paid-order-7 --payload \'{"by": "finance"}\'',
         )
-        send.add_argument("name", metavar="NAME", help="of the signal")
-        text = "what handlers of the waiting jobs can read; - reads it from stdin"
+        send.add_argument("name", metavar="NAME", help="The signal name.")
+        text = "Attach a JSON value that the waiting jobs can read. Use - to read it from stdin."
         send.add_argument("--payload", type=_read_payload, metavar="JSON", help=text)
-        send.add_argument("--tenant", default=DEFAULT_TENANT, metavar="NAME", help="whose jobs (default: %(default)s)")
-        self.add_verb_options(send)
+        send.add_argument(
+            "--tenant",
+            default=DEFAULT_TENANT,
+            metavar="NAME",
+            help="Send the signal for this tenant. Defaults to '%(default)s'.",
+        )
+        self.add_verb_options(send, verbs.SEND_SIGNAL)
 
     def list_all(self, options: Namespace) -> None:
         """Read both and print them."""
@@ -94,9 +97,11 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
             )
         else:
             rows = [*map(_awaited_row, awaited.signals), *map(_sent_row, sent.rows)]
-            write_rows(self.stdout, _HEAD, rows, empty="No job waits for a signal, and none was sent.")
+            write_rows(self.stdout, _HEAD, rows, empty="No signals found.")
         if awaited.has_more:
-            self.stderr.write(f"More than {MOST_AWAITED} signals are awaited; those by tenant and name.", str)
+            self.stderr.write(
+                f"Only the first {MOST_AWAITED} awaited signals are listed, ordered by tenant and name.", str
+            )
         tell_more(self.stderr, sent)
 
     def send(self, options: Namespace) -> None:
@@ -118,8 +123,8 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
         self.carry_out(options, send, is_many=False, target=options.name)
         if not was_awaited:
             self.stderr.write(
-                "No job waits for it; a sent signal is kept for jobs to come. If the name may be wrong: "
-                "manage.py pgbroker_signals list --state awaited",
+                "No jobs are waiting for this signal. Sent signals are stored for future jobs. To check the name, "
+                "run: manage.py pgbroker_signals list --state awaited",
                 str,
             )
 
@@ -128,11 +133,11 @@ def _read_payload(text: str) -> Any:
     try:
         return json.loads(sys.stdin.read() if text == "-" else text, parse_constant=_refuse)
     except (ValueError, RecursionError) as error:
-        raise ArgumentTypeError(f"no JSON: {error}. A text needs its quotes, as in '\"paid\"'") from None
+        raise ArgumentTypeError(f"Invalid JSON: {error}. Strings need double quotes, such as '\"paid\"'.") from None
 
 
 def _refuse(word: str) -> NoReturn:
-    raise ValueError(f"{word} is no JSON")
+    raise ValueError(f"{word} is not allowed")
 
 
 def _awaited_row(each: Awaited) -> tuple[str, ...]:

@@ -12,6 +12,7 @@ from django.db import DatabaseError
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.durations import describe_age, describe_seconds
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.presence import Presence, describe_queues
 from django_pgbroker.management.columns import align_columns, make_printable
 from django_pgbroker.management.database_words import tell_refusal
@@ -40,29 +41,38 @@ except ModuleNotFoundError as missing:
 _WATCH_SECONDS = 2.0
 
 JSON_HELP = """
---json prints one object, times in seconds, unknown figures as null (100001: more than 100,000):
-  queues         list, longest wait first: name, oldest_pending_seconds, pending, running, scheduled, parked, blocked,
-                 sampled_seconds_ago, is_stale, is_paused, paused_at, paused_by, pause_reason, resume_at,
-                 ageing_seconds
-  workers        list: id, name, presence (alive, draining, lost), heartbeat_seconds_ago, queues, concurrency, running,
-                 hostname, process_id, version, started_seconds_ago, ordered_concurrency, paused_queues
-  unknown_types  list: name, waiting (among the first jobs of each queue)
-  tripped_breakers   list of names of circuit breakers that are open or half-open
-  quarantined_types  list of names of job types in quarantine
-  quarantined_errors list of fingerprints of errors in quarantine, 100 at most
-  schedules      standings (how many schedules are removed, disabled, failing, late, ended, enabled; each counts once),
-                 late_seconds (of the one that is due the longest), made, missed, skipped, conflicts, failures (of
-                 all), punctuality (of the last hour, 1,000 occurrences at most: count, median_seconds, p95_seconds,
-                 longest_seconds from their instant until they were made)
+--json prints one object. Durations are in seconds, unknown values are null,
+and a count of 100001 means more than 100,000.
+  queues              Queues, longest wait first: name, oldest_pending_seconds,
+                      pending, running, scheduled, parked, blocked,
+                      sampled_seconds_ago, is_stale, is_paused, paused_at,
+                      paused_by, pause_reason, resume_at, ageing_seconds.
+  workers             Workers: id, name, presence (alive, draining or lost),
+                      heartbeat_seconds_ago, queues, concurrency, running,
+                      hostname, process_id, version, started_seconds_ago,
+                      ordered_concurrency, paused_queues.
+  unknown_types       Job types that no live worker handles: name, waiting
+                      (counted among the first jobs of each queue).
+  tripped_breakers    Names of open and half-open circuit breakers.
+  quarantined_types   Names of quarantined job types.
+  quarantined_errors  Fingerprints of quarantined errors (up to 100).
+  schedules           standings (the number of removed, disabled, failing,
+                      late, ended and enabled schedules, each counted once),
+                      late_seconds (of the most overdue schedule), the totals
+                      made, missed, skipped, conflicts and failures, and
+                      punctuality (count, median_seconds, p95_seconds and
+                      longest_seconds of the delay in creating up to 1,000
+                      occurrences in the last hour).
 
-The text is columns parted by two spaces or more (awk -F '  +'). The exit status is 0 whenever the database answered.
+In text output, columns are separated by two or more spaces (awk -F '  +').
+The exit status is 0 whenever the database can be queried.
 """
 
 
 class Command(BaseCommand):
     """``manage.py pgbroker_status [--json | --watch [SECONDS]] [--database ALIAS]``."""
 
-    help = "Shows queues (longest wait first), workers, job types that no live worker takes, and how schedules fare."
+    help = "Show the status of queues, workers and schedules."
 
     def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
         """Add the description of the JSON to ``--help``."""
@@ -72,16 +82,17 @@ class Command(BaseCommand):
 
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
-        parser.add_argument("--json", action="store_true", help="print one JSON object instead of text")
+        parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
         parser.add_argument(
             "--watch",
             nargs="?",
             type=_read_interval,
             const=_WATCH_SECONDS,
             metavar="SECONDS",
-            help=f"a live board, drawn anew so often (default: {_WATCH_SECONDS:g}); Ctrl-C ends it; needs rich",
+            help=f"Show a live dashboard that refreshes every SECONDS (default: {_WATCH_SECONDS:g}) until you "
+            "press Ctrl-C. Requires the rich package.",
         )
-        parser.add_argument("--database", help="alias of the database with the jobs (default: PGBROKER['DATABASE'])")
+        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
 
     def handle(self, *args: Any, **options: Any) -> None:
         """Read the overview and print it."""
@@ -102,9 +113,13 @@ class Command(BaseCommand):
 
     def _watch(self, database: str, seconds: float, *, as_json: bool) -> None:
         if as_json or not self.stdout.isatty():
-            raise CommandError("--watch draws on a terminal, for a person; for scripts there is --json without it")
+            raise CommandError(
+                "--watch requires a terminal and cannot be combined with --json. In scripts, use --json alone."
+            )
         if StatusBoard is None:
-            raise CommandError("--watch needs the package rich: pip install 'django-pgbroker[watch]', or rich itself")
+            raise CommandError(
+                "--watch requires the rich package. Install it with `pip install 'django-pgbroker[watch]'`."
+            )
         StatusBoard(database, seconds, Console()).run()
 
 
@@ -114,7 +129,7 @@ def _read_interval(text: str) -> float:
     except ValueError:
         seconds = 0.0
     if not 0.2 <= seconds <= 3_600:
-        raise ArgumentTypeError(f"{text!r} is no interval: a number of seconds from 0.2 to 3600")
+        raise ArgumentTypeError(f"Expected a number of seconds between 0.2 and 3600, got {text!r}.")
     return seconds
 
 
@@ -138,14 +153,14 @@ def _as_lines(overview: Overview) -> list[str]:
     lines += ["", *_worker_lines(overview)]
     if overview.unknown_types:
         rows = [(unknown.name, f"{unknown.waiting:,}") for unknown in overview.unknown_types]
-        lines += ["", "No live worker knows these job types; start one whose code registers them:"]
+        lines += ["", "No live worker handles these job types. Start a worker that registers them."]
         lines += align_columns(("job type", "waiting"), rows)
     if overview.tripped_breakers:
-        lines += ["", f"Breakers that hold jobs back (pgbroker_breakers): {_name_all(overview.tripped_breakers)}"]
+        lines += ["", f"Tripped circuit breakers (pgbroker_breakers): {_name_all(overview.tripped_breakers)}"]
     if overview.quarantined_types:
-        lines += ["", f"Job types in quarantine (pgbroker_types): {_name_all(overview.quarantined_types)}"]
+        lines += ["", f"Quarantined job types (pgbroker_types): {_name_all(overview.quarantined_types)}"]
     if overview.quarantined_errors:
-        lines += ["", f"Errors in quarantine (pgbroker_errors): {_name_all(overview.quarantined_errors)}"]
+        lines += ["", f"Quarantined errors (pgbroker_errors): {_name_all(overview.quarantined_errors)}"]
     return lines
 
 
@@ -155,16 +170,18 @@ def _schedule_lines(health: ScheduleHealth) -> list[str]:
     told = ", ".join(f"{count:,} {word}" for word, count in health.standings.items() if count)
     lines = ["", f"Schedules (pgbroker_schedules): {told}."]
     if health.late_seconds > LATE_AFTER.total_seconds():
-        lines.append(f"Warning: one has been due for {describe_seconds(health.late_seconds)}; see pgbroker_doctor.")
+        lines.append(
+            f"Warning: A schedule is {describe_seconds(health.late_seconds)} overdue. Run `manage.py pgbroker_doctor`."
+        )
     lines.append(
-        f"In all {health.made:,} made, {health.missed:,} missed, {health.skipped:,} skipped, {health.conflicts:,} "
-        f"there already, {health.failures:,} failed attempts."
+        f"Occurrences: {health.made:,} created, {health.missed:,} missed, {health.skipped:,} skipped, "
+        f"{counted(health.conflicts, 'duplicate')}, {counted(health.failures, 'failed attempt')}."
     )
     seen = health.punctuality
     if seen.count:
         lines.append(
-            f"Of the last hour {seen.count:,} occurrences: half of them were made within {seen.median_seconds:.1f} s, "
-            f"95 % within {seen.p95_seconds:.1f} s, all within {seen.longest_seconds:.1f} s."
+            f"Delay in the last hour ({counted(seen.count, 'occurrence')}): median {seen.median_seconds:.1f} s, p95 "
+            f"{seen.p95_seconds:.1f} s, max {seen.longest_seconds:.1f} s."
         )
     return lines
 
@@ -175,14 +192,14 @@ def _name_all(names: Iterable[str]) -> str:
 
 def _queue_lines(overview: Overview) -> list[str]:
     if not overview.queues:
-        return ["No queue yet: the first one appears with the first job, or is declared in settings.PGBROKER."]
+        return ["No queues yet. Enqueue a job, or declare a queue in settings.PGBROKER."]
     head = ("queue", "oldest pending", "pending", "running", "scheduled", "parked", "blocked", "sampled", "state")
     unserved = name_unserved(overview.queues, overview.workers)
     lines = align_columns(head, [_queue_row(queue, is_unserved=queue.name in unserved) for queue in overview.queues])
     if any(queue.is_stale for queue in overview.queues):
         lines.append(
-            f"Warning: figures marked * are missing or older than {STALE_AFTER_SECONDS:.0f} s; "
-            "is a worker or pgbroker_reaper running?"
+            f"Warning: Counts marked * are missing or more than {STALE_AFTER_SECONDS:.0f} s old. Is a worker or "
+            "pgbroker_reaper running?"
         )
     return lines
 
@@ -210,7 +227,7 @@ def _pause_words(queue: QueueOverview) -> str:
 
 def _worker_lines(overview: Overview) -> list[str]:
     if not any(worker.presence is not Presence.LOST for worker in overview.workers):
-        lines = ["No live worker: nothing is being run. Start one with `manage.py pgbroker_worker`."]
+        lines = ["No workers are running. Start one with `manage.py pgbroker_worker`."]
     else:
         lines = []
     if overview.workers:
@@ -227,7 +244,5 @@ def _worker_lines(overview: Overview) -> list[str]:
             )
             for worker in overview.workers
         ]
-        lines += align_columns(
-            ("id", "worker", "presence", "heartbeat", "running", "queues", "process", "up for"), rows
-        )
+        lines += align_columns(("id", "worker", "status", "heartbeat", "running", "queues", "process", "uptime"), rows)
     return lines

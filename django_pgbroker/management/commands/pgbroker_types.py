@@ -15,16 +15,13 @@ from django_pgbroker.management.verb_command import VerbCommand
 from django_pgbroker.operations.failures.quarantine import quarantine_job_type, release_job_type
 from django_pgbroker.operations.type_overview import TypeOverview, find_type, list_types
 
-_HEAD = ("job type", "quarantined", "by", "reason", "deaths", "breakers", "declared")
+_HEAD = ("job type", "quarantined", "by", "reason", "crashes", "breakers", "declared")
 
 
 class Command(VerbCommand):
     """Lists job types and changes them."""
 
-    help = (
-        "Lists job types, and puts them into quarantine: their jobs wait until the type is released. See "
-        "`pgbroker_types SUBCOMMAND --help`."
-    )
+    help = "List, quarantine and release job types. Run `pgbroker_types SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_types list
 manage.py pgbroker_types quarantine shop.charge --reason 'it charges twice'
@@ -37,23 +34,26 @@ manage.py pgbroker_types release shop.charge
             parser,
             "list",
             self.list_all,
-            "List job types, those in quarantine first.",
+            "List job types, quarantined types first.",
             "manage.py pgbroker_types list\nmanage.py pgbroker_types list --quarantined --json",
         )
-        listing.add_argument("--quarantined", action="store_true", help="only those in quarantine")
+        listing.add_argument("--quarantined", action="store_true", help="Show only quarantined job types.")
         self.add_read_options(listing)
-        show = self._add(parser, "show", self.show, "Show one: its quarantine, and what guards it.")
+        show = self._add(parser, "show", self.show, "Show a job type's quarantine status and circuit breakers.")
         self.add_read_options(show)
         quarantine = self._add(
-            parser, "quarantine", self.quarantine, "Have its jobs wait until it is released; those that run go on."
+            parser,
+            "quarantine",
+            self.quarantine,
+            "Quarantine a job type. Its jobs wait until you release it; running jobs continue.",
         )
-        self.add_verb_options(quarantine)
-        release = self._add(parser, "release", self.release, "Let its jobs run again.")
-        self.add_verb_options(release)
+        self.add_verb_options(quarantine, verbs.QUARANTINE_TYPE)
+        release = self._add(parser, "release", self.release, "Release a job type from quarantine.")
+        self.add_verb_options(release, verbs.RELEASE_TYPE)
 
     def _add(self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str) -> CommandParser:
         own = self.add_subcommand(parser, name, run, purpose, f"manage.py pgbroker_types {name} shop.charge")
-        own.add_argument("job_type", metavar="JOB_TYPE", help="its name")
+        own.add_argument("job_type", metavar="JOB_TYPE", help="The job type.")
         return own
 
     def list_all(self, options: Namespace) -> None:
@@ -62,7 +62,7 @@ manage.py pgbroker_types release shop.charge
         if options.json:
             write_json(self.stdout, {"job_types": [_as_json(each) for each in types]})
         else:
-            empty = "No job type is in quarantine." if options.quarantined else "No job type yet."
+            empty = "No job types are quarantined." if options.quarantined else "No job types yet."
             write_rows(self.stdout, _HEAD, [_row(each) for each in types], empty=empty)
 
     def show(self, options: Namespace) -> None:
@@ -75,18 +75,18 @@ manage.py pgbroker_types release shop.charge
 
     def quarantine(self, options: Namespace) -> None:
         """Quarantine one."""
-        self._decide(options, verbs.QUARANTINE_TYPE, quarantine_job_type, "is in quarantine already")
+        self._decide(options, verbs.QUARANTINE_TYPE, quarantine_job_type, "is already quarantined")
 
     def release(self, options: Namespace) -> None:
         """Release one."""
-        self._decide(options, verbs.RELEASE_TYPE, release_job_type, "is not in quarantine")
+        self._decide(options, verbs.RELEASE_TYPE, release_job_type, "is not quarantined")
 
     def _decide(self, options: Namespace, verb: Verb, act: Callable[..., bool], otherwise: str) -> None:
         asking = self.read_asking(options)
 
         def decide() -> VerbReport:
             if not act(options.job_type, **asking):
-                raise VerbRefused(f"the job type {options.job_type!r} {otherwise}: nothing was changed")
+                raise VerbRefused(f"Job type {options.job_type!r} {otherwise}. Nothing was changed.")
             return VerbReport(verb.name, changed=1)
 
         self.carry_out(options, decide, is_many=False, target=options.job_type)

@@ -15,6 +15,7 @@ from django.db import Error, connections
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.maintenance.duties import DUTIES
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.sampler import leave_samples
@@ -53,8 +54,9 @@ class Command(BaseCommand):
     """A worker: any number may run, on any number of machines."""
 
     help = (
-        "Run the jobs of one or more queues. SIGTERM or Ctrl-C finishes what runs; a second one hands it back at once. "
-        "Example: manage.py pgbroker_worker --queues default,critical:5 --concurrency 20"
+        "Run jobs from one or more queues. On SIGTERM or Ctrl-C, the worker finishes its running jobs and exits. A "
+        "second signal returns them to the queue immediately. Example: manage.py pgbroker_worker --queues "
+        "default,critical:5 --concurrency 20"
     )
     _argv: Sequence[str] | None = None
     _health: HealthPlace | None = None
@@ -62,63 +64,76 @@ class Command(BaseCommand):
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Declare the options."""
         parser.add_argument(
-            "--queues", default="default", help="name[:weight] of each queue, separated by commas (default: default)"
+            "--queues",
+            default="default",
+            help="Serve these queues, as a comma-separated list of name[:weight]. Defaults to 'default'.",
         )
         parser.add_argument(
             "--strict",
             action="store_true",
-            help="serve the queues in the order they are written: one gets nothing while one before it has jobs",
+            help="Serve the queues in the order listed. A queue is served only when all earlier queues are empty.",
         )
         parser.add_argument(
-            "--types", help="take these job types only: names or patterns, as in 'mail.*,shop.charge' (default: all)"
+            "--types",
+            help="Run only these job types, as names or patterns such as 'mail.*,shop.charge'. Defaults to all types.",
         )
-        parser.add_argument("--exclude-types", help="leave these job types to other workers: names or patterns")
-        parser.add_argument("--concurrency", type=int, default=10, help="handlers that run at once (default: 10)")
+        parser.add_argument("--exclude-types", help="Don't run these job types (names or patterns).")
         parser.add_argument(
-            "--async-concurrency", type=int, default=100, help="async handlers that run at once (default: 100)"
+            "--concurrency",
+            type=int,
+            default=10,
+            help="Run up to this many handlers at once in threads. Defaults to 10.",
+        )
+        parser.add_argument(
+            "--async-concurrency",
+            type=int,
+            default=100,
+            help="Run up to this many async handlers at once. Defaults to 100.",
         )
         parser.add_argument(
             "--child-processes",
             type=int,
-            help="child processes for handlers with executor='process' (default: as many as processors)",
+            help="Use this many child processes for handlers with executor='process'. Defaults to the number of CPUs.",
         )
         parser.add_argument(
             "--processes",
             type=int,
-            help=f"run so many worker processes (1 to {MOST_PROCESSES}) under this one, each with --concurrency slots; "
-            "one that dies is started again, one that an operator ordered to drain or to stop is not",
+            help=f"Supervise this many worker processes (1 to {MOST_PROCESSES}), each with its own --concurrency. "
+            "A process that exits is restarted unless an operator drained or stopped it.",
         )
         parser.add_argument(
             "--until-empty",
             action="store_true",
-            help="end when no job of these queues that it takes is pending, scheduled or running any more",
+            help="Exit when this worker's queues have no pending, scheduled or running jobs of the types it handles.",
         )
         parser.add_argument(
             "--no-maintenance",
             action="store_true",
-            help="leave the duties to pgbroker_reaper and pgbroker_scheduler, which must then run",
+            help="Don't run maintenance tasks. You must then run pgbroker_reaper and pgbroker_scheduler.",
         )
-        parser.add_argument(
-            "--max-jobs", type=int, metavar="N", help="end after N handlers, for a fresh process to take the place"
-        )
+        parser.add_argument("--max-jobs", type=int, metavar="N", help="Exit after running N jobs.")
         parser.add_argument(
             "--max-memory",
             type=int,
             metavar="MB",
-            help="drain and end when the process occupies more MiB than this, for a fresh one to take the place",
+            help="Drain and exit when the process uses more than this many MiB of memory.",
         )
         parser.add_argument(
             "--health-port",
             type=int,
             metavar="PORT",
-            help="answer /livez and /readyz over HTTP; process k of --processes does so at PORT + k - 1; 0: any port",
+            help="Serve /livez and /readyz over HTTP on this port. With --processes, process k uses PORT + k - "
+            "1. Use 0 for any free port.",
         )
         parser.add_argument(
-            "--health-host", default="127.0.0.1", metavar="HOST", help="address to answer on (default: 127.0.0.1)"
+            "--health-host",
+            default="127.0.0.1",
+            metavar="HOST",
+            help="Serve health checks on this address. Defaults to 127.0.0.1.",
         )
-        parser.add_argument("--database", help="alias of the database with the jobs (default: PGBROKER['DATABASE'])")
+        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
         parser.add_argument(
-            "--reload", action="store_true", help="for development: restart the worker when the code changes"
+            "--reload", action="store_true", help="Restart the worker when your code changes. For development only."
         )
         parser.add_argument("--process", type=Place.parse, help=SUPPRESS)
         parser.add_argument("--probe", action="store_true", help=SUPPRESS)
@@ -158,7 +173,7 @@ class Command(BaseCommand):
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (psycopg.Error, Error) as error:
-            raise CommandError(f"the database cannot be used: {describe_error(error)}") from error
+            raise CommandError(f"Cannot use the database: {describe_error(error)}") from error
         if status:
             sys.exit(status)
 
@@ -168,9 +183,10 @@ class Command(BaseCommand):
         who = "worker" if processes is None else "supervisor"
         size = options.describe_capacity()
         if processes is not None:
-            size = f"{processes} processes, each {size}"
+            size = f"{counted(processes, 'process', 'processes')}, each with {size}"
         self.stdout.write(
-            f"pgbroker {who} {options.name}: {size} on {options.describe_queues()}. {budget}. Ctrl-C or SIGTERM drains."
+            f"pgbroker {who} {options.name}: {size} on {options.describe_queues()}. {budget}. Stop it with Ctrl-C or "
+            "SIGTERM."
         )
         self.stdout.flush()
         if warning := budget.warning():
@@ -178,13 +194,13 @@ class Command(BaseCommand):
 
     def _run_supervisor(self, options: WorkerOptions, processes: int, *, with_maintenance: bool) -> int:
         if not 1 <= processes <= MOST_PROCESSES:
-            raise CommandError(f"--processes must be from 1 to {MOST_PROCESSES}, not {processes}")
+            raise CommandError(f"--processes must be between 1 and {MOST_PROCESSES}, got {processes}.")
         command = repeat_command(self._argv)
         if self._health:
             self._health.require(processes)
         self._announce(options, processes, with_maintenance=with_maintenance)
         _close_connections()
-        set_title(f"pgbroker supervisor: {processes} workers")
+        set_title(f"pgbroker supervisor: {counted(processes, 'worker')}")
         supervisor = Supervisor(
             processes,
             lambda number, leash: [*command, "--process", f"{number}/{processes}:{leash}"],
@@ -196,7 +212,7 @@ class Command(BaseCommand):
 
     def _run_reloading(self, options: WorkerOptions, processes: int | None, *, with_maintenance: bool) -> int:
         if processes is not None:
-            raise CommandError("--reload watches one worker for a developer: leave out --processes")
+            raise CommandError("--reload cannot be combined with --processes.")
         supervisor = ReloadingSupervisor(repeat_command(self._argv), until_empty=options.until_empty)
         self._announce(options, None, with_maintenance=with_maintenance)
         _close_connections()

@@ -26,19 +26,32 @@ from django_pgbroker.operations.workers import (
     stop_worker,
 )
 
-_HEAD = ("id", "name", "state", "heartbeat", "running", "queues", "leaves", "ordered", "host", "pid", "version", "up")
+_HEAD = (
+    "id",
+    "name",
+    "state",
+    "heartbeat",
+    "running",
+    "queues",
+    "paused",
+    "resize to",
+    "host",
+    "pid",
+    "version",
+    "uptime",
+)
 
 
 class Command(VerbCommand):
     """Lists workers and gives them orders."""
 
     help = (
-        "Lists worker processes, and gives them orders, which they obey within a heartbeat and which end with their "
-        "process. See `pgbroker_workers SUBCOMMAND --help`."
+        "List workers and send them control commands. A worker applies a command within one heartbeat, and the "
+        "change lasts until its process exits. Run `pgbroker_workers SUBCOMMAND --help` for details."
     )
     examples = """
 manage.py pgbroker_workers list
-manage.py pgbroker_workers drain 12 13 --reason 'a deploy' --yes
+manage.py pgbroker_workers drain 12 13 --reason 'deploy' --yes
 manage.py pgbroker_workers set 12 --concurrency 20
 manage.py pgbroker_workers pause-queue bulk 12
 """
@@ -49,7 +62,7 @@ manage.py pgbroker_workers pause-queue bulk 12
             parser,
             "list",
             self.list_all,
-            "List workers that run, and those that were found dead within the last hour.",
+            "List running workers, and workers lost in the last hour.",
             "manage.py pgbroker_workers list\nmanage.py pgbroker_workers list --json",
         )
         self.add_read_options(listing)
@@ -57,42 +70,49 @@ manage.py pgbroker_workers pause-queue bulk 12
             parser,
             "drain",
             self.drain,
-            "Have workers finish what runs, take nothing more, and end.",
-            "12\n12 13 --reason 'a deploy' --yes",
+            "Ask workers to finish their running jobs and exit.",
+            "12\n12 13 --reason 'deploy' --yes",
+            verb=verbs.DRAIN_WORKER,
         )
         self._add(
             parser,
             "stop",
             self.stop,
-            "Have workers end at once: what runs is interrupted, costs no attempt, and runs again elsewhere.",
-            "12 --reason 'it eats memory'",
+            "Stop workers immediately. Running jobs are interrupted and run again on another worker without using up "
+            "an attempt.",
+            "12 --reason 'memory leak'",
+            verb=verbs.STOP_WORKER,
         )
         change = self._add(
             parser,
             "set",
             self.set,
-            "Have workers run more or fewer handlers at once; what runs beyond that finishes.",
+            "Change the concurrency of workers. Running jobs are not interrupted.",
             "12 --concurrency 20",
+            verb=verbs.RESIZE_WORKER,
         )
         text = (
-            "threads; where a worker has none, tasks of its event loop, and where it has none either, child processes"
+            "Run up to N jobs at once. Applies to threads, or to async tasks if the worker has no threads, or to "
+            "child processes if it has neither."
         )
         change.add_argument("--concurrency", type=int, metavar="N", required=True, help=text)
         self._add(
             parser,
             "pause-queue",
             self.pause_queue,
-            "Have workers leave a queue that they serve: what they claimed ahead goes back, what runs finishes.",
+            "Pause a queue on specific workers. Prefetched jobs return to the queue; running jobs finish.",
             "bulk 12 13 --yes",
             with_queue=True,
+            verb=verbs.PAUSE_ON_WORKER,
         )
         self._add(
             parser,
             "resume-queue",
             self.resume_queue,
-            "Have workers take a queue up again that they were told to leave.",
+            "Resume a queue on specific workers.",
             "bulk 12",
             with_queue=True,
+            verb=verbs.RESUME_ON_WORKER,
         )
 
     def _add(
@@ -103,14 +123,17 @@ manage.py pgbroker_workers pause-queue bulk 12
         purpose: str,
         examples: str,
         *,
+        verb: Verb,
         with_queue: bool = False,
     ) -> CommandParser:
         lines = "\n".join(f"manage.py pgbroker_workers {name} {line}" for line in examples.splitlines())
         own = self.add_subcommand(parser, name, run, purpose, lines)
         if with_queue:
-            own.add_argument("queue", metavar="QUEUE", help="its name")
-        own.add_argument("ids", type=read_id, nargs="+", metavar="ID", help="of the workers, as list shows them")
-        self.add_verb_options(own)
+            own.add_argument("queue", metavar="QUEUE", help="The queue name.")
+        own.add_argument(
+            "ids", type=read_id, nargs="+", metavar="ID", help="Worker IDs, as shown by the list subcommand."
+        )
+        self.add_verb_options(own, verb)
         return own
 
     def list_all(self, options: Namespace) -> None:
@@ -119,7 +142,8 @@ manage.py pgbroker_workers pause-queue bulk 12
         if options.json:
             write_json(self.stdout, {"workers": [asdict(worker) for worker in workers]})
         else:
-            write_rows(self.stdout, _HEAD, [_row(worker) for worker in workers], empty="No worker runs.")
+            rows = [_row(worker) for worker in workers]
+            write_rows(self.stdout, _HEAD, rows, empty="No workers are running.", spare=("version", "pid", "host"))
 
     def drain(self, options: Namespace) -> None:
         """Drain each."""
@@ -160,7 +184,7 @@ manage.py pgbroker_workers pause-queue bulk 12
                 if is_changed:
                     given.append(worker_id)
                 else:
-                    refusals.append(Refusal(worker_id, RefusalKind.UNCHANGED, "it has this order already"))
+                    refusals.append(Refusal(worker_id, RefusalKind.UNCHANGED, "already requested"))
             return VerbReport(verb.name, len(given), ids=tuple(given), refused=len(refusals), refusals=tuple(refusals))
 
         self.carry_out(options, give, is_many=len(ids) > 1)

@@ -101,6 +101,6 @@ def _look(look: Callable[[Subject], Finding], subject: Subject) -> Finding:
         text = str(error).strip() or type(error).__name__
         return Finding(
             Level.UNSEEN,
-            f"Could not be seen: {text.splitlines()[0]}.",
-            "Run the doctor as the role of the workers, or as the owner of the tables.",
+            f"The check failed: {text.splitlines()[0]}.",
+            "Run pgbroker_doctor as the workers' database role or as the owner of the tables.",
         )

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from datetime import datetime
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.sizes import describe_bytes
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.store.doctor import inspect_server
@@ -27,20 +28,20 @@ def examine_partitions(subject: Subject) -> Finding:
     counts = {parent: sum(each.parent == parent for each in partitions) for parent in _PARENTS}
     figures = {"days_ahead": ahead, "partitions": counts}
     lowest, most = min(ahead.values()), max(counts.values())
-    summary = f"{lowest:.1f} days ahead, {most} a table."
+    summary = f"Partitions exist for the next {lowest:.1f} days; up to {most} per table."
     if lowest < get_settings().partition_days_ahead - 1:
         return Finding(
             Level.ALARM if lowest < 1 else Level.WARNING,
             summary,
-            "No process makes partitions, or it may not. Run manage.py pgbroker_reaper --once and read its error; its "
-            "role must own the tables. See `duties`.",
+            "Partitions are not being created. Run `manage.py pgbroker_reaper --once` and check for errors. Its "
+            "database role must own the tables. See also the `duties` check.",
             figures,
         )
     if most > _MANY_PARTITIONS:
         return Finding(
             Level.WARNING,
-            f"{summary} Every look-up by id visits each of them.",
-            "Lower RETENTION_DAYS, or choose a longer PARTITION_PERIOD; 40 are comfortable.",
+            f"{summary} Every lookup by ID has to search all of them.",
+            "Lower RETENTION_DAYS or use a longer PARTITION_PERIOD. Aim for about 40 partitions per table.",
             figures,
         )
     return Finding(Level.OK, summary, figures=figures)
@@ -53,12 +54,13 @@ def examine_default_partitions(subject: Subject) -> Finding:
     figures = {each.parent: each.rows for each in found}
     if not total:
         return Finding(Level.OK, "The default partitions are empty.", figures=figures)
-    bounded = " or more" if any(each.rows >= DEFAULT_ROWS_BOUND for each in found) else ""
+    bounded = "At least " if any(each.rows >= DEFAULT_ROWS_BOUND for each in found) else ""
     return Finding(
         Level.ALARM,
-        f"{total:,}{bounded} rows are in a default partition: no partition was ready for them.",
-        "See `partitions`; the partitioner moves them with its next partition (manage.py pgbroker_reaper --once). Rows "
-        "with dates far off come from a server clock that was wrong: delete them by hand.",
+        f"{bounded}{counted(total, 'row is', 'rows are')} in a default partition because no matching partition "
+        "existed.",
+        "See the `partitions` check. The rows are moved when the next partition is created (`manage.py "
+        "pgbroker_reaper --once`). Rows with distant dates come from an incorrect server clock; delete them manually.",
         figures,
     )
 
@@ -67,17 +69,21 @@ def examine_retention(subject: Subject) -> Finding:
     """Whether history goes when its time has come."""
     days = get_settings().retention_days
     if days is None:
-        return Finding(Level.OK, "RETENTION_DAYS is None: history is kept for ever.", figures={"retention_days": None})
+        return Finding(
+            Level.OK, "RETENTION_DAYS is None, so history is kept forever.", figures={"retention_days": None}
+        )
     overdue = find_old_partitions(subject.gateway, days + _OVERDUE_DAYS)
     figures = {"retention_days": days, "overdue": [partition.name for partition in overdue]}
     if not overdue:
-        return Finding(Level.OK, f"No partition is overdue; history goes after {days} days.", figures=figures)
+        return Finding(
+            Level.OK, f"No partitions are overdue. History is kept for {counted(days, 'day')}.", figures=figures
+        )
     return Finding(
         Level.WARNING,
-        f"{len(overdue)} partitions ({describe_bytes(sum(each.bytes for each in overdue))}) should be gone, the oldest "
-        f"is {overdue[0].name}.",
-        "Run manage.py pgbroker_retention: it says what stands in the way (a long reader, a view, the owner). "
-        "See `duties`.",
+        f"{counted(len(overdue), 'partition')} ({describe_bytes(sum(each.bytes for each in overdue))}) should have "
+        f"been dropped. The oldest is {overdue[0].name}.",
+        "Run `manage.py pgbroker_retention` to see the cause, such as a long query, a dependent view or table "
+        "ownership. See also the `duties` check.",
         figures,
     )
 

@@ -30,9 +30,8 @@ _SOON = timedelta(days=1)
 _CALLBACKS = ("on_completed", "on_failed", "on_ended")
 
 _REMEDY = (
-    "Deploy or start a worker that takes the type and serves the queue (pgbroker_worker --queues); resume the queue "
-    "(pgbroker_queues resume); give the schedule a queue that is served (pgbroker_schedules edit --queue), or disable "
-    "it for as long."
+    "Start a worker for the job type and queue (`pgbroker_worker --queues`), resume the queue (`pgbroker_queues "
+    "resume`), change the schedule's queue (`pgbroker_schedules edit --queue`), or disable the schedule."
 )
 
 
@@ -69,9 +68,11 @@ def examine_schedule_targets(subject: Subject) -> Finding:
     told = list(_tell(found))
     figures = _write_figures(found)
     if not told:
-        return Finding(Level.OK, "The jobs of all enabled schedules are taken by a live worker.", figures=figures)
+        return Finding(Level.OK, "No enabled schedule targets a paused queue or lacks a worker.", figures=figures)
     more = f"; and {len(told) - 3:,} more" if len(told) > 3 else ""
-    return Finding(Level.WARNING, f"Jobs of schedules will wait: {'; '.join(told[:3])}{more}.", _REMEDY, figures)
+    return Finding(
+        Level.WARNING, f"Some schedules create jobs that won't run: {'; '.join(told[:3])}{more}.", _REMEDY, figures
+    )
 
 
 def _list_aims(database: str) -> Iterator[_Aim]:
@@ -156,13 +157,13 @@ def _add[Key](obstacle: dict[Key, list[str]], key: Key, aim: _Aim) -> None:
 
 def _tell(found: _Obstacles) -> Iterator[str]:
     for name, names in sorted(found.unknown_types.items()):
-        yield f"no live worker takes {name} ({_name_some(names)})"
+        yield f"no live worker handles {name} ({_name_some(names)})"
     for name, names in sorted(found.unserved_queues.items()):
-        yield f"no live worker serves the queue {name} ({_name_some(names)})"
+        yield f"no live worker serves queue {name} ({_name_some(names)})"
     for (queue, job_type), names in sorted(found.untaken.items()):
-        yield f"no live worker takes {job_type} in the queue {queue} ({_name_some(names)})"
+        yield f"no live worker handles {job_type} in queue {queue} ({_name_some(names)})"
     for name, names in sorted(found.paused_queues.items()):
-        yield f"the queue {name} is paused ({_name_some(names)})"
+        yield f"queue {name} is paused ({_name_some(names)})"
 
 
 def _write_figures(found: _Obstacles) -> dict[str, Any]:

@@ -9,6 +9,7 @@ from django.db.models import QuerySet
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 from django_pgbroker.models import Schedule
 from django_pgbroker.models.clock import Clock
@@ -36,13 +37,14 @@ def examine_schedules(subject: Subject) -> Finding:
     }
     if not late:
         told = ", ".join(f"{count:,} {word}" for word, count in health.standings.items() if count)
-        return Finding(Level.OK, f"No schedule is late: {told}." if told else "No schedule yet.", figures=figures)
-    more = "" if len(late) < _MOST_NAMED else " or more"
+        return Finding(Level.OK, f"No schedules are late ({told})." if told else "No schedules yet.", figures=figures)
+    more = "" if len(late) < _MOST_NAMED else "At least "
     return Finding(
         judge(_waited(late[0]), LATE_AFTER.total_seconds(), _ALARM_AFTER.total_seconds()),
-        f"{len(late):,}{more} wait for a scheduler, {late[0].name!r} for {describe_seconds(_waited(late[0]))}.",
-        "Does one run? Start manage.py pgbroker_scheduler, or a worker without --no-maintenance. If one does, look for "
-        "maintenance.failed in its log, and at `lock_waits`.",
+        f"{more}{counted(len(late), 'schedule is', 'schedules are')} late. {late[0].name!r} has been due for "
+        f"{describe_seconds(_waited(late[0]))}.",
+        "Start `manage.py pgbroker_scheduler` or a worker without --no-maintenance. If one is already running, "
+        "search its log for maintenance.failed and see the `lock_waits` check.",
         figures,
     )
 
@@ -65,14 +67,14 @@ def examine_failing_schedules(subject: Subject) -> Finding:
         ]
     }
     if not failing:
-        return Finding(Level.OK, "What was due could be made.", figures=figures)
+        return Finding(Level.OK, "No schedules are failing.", figures=figures)
     worst = max(failing, key=lambda each: each.failures)
     return Finding(
         Level.WARNING,
-        f"{len(failing):,} cannot make what is due, as {worst.name!r} (failures in a row: {worst.failures:,}): "
-        f"{worst.failure}",
-        "Mend what the reason says; the scheduler comes again by itself. `pgbroker_schedules show` tells the schedule, "
-        "`edit` changes it, `disable` has it rest.",
+        f"{counted(len(failing), 'schedule is', 'schedules are')} failing. {worst.name!r} has "
+        f"{counted(worst.failures, 'consecutive failure')}: {worst.failure}",
+        "Fix the error; the scheduler retries automatically. Use `pgbroker_schedules show`, `edit` or `disable` to "
+        "inspect, change or disable the schedule.",
         figures,
     )
 
@@ -81,23 +83,29 @@ def examine_declared_schedules(subject: Subject) -> Finding:
     """Whether the database has the schedules that the code of this process declares, as it declares them."""
     settings = get_settings()
     if subject.database != settings.database:
-        return Finding(Level.OK, "The schedules of the code belong to another database.")
+        return Finding(Level.OK, "Schedules declared in code are stored in another database.")
     try:
         declared = list_declared()
     except ConfigurationError as error:
-        return Finding(Level.WARNING, f"They cannot be synced: {error}.", "Change the code as the error says.")
+        return Finding(
+            Level.WARNING, f"Schedules cannot be synced: {error}", "Fix the schedule declaration in your code."
+        )
     owner = settings.schedule_owner
     faults = list(_compare(declared, _find_known(subject.database, declared, owner), owner))
     figures = {"declared": len(declared), "faults": [each._asdict() for each in faults]}
     if not faults:
         told = (
-            f"The database has all {len(declared):,} as they are declared." if declared else "The code declares none."
+            f"{counted(len(declared), 'declared schedule is', 'declared schedules are')} in sync."
+            if declared
+            else "No schedules are declared in code."
         )
         return Finding(Level.OK, told, figures=figures)
     return Finding(
         Level.WARNING,
-        f"{len(faults):,} are not as the code says, as {faults[0].name!r}: {faults[0].why}.",
-        "Run manage.py pgbroker_schedules sync with the code that the workers have; it tells what it refuses.",
+        f"{counted(len(faults), 'schedule is', 'schedules are')} out of sync. {faults[0].name!r}: "
+        f"{faults[0].why.removesuffix('.')}.",
+        "Run `manage.py pgbroker_schedules sync` from the same code version as your workers. It reports any "
+        "schedules it can't sync.",
         figures,
     )
 
@@ -139,7 +147,7 @@ def _compare(
             yield _Fault(each.tenant, each.name, why)
     for (tenant, name), row in known.items():
         if (tenant, name) not in wanted and row.owner == owner and row.removed_at is None:
-            yield _Fault(tenant, name, "code does not declare it any more, and it still runs")
+            yield _Fault(tenant, name, "removed from the code but not from the database")
 
 
 def _find_difference(declared: DeclaredSchedule, row: Any, owner: str) -> str | None:
@@ -148,9 +156,9 @@ def _find_difference(declared: DeclaredSchedule, row: Any, owner: str) -> str | 
     except PgbrokerError as error:
         return f"{declared.place}: {error}"
     if row is None:
-        return "it is not in the database"
+        return "missing from the database"
     if row.owner != owner:
-        return f"the database has one of this name that {row.owner or 'somebody'} made"
+        return f"name already used by a schedule {f'owned by {row.owner}' if row.owner else 'not declared in code'}"
     if row.removed_at is not None:
-        return "it was removed from the code, and is there again"
-    return None if row.definition == declared.spec.as_json() else "the database has another definition"
+        return "declared in code but marked as removed in the database"
+    return None if row.definition == declared.spec.as_json() else "definition differs from the database"

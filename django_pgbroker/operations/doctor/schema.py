@@ -68,19 +68,19 @@ def examine_migrations(subject: Subject) -> Finding:
     state = read_migration_state(subject.database)
     figures = {"missing": list(state.missing), "unknown": list(state.unknown)}
     if state.is_switched_off:
-        return Finding(Level.UNSEEN, "The project switches our migrations off (MIGRATION_MODULES).", figures=figures)
+        return Finding(Level.UNSEEN, "django_pgbroker migrations are disabled in MIGRATION_MODULES.", figures=figures)
     if state.missing:
         return Finding(
             Level.ALARM,
-            f"Not applied: {', '.join(state.missing)}.",
-            f"Run manage.py migrate django_pgbroker --database {subject.database} before the new workers start.",
+            f"Unapplied migrations: {', '.join(state.missing)}.",
+            f"Run `manage.py migrate django_pgbroker --database {subject.database}` before you start the new workers.",
             figures,
         )
     if state.unknown:
         return Finding(
             Level.WARNING,
-            f"Applied, but unknown to this code: {', '.join(state.unknown)}. A newer release migrated it.",
-            "Finish the deployment: this release runs beside the next one only while that rolls out.",
+            f"The database has migrations from a newer release: {', '.join(state.unknown)}.",
+            "Finish the deployment. Run two releases side by side only during a rollout.",
             figures,
         )
     return Finding(Level.OK, "All migrations are applied.", figures=figures)
@@ -99,32 +99,35 @@ def examine_indexes(subject: Subject) -> Finding:
     if missing:
         return Finding(
             Level.ALARM,
-            f"Missing: {', '.join(missing)}.",
-            "Create them as migrations/sql of django_pgbroker does, with CREATE INDEX CONCURRENTLY.",
+            f"Missing indexes: {', '.join(missing)}.",
+            "Create them with CREATE INDEX CONCURRENTLY, using the definitions in django_pgbroker/migrations/sql.",
             figures,
         )
     if invalid:
         return Finding(
             Level.ALARM,
-            f"Invalid, so used by no query: {', '.join(invalid)}.",
-            f"REINDEX INDEX CONCURRENTLY pgbroker.{invalid[0]}; one whose name ends in _ccnew is the rest of a rebuild "
-            "that was broken off: DROP INDEX it.",
+            f"Invalid indexes, which queries cannot use: {', '.join(invalid)}.",
+            f"Run `REINDEX INDEX CONCURRENTLY pgbroker.{invalid[0]};`. If the name ends in _ccnew, the index is left "
+            "over from an interrupted rebuild; remove it with DROP INDEX instead.",
             figures,
         )
     if extra:
         return Finding(
             Level.WARNING,
-            f"Not ours, on a hot table: {', '.join(extra)}.",
-            "Every job writes it, and it may lure the planner: drop it, or compare the rate without it.",
+            f"Extra indexes on frequently written tables: {', '.join(extra)}.",
+            "Extra indexes slow down every job and can change the claim query plan. Drop them, or compare throughput "
+            "without them.",
             figures,
         )
-    return Finding(Level.OK, f"All {sum(map(len, EXPECTED_INDEXES.values()))} are there and valid.", figures=figures)
+    return Finding(
+        Level.OK, f"All {sum(map(len, EXPECTED_INDEXES.values()))} indexes exist and are valid.", figures=figures
+    )
 
 
 def examine_claim_plan(subject: Subject) -> Finding:
     """Whether the planner takes jobs by the index made for it, with the settings that a worker's connection has."""
     queue = find_busiest_queue(subject.gateway)
-    queue_id, name = queue or (0, "no queue yet")
+    queue_id, name = (queue[0], f"queue {queue[1]}") if queue else (0, "no queues yet")
     figures: dict[str, list[dict[str, str | None]]] = {}
     astray = []
     for mode in ("force_custom_plan", "force_generic_plan"):
@@ -137,9 +140,10 @@ def examine_claim_plan(subject: Subject) -> Finding:
     if astray:
         return Finding(
             Level.ALARM,
-            f"The {' and the '.join(astray)} of a claim ({name}) does not use job_claim: it reads all jobs.",
-            "See `indexes`; then ANALYZE pgbroker.job; and look for planner settings of this role or database "
-            "(ALTER ROLE … SET enable_indexscan, random_page_cost).",
+            f"The claim query ({name}) scans all jobs instead of using the job_claim index in the "
+            f"{' and the '.join(astray)}.",
+            "See the `indexes` check, then run `ANALYZE pgbroker.job;`. Also review planner settings for this role "
+            "and database, such as enable_indexscan and random_page_cost.",
             figures,
         )
-    return Finding(Level.OK, f"A claim ({name}) goes by job_claim.", figures=figures)
+    return Finding(Level.OK, f"The claim query ({name}) uses the job_claim index.", figures=figures)

@@ -1,5 +1,6 @@
 """Examine the server: settings that jobs rely on, slots, the NOTIFY queue, rights. Listed in ``examination``."""
 
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.sizes import describe_bytes
 from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject, judge
 from django_pgbroker.store.doctor import ServerFigures, inspect_server, inspect_slots
@@ -19,8 +20,8 @@ def judge_settings(server: ServerFigures) -> Finding:
     if server.is_standby:
         return Finding(
             Level.ALARM,
-            "This is a standby: nothing can be enqueued or run.",
-            "Name the primary in DATABASES.",
+            "The server is a read-only standby, so jobs cannot be enqueued or run.",
+            "Point DATABASES at the primary server.",
             figures,
         )
     off = [
@@ -36,17 +37,17 @@ def judge_settings(server: ServerFigures) -> Finding:
     if off:
         return Finding(
             Level.ALARM,
-            f"PostgreSQL {server.version}, {' and '.join(off)} off.",
-            "Switch it on: without fsync or full_page_writes a crash of the machine loses jobs or the whole database, "
-            "without autovacuum and track_counts the live table swells until claims crawl.",
+            f"PostgreSQL {server.version}: {' and '.join(off)} {'is' if len(off) == 1 else 'are'} off.",
+            f"Turn on {' and '.join(off)}. Without fsync or full_page_writes, a crash can lose jobs or corrupt the "
+            "database. Without autovacuum or track_counts, the job table bloats and claims slow down.",
             figures,
         )
     if server.synchronous_commit == "off":
         return Finding(
             Level.WARNING,
-            f"PostgreSQL {server.version}, synchronous_commit off.",
-            "A crash loses the jobs and verdicts of the last instants, although their commits were answered. Set it to "
-            "on for this database or role.",
+            f"PostgreSQL {server.version}: synchronous_commit is off.",
+            "A crash can lose recently committed jobs and results. Set synchronous_commit to on for this database or "
+            "role.",
             figures,
         )
     return Finding(Level.OK, f"PostgreSQL {server.version}: commits are durable, autovacuum is on.", figures=figures)
@@ -66,8 +67,10 @@ def judge_notify_queue(server: ServerFigures) -> Finding:
         f"{usage:.1%} of the NOTIFY queue is in use.",
         ""
         if level is Level.OK
-        else "A session that listens sits in a long transaction; `horizon` names it. End it. Jobs go on by polling; "
-        "set LISTEN to False for the time being.",
+        else (
+            "A listening session is in a long transaction. Find it with the `horizon` check and terminate it. Until "
+            "then, you can set PGBROKER['LISTEN'] to False; workers still find jobs by polling."
+        ),
         {"usage": usage},
     )
 
@@ -77,7 +80,7 @@ def examine_replication_slots(subject: Subject) -> Finding:
     slots = inspect_slots(subject.gateway)
     figures = {"slots": [slot._asdict() for slot in slots]}
     if not slots:
-        return Finding(Level.OK, "There is none.", figures=figures)
+        return Finding(Level.OK, "No replication slots.", figures=figures)
     dearest = slots[0]
     broken = [slot.name for slot in slots if slot.wal_status in ("unreserved", "lost")]
     level = max(
@@ -85,15 +88,20 @@ def examine_replication_slots(subject: Subject) -> Finding:
         Level.WARNING if broken else Level.OK,
         key=SEVERITY.index,
     )
-    use = "in use" if dearest.is_active else "not in use"
+    use = "active" if dearest.is_active else "inactive"
     return Finding(
         level,
-        f"{len(slots)} slots; {dearest.name} ({use}) keeps {describe_bytes(dearest.kept_bytes)} of WAL"
-        + (f"; lost or about to be: {', '.join(broken)}." if broken else "."),
+        (
+            f"{counted(len(slots), 'replication slot')}. {dearest.name} ({use}) retains "
+            f"{describe_bytes(dearest.kept_bytes)} of WAL"
+        )
+        + (f". Required WAL is lost or about to be lost for: {', '.join(broken)}." if broken else "."),
         ""
         if level is Level.OK
-        else "Start its consumer again, or, if that is gone for good: SELECT pg_drop_replication_slot(name); and set "
-        "max_slot_wal_keep_size.",
+        else (
+            "Restart the slot's consumer. If you no longer need the slot, run `SELECT "
+            "pg_drop_replication_slot(name);`. Set max_slot_wal_keep_size to limit retained WAL."
+        ),
         figures,
     )
 
@@ -103,10 +111,10 @@ def examine_rights(subject: Subject) -> Finding:
     server = inspect_server(subject.gateway)
     figures = {"role": server.role, "sees_all": server.sees_all}
     if server.sees_all:
-        return Finding(Level.OK, f"The role {server.role} sees all sessions.", figures=figures)
+        return Finding(Level.OK, f"Role {server.role} can see all sessions.", figures=figures)
     return Finding(
         Level.UNSEEN,
-        f"The role {server.role} does not see since when sessions of other roles are in their transactions.",
-        f'GRANT pg_read_all_stats TO "{server.role}"; it lets the role read statistics, and no data.',
+        f"Role {server.role} cannot see the transaction start times of other roles.",
+        f'Run `GRANT pg_read_all_stats TO "{server.role}";`. This grants access to statistics, not to table data.',
         figures,
     )

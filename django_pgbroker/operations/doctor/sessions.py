@@ -1,6 +1,7 @@
 """Examine who is connected and who holds up whom: horizon, locks, connections. Listed in ``examination``."""
 
 from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject, judge
 from django_pgbroker.store.doctor import HorizonHolder, inspect_connections, inspect_horizon, inspect_lock_waits
 
@@ -13,12 +14,13 @@ _AGE_WARNING = 1_000_000
 _AGE_ALARM = 50_000_000
 
 _REMEDIES = {
-    "session": "End it: SELECT pg_terminate_backend({holder}); and keep transactions short, or bound them by "
-    "idle_in_transaction_session_timeout and statement_timeout.",
-    "standby": "A query on the standby holds it by hot_standby_feedback: end the query there, or set "
-    "max_standby_streaming_delay and switch the feedback off.",
-    "prepared transaction": "COMMIT PREPARED or ROLLBACK PREPARED '{holder}'; nothing else ends it, a restart neither.",
-    "replication slot": "If its consumer is gone for good: SELECT pg_drop_replication_slot('{holder}');",
+    "session": "Terminate the session with `SELECT pg_terminate_backend({holder});`. Keep transactions short, "
+    "or limit them with idle_in_transaction_session_timeout and statement_timeout.",
+    "standby": "A query on the standby holds the snapshot through hot_standby_feedback. Cancel the query, or set "
+    "max_standby_streaming_delay and turn hot_standby_feedback off.",
+    "prepared transaction": "Run `COMMIT PREPARED '{holder}';` or `ROLLBACK PREPARED '{holder}';`. "
+    "Prepared transactions survive a server restart.",
+    "replication slot": "If you no longer need the slot, run `SELECT pg_drop_replication_slot('{holder}');`.",
 }
 
 
@@ -27,15 +29,15 @@ def examine_horizon(subject: Subject) -> Finding:
     holders = inspect_horizon(subject.gateway)
     figures = {"holders": [holder._asdict() for holder in holders]}
     if not holders:
-        return Finding(Level.OK, "Nobody holds an old snapshot.", figures=figures)
+        return Finding(Level.OK, "No old snapshots are blocking vacuum.", figures=figures)
     worst = max(holders, key=lambda holder: (SEVERITY.index(_judge_holder(holder)), holder.transaction_age))
     level = _judge_holder(worst)
     since = "" if worst.open_seconds is None else f" open for {describe_seconds(worst.open_seconds)},"
     state = f", {worst.state}" if worst.state else ""
     return Finding(
         level,
-        f"The oldest is the {worst.kind} {worst.holder} ({worst.who}{state}),{since} "
-        f"{worst.transaction_age:,} transactions old.",
+        f"The oldest snapshot is held by {worst.kind} {worst.holder} ({worst.who}{state}),{since} "
+        f"{counted(worst.transaction_age, 'transaction')} old.",
         "" if level is Level.OK else _REMEDIES[worst.kind].format(holder=worst.holder),
         figures,
     )
@@ -46,18 +48,20 @@ def examine_lock_waits(subject: Subject) -> Finding:
     waits = inspect_lock_waits(subject.gateway)
     figures = {"waits": [wait._asdict() for wait in waits]}
     if not waits:
-        return Finding(Level.OK, "No session waits for a lock on our tables.", figures=figures)
+        return Finding(Level.OK, "No sessions are waiting for locks on pgbroker tables.", figures=figures)
     longest = waits[0]
     level = judge(longest.seconds, 1.0, 10.0)
     return Finding(
         level,
-        f"{len(waits)} sessions wait; the longest, {longest.pid} ({longest.application or 'no name'}), for "
-        f"{describe_seconds(longest.seconds)} for a lock on {longest.relation or longest.kind}, behind "
-        f"{', '.join(longest.blockers) or 'a prepared transaction'}.",
+        f"{counted(len(waits), 'session is', 'sessions are')} waiting for locks. Session {longest.pid} "
+        f"({longest.application or 'unnamed'}) has waited {describe_seconds(longest.seconds)} for a lock on "
+        f"{longest.relation or longest.kind}, blocked by {', '.join(longest.blockers) or 'a prepared transaction'}.",
         ""
         if level is Level.OK
-        else "Wait for the session in front, or end it: SELECT pg_terminate_backend(pid). Migrations and scripts that "
-        "lock our tables need a lock_timeout.",
+        else (
+            "Wait for the blocking session, or terminate it with `SELECT pg_terminate_backend(pid);`. Set "
+            "lock_timeout in migrations and scripts that lock pgbroker tables."
+        ),
         figures,
     )
 
@@ -73,11 +77,13 @@ def examine_connections(subject: Subject) -> Finding:
     here = f" ({found.used_here} of {found.allowed_here} in this database)" if found.allowed_here else ""
     return Finding(
         level,
-        f"{found.used} of {usable} connections are in use{here}; {found.of_broker} are the broker's own.",
+        f"{found.used} of {usable} connections are in use{here}, {found.of_broker} by pgbroker.",
         ""
         if level is Level.OK
-        else "Workers need three connections each and one a slot: lower --concurrency or the number of workers, close "
-        "idle clients (CONN_MAX_AGE), or raise max_connections.",
+        else (
+            "Each worker needs three connections plus one per slot. Lower --concurrency, run fewer workers, close "
+            "idle connections (CONN_MAX_AGE) or raise max_connections."
+        ),
         found._asdict(),
     )
 

@@ -8,6 +8,7 @@ from typing import Any
 from django.db.models import Q, QuerySet
 
 from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.models import Schedule
 from django_pgbroker.models.clock import Clock
@@ -40,15 +41,15 @@ def examine_silent_schedules(subject: Subject) -> Finding:
         ]
     }
     if not silent:
-        return Finding(Level.OK, "No schedule counts from the future.", figures=figures)
+        return Finding(Level.OK, "No schedules are stalled by a clock change.", figures=figures)
     first = silent[0]
-    more = "" if len(silent) < _MOST_NAMED else " or more"
+    more = "" if len(silent) < _MOST_NAMED else "At least "
     return Finding(
         Level.WARNING,
-        f"{len(silent):,}{more} ran while the clock of the database was ahead, and wait for that future, as "
-        f"{first.name!r}, which is {_tell_until(first)}.",
-        "Disable and enable them (pgbroker_schedules disable, then enable): they count from now then. Backfill what is "
-        "wanted of the time between.",
+        f"{more}{counted(len(silent), 'schedule is', 'schedules are')} stalled after running while the database clock "
+        f"was ahead. {first.name!r} {_tell_until(first)}.",
+        "Run `pgbroker_schedules disable` and then `enable` on each schedule to restart it from now. Backfill any "
+        "missed occurrences you need.",
         figures,
     )
 
@@ -78,5 +79,5 @@ def _is_over(schedule: Any) -> bool:
 
 def _tell_until(schedule: Any) -> str:
     if schedule.wake_at is None:
-        return "never looked at again"
-    return f"not looked at before {schedule.wake_at:%Y-%m-%d %H:%M:%S} UTC"
+        return "will never run again"
+    return f"won't run before {schedule.wake_at:%Y-%m-%d %H:%M:%S} UTC"

@@ -1,6 +1,7 @@
 """Examine what the tables weigh: dead rows, vacuums, sizes, ages. Listed in ``examination``."""
 
 from django_pgbroker.domain.durations import describe_age
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.sizes import describe_bytes
 from django_pgbroker.operations.doctor.finding import SEVERITY, Finding, Level, Subject, judge
 from django_pgbroker.store.doctor import ServerFigures, TableFigures, inspect_server, inspect_tables
@@ -34,21 +35,23 @@ def examine_dead_rows(subject: Subject) -> Finding:
     if neglected:
         return Finding(
             Level.ALARM,
-            f"Autovacuum is switched off for {', '.join(neglected)}.",
-            f"ALTER TABLE pgbroker.{neglected[0]} RESET (autovacuum_enabled);",
+            f"Autovacuum is disabled for {', '.join(neglected)}.",
+            f"Run `ALTER TABLE pgbroker.{neglected[0]} RESET (autovacuum_enabled);`.",
             figures,
         )
     worst = max(hot, key=lambda table: (SEVERITY.index(_judge_dead(table)), table.dead))
     level = _judge_dead(worst)
     return Finding(
         level,
-        f"{worst.name} has the most dead rows: {worst.dead:,} beside {worst.live:,} live ones, "
-        f"vacuumed {_ago(worst.vacuumed_seconds_ago)}.",
+        f"Table {worst.name} has the most dead rows: {worst.dead:,} dead, {worst.live:,} live. Last vacuum: "
+        f"{_ago(worst.vacuumed_seconds_ago)}.",
         ""
         if level is Level.OK
-        else f"See `horizon` first: dead rows that an old transaction may still see cannot go. Else run "
-        f"VACUUM (ANALYZE) pgbroker.{worst.name}; if it comes back, raise autovacuum_max_workers or lower "
-        f"autovacuum_naptime.",
+        else (
+            "See the `horizon` check first: vacuum cannot remove rows that an old transaction can still see. Then "
+            f"run `VACUUM (ANALYZE) pgbroker.{worst.name};`. If the problem returns, raise autovacuum_max_workers or "
+            "lower autovacuum_naptime."
+        ),
         figures,
     )
 
@@ -64,7 +67,7 @@ def examine_sizes(subject: Subject) -> Finding:
         group["index_bytes"] += table.index_bytes
     sizes = {name: group["table_bytes"] + group["index_bytes"] for name, group in groups.items()}
     largest = sorted(sizes, key=lambda name: -sizes[name])[:3]
-    summary = f"{describe_bytes(sum(sizes.values()))} in all; " + ", ".join(
+    summary = f"The tables use {describe_bytes(sum(sizes.values()))}. Largest: " + ", ".join(
         f"{name} {describe_bytes(sizes[name])}" for name in largest
     )
     swollen = next((table for table in tables if table.name == "job" and _is_swollen(table)), None)
@@ -72,9 +75,9 @@ def examine_sizes(subject: Subject) -> Finding:
         return Finding(Level.OK, f"{summary}.", figures=groups)
     return Finding(
         Level.WARNING,
-        f"{summary}. job takes {describe_bytes(sizes['job'])} for {swollen.live:,} rows: mostly empty space.",
-        "Once a backlog or an old transaction has gone: REINDEX TABLE CONCURRENTLY pgbroker.job; it locks out nobody. "
-        "The table's own space is used again by new jobs.",
+        f"{summary}. The job table is bloated: {describe_bytes(sizes['job'])} for {counted(swollen.live, 'row')}.",
+        "After the backlog or long transaction has cleared, run `REINDEX TABLE CONCURRENTLY pgbroker.job;`, which "
+        "doesn't block workers. New jobs reuse the free space in the table itself.",
         groups,
     )
 
@@ -94,13 +97,16 @@ def judge_wraparound(server: ServerFigures, oldest: TableFigures) -> Finding:
     )
     return Finding(
         level,
-        f"{server.transaction_age:,} transactions old (a vacuum is forced at {server.forced_transaction_age:,}); "
-        f"of ours, {oldest.name} with {oldest.transaction_age:,}.",
+        f"The transaction ID age is {server.transaction_age:,} (vacuum is forced at "
+        f"{server.forced_transaction_age:,}). The oldest pgbroker table is {oldest.name}, at "
+        f"{oldest.transaction_age:,}.",
         ""
         if level is Level.OK
-        else "The forced vacuum does not come through. See `horizon` for who holds it up, end it, then run "
-        "VACUUM (FREEZE) on the oldest tables: SELECT oid::regclass, age(relfrozenxid) FROM pg_class "
-        "WHERE relkind IN ('r', 't', 'm') ORDER BY 2 DESC LIMIT 10;",
+        else (
+            "The anti-wraparound vacuum is not completing. Use the `horizon` check to find and end the blocking "
+            "transaction, then run VACUUM (FREEZE) on the oldest tables. To list them, run `SELECT oid::regclass, "
+            "age(relfrozenxid) FROM pg_class WHERE relkind IN ('r', 't', 'm') ORDER BY 2 DESC LIMIT 10;`."
+        ),
         {
             "transaction_age": server.transaction_age,
             "multixact_age": server.multixact_age,
@@ -128,4 +134,4 @@ def _group(table: TableFigures) -> str:
 
 
 def _ago(seconds: float | None) -> str:
-    return "never yet" if seconds is None else describe_age(seconds)
+    return "never" if seconds is None else describe_age(seconds)

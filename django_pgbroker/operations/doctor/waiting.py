@@ -2,6 +2,7 @@
 
 from shlex import quote
 
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.models import JobType
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.store.doctor import HEAD, find_held_dependants, find_quarantined_jobs
@@ -18,20 +19,20 @@ def examine_held_jobs(subject: Subject, most: int = _MOST) -> Finding:
         first = min(held)
         return Finding(
             Level.WARNING,
-            f"Jobs held until somebody decides: {len(held):,}{' or more' if has_more else ''}. "
-            f"The first is job {first}: {held[first]}.",
-            f"See what to retry: manage.py pgbroker_jobs show {first}. "
-            f"Or cancel it, or let it go on without: manage.py pgbroker_jobs release {first}.",
+            f"{'At least ' if has_more else ''}{counted(len(held), 'job is', 'jobs are')} held by a failed "
+            f"dependency. The first is job {first}: {held[first]}.",
+            f"To find the dependency to retry, run `manage.py pgbroker_jobs show {first}`. You can also cancel the "
+            f"job, or run it anyway with `manage.py pgbroker_jobs release {first}`.",
             figures,
         )
     if has_more:
         return Finding(
             Level.UNSEEN,
-            f"The first {most:,} jobs that were held have ended since; later ones were not looked at.",
-            "Look for job.held in the log, and at manage.py pgbroker_jobs list --state blocked.",
+            f"Checked only the first {counted(most, 'held job')} and found none still held.",
+            "Search the log for job.held, and run `manage.py pgbroker_jobs list --state blocked`.",
             figures,
         )
-    return Finding(Level.OK, "No failed dependency holds a job.", figures=figures)
+    return Finding(Level.OK, "No jobs are held by a failed dependency.", figures=figures)
 
 
 def examine_quarantine(subject: Subject) -> Finding:
@@ -42,18 +43,18 @@ def examine_quarantine(subject: Subject) -> Finding:
     has_more = len(jobs) >= _MOST
     figures = {"job_types": types, "quarantined": len(jobs), "jobs": jobs[:HEAD], "has_more": has_more}
     if not (types or jobs):
-        return Finding(Level.OK, "No job and no job type is in quarantine.", figures=figures)
+        return Finding(Level.OK, "No jobs or job types are quarantined.", figures=figures)
     said, remedies = [], []
     if types:
-        said.append(f"Job types in quarantine: {len(types):,}, the first {types[0]}.")
-        remedies.append(f"When the type is mended: manage.py pgbroker_types release {quote(types[0])}.")
+        said.append(f"{counted(len(types), 'job type is', 'job types are')} quarantined (first: {types[0]}).")
+        remedies.append(f"After you fix the job type, run `manage.py pgbroker_types release {quote(types[0])}`.")
     if jobs:
         said.append(
-            "Jobs in quarantine for the deaths of their workers or for their error: "
-            f"{len(jobs):,}{' or more' if has_more else ''}, the first job {jobs[0]}."
+            f"{'At least ' if has_more else ''}{counted(len(jobs), 'job is', 'jobs are')} quarantined for crashing "
+            f"workers or for a quarantined error (first: job {jobs[0]})."
         )
         remedies.append(
-            f"See why: manage.py pgbroker_jobs show {jobs[0]}. "
-            f"Cancel it, or when it is mended: manage.py pgbroker_jobs release {jobs[0]}."
+            f"To see the cause, run `manage.py pgbroker_jobs show {jobs[0]}`. Then cancel the job, or fix the cause "
+            f"and run `manage.py pgbroker_jobs release {jobs[0]}`."
         )
     return Finding(Level.WARNING, " ".join(said), " ".join(remedies), figures)

@@ -1,6 +1,7 @@
 """Examine the worker processes and what they leave undone. Listed in ``examination``."""
 
 from django_pgbroker.domain.durations import describe_age
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.presence import Presence
 from django_pgbroker.models import Worker
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -26,21 +27,26 @@ def examine_workers(subject: Subject) -> Finding:
     if not live:
         return Finding(
             Level.ALARM if waiting else Level.WARNING,
-            "No worker lives" + (", and jobs wait." if waiting else "."),
-            "Start one: manage.py pgbroker_worker.",
+            "No workers are running" + (", and jobs are waiting." if waiting else "."),
+            "Start a worker with `manage.py pgbroker_worker`.",
             figures,
         )
     if lost:
         latest = min(lost, key=lambda worker: worker.heartbeat_seconds_ago)
         return Finding(
             Level.WARNING,
-            f"{live} live; {len(lost)} went silent within the last hour, the latest {latest.name} "
-            f"({latest.hostname}:{latest.process_id}) {describe_age(latest.heartbeat_seconds_ago)}.",
-            "Their jobs come back by themselves. Look at that machine's log: killed for its memory (OOM), cut off, "
-            "or stopped by force?",
+            f"{counted(live, 'worker is', 'workers are')} running and {counted(len(lost), 'was', 'were')} lost in the "
+            f"last hour. The latest was {latest.name} ({latest.hostname}:{latest.process_id}), last seen "
+            f"{describe_age(latest.heartbeat_seconds_ago)}.",
+            "Jobs of lost workers are recovered automatically. Check the host's logs for an out-of-memory (OOM) "
+            "kill, a network failure or a forced stop.",
             figures,
         )
-    return Finding(Level.OK, f"{live} live, none lost within the last hour.", figures=figures)
+    return Finding(
+        Level.OK,
+        f"{counted(live, 'worker is', 'workers are')} running. None were lost in the last hour.",
+        figures=figures,
+    )
 
 
 def examine_duties(subject: Subject) -> Finding:
@@ -49,22 +55,29 @@ def examine_duties(subject: Subject) -> Finding:
     stale = [queue.name for queue in queues if queue.is_stale]
     figures = {"stale_queues": stale}
     if not queues:
-        return Finding(Level.OK, "No queue yet, so nothing to look after.", figures=figures)
+        return Finding(Level.OK, "No queues yet.", figures=figures)
     if len(stale) == len(queues):
         return Finding(
             Level.ALARM if any(_holds_jobs(queue) for queue in queues) else Level.WARNING,
-            "No process runs the duties: no queue was sampled lately. Lapsed leases and delayed jobs wait.",
-            "Start a worker without --no-maintenance, or manage.py pgbroker_reaper and pgbroker_scheduler.",
+            "Maintenance tasks are not running: no queue was sampled recently. Expired leases are not recovered and "
+            "scheduled jobs don't start.",
+            "Start a worker without --no-maintenance, or run `manage.py pgbroker_reaper` and `manage.py "
+            "pgbroker_scheduler`.",
             figures,
         )
     if stale:
         return Finding(
             Level.WARNING,
-            f"{len(stale)} of {len(queues)} queues were not sampled lately: the duties lag behind.",
-            "Look for maintenance.failed in the workers' log, and at `lock_waits`.",
+            f"Maintenance tasks are falling behind: {len(stale)} of {len(queues)} queues "
+            f"{'was' if len(stale) == 1 else 'were'} not sampled recently.",
+            "Search the worker logs for maintenance.failed and see the `lock_waits` check.",
             figures,
         )
-    return Finding(Level.OK, f"{len(queues)} queues were sampled lately.", figures=figures)
+    return Finding(
+        Level.OK,
+        f"Maintenance tasks are running: {counted(len(queues), 'queue was', 'queues were')} sampled recently.",
+        figures=figures,
+    )
 
 
 def examine_unknown_types(subject: Subject) -> Finding:
@@ -72,12 +85,13 @@ def examine_unknown_types(subject: Subject) -> Finding:
     unknown = read_overview(subject.database).unknown_types
     figures = {each.name: each.waiting for each in unknown}
     if not unknown:
-        return Finding(Level.OK, "Live workers know the types of all waiting jobs.", figures=figures)
+        return Finding(Level.OK, "No waiting jobs have an unknown type.", figures=figures)
     return Finding(
         Level.WARNING,
-        f"{sum(figures.values()):,} jobs wait for types that no live worker takes: {', '.join(sorted(figures))}.",
-        "Deploy or start a worker whose code registers them and whose --types and --exclude-types do not leave them "
-        "out; or, after a rename, add the old name to `aliases` of @job.",
+        f"{counted(sum(figures.values()), 'waiting job has a type', 'waiting jobs have types')} that no live worker "
+        f"handles: {', '.join(sorted(figures))}.",
+        "Start a worker that registers these job types and doesn't exclude them with --types or --exclude-types. If "
+        "you renamed a job type, add the old name to `aliases` in @job.",
         figures,
     )
 
@@ -87,13 +101,20 @@ def examine_untaken_types(subject: Subject) -> Finding:
     untaken = find_untaken_types(open_caller_gateway(subject.database), UNKNOWN_TYPES_BATCH)
     figures = {"untaken": [{"queue": each.queue, "job_type": each.name, "waiting": each.waiting} for each in untaken]}
     if not untaken:
-        return Finding(Level.OK, "Every job that waits is of a type that its queue's workers take.", figures=figures)
+        return Finding(Level.OK, "No waiting jobs are excluded by the workers of their queue.", figures=figures)
     first = untaken[0]
     return Finding(
         Level.WARNING,
-        f"No live worker takes {first.name} in the queue {first.queue}, where {first.waiting:,} such jobs wait"
-        + (f"; nor {len(untaken) - 1:,} other types in their queues." if len(untaken) > 1 else "."),
-        "Start a worker that serves this queue and whose --types and --exclude-types do not leave the type out.",
+        (
+            f"No live worker handles {first.name} in queue {first.queue}, where "
+            f"{counted(first.waiting, 'job of this type is', 'jobs of this type are')} waiting"
+        )
+        + (
+            f". {counted(len(untaken) - 1, 'other job type has', 'other job types have')} the same problem."
+            if len(untaken) > 1
+            else "."
+        ),
+        "Start a worker that serves this queue and doesn't exclude the job type with --types or --exclude-types.",
         figures,
     )
 
@@ -108,11 +129,13 @@ def examine_clocks(subject: Subject) -> Finding:
     level = judge(abs(skews[worst]), _SKEW_WARNING_SECONDS, _SKEW_ALARM_SECONDS)
     return Finding(
         level,
-        f"The clock of {worst} is the furthest off: {skews[worst]:+.2f} s.",
+        f"The largest clock skew is {skews[worst]:+.2f} s, on worker {worst}.",
         ""
         if level is Level.OK
-        else "Start time synchronisation (chrony, ntpd) on that machine. Jobs go by the database's clock; the times "
-        "that handlers write themselves are off.",
+        else (
+            "Enable time synchronization (chrony or ntpd) on that host. Jobs use the database clock, but timestamps "
+            "that your handlers generate will be wrong."
+        ),
         dict(skews),
     )
 
