@@ -2,6 +2,7 @@
 
 from django.apps import AppConfig
 from django.db.models.signals import post_migrate, pre_migrate
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.registry import discover
@@ -12,7 +13,7 @@ class PgbrokerConfig(AppConfig):
 
     name = "django_pgbroker"
     label = "django_pgbroker"
-    verbose_name = "PostgreSQL broker"
+    verbose_name = _("PostgreSQL broker")
     default_auto_field = "django.db.models.BigAutoField"
 
     def ready(self) -> None:

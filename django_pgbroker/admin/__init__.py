@@ -1,4 +1,7 @@
-"""The screens of the broker in Django's admin, one file each; importing this registers them."""
+"""The ``ModelAdmin`` classes. Importing this package registers them on the default admin site.
+
+Each class has two names, such as ``JobAdmin`` and ``JobScreen``.
+"""
 
 from django_pgbroker.admin.archived_job import ArchivedJobScreen
 from django_pgbroker.admin.audit_entry import AuditEntryScreen
@@ -15,19 +18,48 @@ from django_pgbroker.admin.worker import WorkerScreen
 from django_pgbroker.admin.workflows.run_group import RunGroupScreen
 from django_pgbroker.admin.workflows.signal import SignalScreen
 
+ArchivedJobAdmin = ArchivedJobScreen
+AuditEntryAdmin = AuditEntryScreen
+BreakerAdmin = BreakerScreen
+DeadLetterAdmin = DeadLetterScreen
+ErrorGroupAdmin = ErrorGroupScreen
+ExecutionAdmin = ExecutionScreen
+JobAdmin = JobScreen
+JobTypeAdmin = JobTypeScreen
+QueueAdmin = QueueScreen
+RunGroupAdmin = RunGroupScreen
+ScheduleRunAdmin = ScheduleRunScreen
+ScheduleAdmin = ScheduleScreen
+SignalAdmin = SignalScreen
+WorkerAdmin = WorkerScreen
+
 __all__ = [
+    "ArchivedJobAdmin",
     "ArchivedJobScreen",
+    "AuditEntryAdmin",
     "AuditEntryScreen",
+    "BreakerAdmin",
     "BreakerScreen",
+    "DeadLetterAdmin",
     "DeadLetterScreen",
+    "ErrorGroupAdmin",
     "ErrorGroupScreen",
+    "ExecutionAdmin",
     "ExecutionScreen",
+    "JobAdmin",
     "JobScreen",
+    "JobTypeAdmin",
     "JobTypeScreen",
+    "QueueAdmin",
     "QueueScreen",
+    "RunGroupAdmin",
     "RunGroupScreen",
+    "ScheduleAdmin",
+    "ScheduleRunAdmin",
     "ScheduleRunScreen",
     "ScheduleScreen",
+    "SignalAdmin",
     "SignalScreen",
+    "WorkerAdmin",
     "WorkerScreen",
 ]

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from django_pgbroker.admin.act_forms import ReasonForm
+from django_pgbroker.admin.text import Text
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verbs import Verb
 
@@ -16,10 +17,11 @@ class Act:
     Args:
         verb: what it is.
         carry_out: the operation; called with what it is done to, the values of the form, and who asks.
-        question: the heading of the confirmation page, with ``{}`` for what it is done to.
+        question: the heading of the confirmation page, with ``%(target)s`` for what it is done to.
         form: what is asked for.
         bulk_form: what is asked for where all that match are meant, if that is more.
         condition: whether an object can be taken by it; by default the verb's states decide.
+        prompt: the "Are you sure" question on the confirmation page, also with ``%(target)s``.
         consequence: one sentence on what happens then.
         is_destructive: whether the button looks so, and a confirmation is always asked for.
         is_mild: of a destructive one, whether nothing is lost by it: it warns, and does not alarm.
@@ -28,11 +30,12 @@ class Act:
 
     verb: Verb
     carry_out: Callable[..., Any]
-    question: str
+    question: Text
     form: type[ReasonForm] = ReasonForm
     bulk_form: type[ReasonForm] | None = None
     condition: Callable[[Any], bool] | None = None
-    consequence: str = ""
+    prompt: Text = ""
+    consequence: Text = ""
     is_destructive: bool = False
     is_mild: bool = False
     is_bulk: bool = False

@@ -5,6 +5,9 @@ from typing import Any
 
 from django import forms
 from django.utils import timezone
+from django.utils.text import format_lazy
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.domain.options import LONGEST_TEXT
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY, LOWEST_PRIORITY
@@ -31,7 +34,7 @@ class MomentField(forms.DateTimeField):
 
     def get_bound_field(self, form: forms.BaseForm, field_name: str) -> forms.BoundField:
         """With the zone of this request in the help."""
-        self.help_text = f"In the time zone {timezone.get_current_timezone_name()}."
+        self.help_text = _("Time zone: %(zone)s.") % {"zone": timezone.get_current_timezone_name()}
         return super().get_bound_field(form, field_name)
 
 
@@ -47,7 +50,8 @@ class ReasonForm(forms.Form):
 
     reason = forms.CharField(
         max_length=LONGEST_TEXT,
-        help_text="Kept in the audit log.",
+        label=gettext_lazy("Reason"),
+        help_text=gettext_lazy("Recorded in the audit log."),
         widget=forms.TextInput(attrs={"autocomplete": "off"}),
     )
 
@@ -72,15 +76,17 @@ def check_ahead(moment: datetime | None) -> datetime | None:
         ValidationError: it has passed.
     """
     if moment is not None and moment <= datetime.now(UTC):
-        raise forms.ValidationError("This time has passed.")
+        raise forms.ValidationError(_("Enter a time in the future."))
     return moment
 
 
 class PostponeForm(ReasonForm):
     """By how long, or until when."""
 
-    delay = forms.FloatField(required=False, min_value=0, label="Minutes from now", widget=forms.NumberInput)
-    run_at = MomentField(label="Or not before")
+    delay = forms.FloatField(
+        required=False, min_value=0, label=gettext_lazy("Delay in minutes"), widget=forms.NumberInput
+    )
+    run_at = MomentField(label=gettext_lazy("Or run at"))
 
     def clean_run_at(self) -> datetime | None:
         """A time ahead."""
@@ -91,7 +97,7 @@ class PostponeForm(ReasonForm):
         given: dict[str, Any] = super().clean() or {}
         delay, run_at = given.get("delay"), given.get("run_at")
         if not self.errors and (delay is None) is (run_at is None):
-            raise forms.ValidationError("Give either a number of minutes or a time.")
+            raise forms.ValidationError(_("Enter either a delay or a time."))
         return given | {"delay": None if delay is None else delay * 60}
 
 
@@ -101,14 +107,19 @@ class PriorityForm(ReasonForm):
     priority = forms.IntegerField(
         min_value=LOWEST_PRIORITY,
         max_value=HIGHEST_PRIORITY,
-        help_text=f"{LOWEST_PRIORITY} to {HIGHEST_PRIORITY}; higher runs first.",
+        label=gettext_lazy("Priority"),
+        help_text=format_lazy(
+            gettext_lazy("From {lowest} to {highest}. Jobs with a higher priority run first."),
+            lowest=LOWEST_PRIORITY,
+            highest=HIGHEST_PRIORITY,
+        ),
     )
 
 
 class MoveForm(ReasonForm):
     """The other queue."""
 
-    queue = forms.ChoiceField()
+    queue = forms.ChoiceField(label=gettext_lazy("Queue"))
 
     def fill(self, subject: Any) -> None:
         """Offer the queues there are."""
@@ -120,14 +131,14 @@ class RedriveForm(ReasonForm):
 
     keep_attempts = forms.BooleanField(
         required=False,
-        label="One more attempt only",
-        help_text="Otherwise each job gets all its attempts anew.",
+        label=gettext_lazy("Allow only one more attempt"),
+        help_text=gettext_lazy("If unchecked, each job gets its full number of attempts again."),
     )
     per_second = forms.FloatField(
         required=False,
         min_value=0.01,
-        label="Jobs a second, at most",
-        help_text="Empty: as fast as it goes. With a pace a job of the broker itself does it.",
+        label=gettext_lazy("Maximum jobs per second"),
+        help_text=gettext_lazy("Leave blank for no limit. A rate-limited redrive runs as a background job."),
     )
 
 
@@ -140,7 +151,7 @@ class PlainRedriveForm(ReasonForm):
 class PauseForm(ReasonForm):
     """Until when."""
 
-    until = MomentField(label="Resume by itself at")
+    until = MomentField(label=gettext_lazy("Resume automatically at"))
 
     def clean_until(self) -> datetime | None:
         """A time ahead."""
@@ -153,8 +164,10 @@ class AgeingForm(ReasonForm):
     ageing_seconds = forms.IntegerField(
         min_value=0,
         max_value=LONGEST_AGEING_SECONDS,
-        label="Ageing in seconds",
-        help_text="Waiting this long counts as much as one step of priority. 0 is strict order of time.",
+        label=gettext_lazy("Ageing interval in seconds"),
+        help_text=gettext_lazy(
+            "Waiting this long counts as one priority level. Enter 0 to ignore priorities and run the oldest job first."
+        ),
     )
 
     def fill(self, subject: Any) -> None:
@@ -166,7 +179,11 @@ class NoteForm(ReasonForm):
     """What is known about an error."""
 
     note = forms.CharField(
-        required=False, max_length=LONGEST_NOTE, widget=forms.Textarea(attrs={"rows": 6}), help_text="Empty: no note."
+        required=False,
+        max_length=LONGEST_NOTE,
+        label=gettext_lazy("Note"),
+        widget=forms.Textarea(attrs={"rows": 6}),
+        help_text=gettext_lazy("Leave blank to remove the note."),
     )
 
     def fill(self, subject: Any) -> None:
@@ -177,7 +194,12 @@ class NoteForm(ReasonForm):
 class ResizeForm(ReasonForm):
     """The new number of slots."""
 
-    concurrency = forms.IntegerField(min_value=1, max_value=10_000, label="Slots", help_text="Jobs at the same time.")
+    concurrency = forms.IntegerField(
+        min_value=1,
+        max_value=10_000,
+        label=gettext_lazy("Concurrency"),
+        help_text=gettext_lazy("The number of jobs that the worker runs at the same time."),
+    )
 
     def fill(self, subject: Any) -> None:
         """Begin with what it is."""
@@ -187,7 +209,7 @@ class ResizeForm(ReasonForm):
 class ServedQueueForm(ReasonForm):
     """One of the queues that a worker serves and that are not paused on it."""
 
-    queue = forms.ChoiceField()
+    queue = forms.ChoiceField(label=gettext_lazy("Queue"))
 
     def fill(self, subject: Any) -> None:
         """Offer them."""
@@ -197,7 +219,7 @@ class ServedQueueForm(ReasonForm):
 class LeftQueueForm(ReasonForm):
     """One of the queues that are paused on a worker."""
 
-    queue = forms.ChoiceField()
+    queue = forms.ChoiceField(label=gettext_lazy("Queue"))
 
     def fill(self, subject: Any) -> None:
         """Offer them."""

@@ -12,12 +12,12 @@ from django.core.exceptions import PermissionDenied
 from django.forms import Media
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.urls import reverse
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.choice import (
     Choice,
     choose_jobs,
-    count_words,
     describe_filter,
     describe_gone,
     read_filter,
@@ -28,6 +28,7 @@ from django_pgbroker.admin.display import is_key
 from django_pgbroker.admin.filters import RunGroupFilter
 from django_pgbroker.admin.keyset import AFTER, BEFORE
 from django_pgbroker.admin.screen import ReadOnlyScreen
+from django_pgbroker.admin.text import count_words
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verbs import Verb
@@ -45,6 +46,8 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
 
     #: Of the rows, for the filters of a list; empty where no act is for all that match.
     states: ClassVar[frozenset[JobState]] = frozenset()
+    #: The untranslated noun that selected rows are counted by; see ``count_words``.
+    kind = "job"
     #: Whether all rows may be meant without any filter.
     is_whole_list_offered = False
     change_list_template = ReadOnlyScreen.change_list_template
@@ -77,11 +80,11 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
 
     def phrase_of(self, row: Any) -> str:
         """This row in words."""
-        return f"{self.opts.verbose_name} {row}"
+        return _("%(type)s %(name)s") % {"type": self.opts.verbose_name, "name": row}
 
     def short_phrase_of(self, row: Any) -> str:
         """This row in few words, for the button."""
-        return str(row)
+        return self.phrase_of(row)
 
     def remark_on(self, act: Act, row: Any) -> str:
         """What else is to be known before this is done to this row."""
@@ -117,14 +120,18 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
     def why_not_all(self, request: HttpRequest) -> str:
         """Why all that match cannot be meant by this address; empty when they can."""
         if request.GET.get("q"):
-            return "All that match are those of filters, not of a search. Nothing was done."
+            return _("Actions on all matching jobs use filters, not a search. Nothing was changed.")
         known = {*self.filter_names(), "q", BEFORE, AFTER, ERROR_FLAG}
         if unknown := sorted(set(request.GET) - known):
-            return f"This list has no filter {unknown[0][:40]!r}. Nothing was done: choose a filter beside the list."
+            return _("Unknown filter “%(name)s”. Nothing was changed. Choose a filter from the sidebar.") % {
+                "name": unknown[0][:40]
+            }
         if request.GET.get(RunGroupFilter.parameter_name):
-            return "All members of a run group are meant by the buttons on its own page. Nothing was done."
+            return _("To act on all jobs in a run group, use the buttons on the run group's page. Nothing was changed.")
         if not self.is_filtered(request):
-            return f"That would be all {self.opts.verbose_name_plural}. Nothing was done: choose a filter first."
+            return _("This action would apply to all %(items)s. Nothing was changed. Choose a filter first.") % {
+                "items": self.opts.verbose_name_plural
+            }
         return ""
 
     def is_offered_for_one(self, request: HttpRequest, act: Act, row: Any) -> bool:
@@ -203,16 +210,15 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         """The action on the rows with a tick; never on more, whatever is posted."""
         ids = sorted({int(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME) if is_key(each)})
         ids = ids[: self.list_per_page]
-        name = str(self.opts.verbose_name)
         # keys of other tables are none of this list, and its permission to view is none for theirs
         rows = list(self.get_queryset(request).filter(pk__in=ids).defer(*self.list_defer).order_by("pk"))
         gone = len(ids) - len(rows)
         if gone and (CONFIRMED in request.POST or not rows):
-            self.message_user(request, describe_gone(gone, name), messages.WARNING)
+            self.message_user(request, describe_gone(gone), messages.WARNING)
         if not rows:
             return None
         return confirm_or_carry_out(
-            self, request, act, choose_jobs(rows, gone, name, request.get_full_path(), act.name)
+            self, request, act, choose_jobs(rows, gone, self.kind, request.get_full_path(), act.name)
         )
 
     def act_on_matching(self, request: HttpRequest, act: Act) -> HttpResponse:
@@ -221,11 +227,12 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         if why_not := self.why_not_all(request):
             self.message_user(request, why_not, messages.ERROR)
             return HttpResponseRedirect(self.list_url())
-        name = str(self.opts.verbose_name)
         filters = {name: request.GET[name] for name in self.filter_names() if name in request.GET}
         states = self.listed_states(request) & act.verb.filter_states
         if not states:
-            words = f"{act.verb.label}: not for jobs in this state. Nothing was done."
+            words = _("The “%(action)s” action does not apply to jobs in this state. Nothing was changed.") % {
+                "action": _(act.verb.label)
+            }
             self.message_user(request, words, messages.WARNING)
             return HttpResponseRedirect(self.list_url())
         try:
@@ -238,14 +245,14 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         for position in (BEFORE, AFTER):
             back.pop(position, None)
         if matches == Matches(0, is_exact=True):
-            self.message_user(request, "No job matches. Nothing was done.", messages.WARNING)
+            self.message_user(request, _("No jobs match the filters. Nothing was changed."), messages.WARNING)
             return HttpResponseRedirect(self.list_url(back))
         choice = Choice(
             chosen,
-            describe_filter(chosen, matches, name),
+            describe_filter(chosen, matches, self.kind),
             self.list_url(back),
-            short=count_words(matches.count, name) if matches.is_exact else "",
-            remark=remark_on_matches(matches, name),
+            short=count_words(matches.count, self.kind) if matches.is_exact else "",
+            remark=remark_on_matches(matches),
             is_many=True,
         )
         return confirm_or_carry_out(self, request, act, choice)

@@ -8,6 +8,8 @@ from django.contrib.admin import SimpleListFilter
 from django.db.models.functions import Left
 from django.http import HttpRequest
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin import job_acts
 from django_pgbroker.admin.acting import ActingScreen
@@ -39,6 +41,7 @@ from django_pgbroker.admin.progress import memory_sections, progress_section, re
 from django_pgbroker.admin.schedules.occurrence_section import occurrence_sections
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
+from django_pgbroker.admin.text import job_label
 from django_pgbroker.admin.workflows.dependency_sections import dependency_sections
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models import ArchivedJob, Job, Queue
@@ -52,6 +55,7 @@ from django_pgbroker.operations.audit_log import AuditQuery
 class ArchivedJobScreen(ActingScreen):
     """Finished jobs, the latest enqueued first."""
 
+    kind = "archived job"
     states = FINISHED_STATES
 
     filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id"}
@@ -63,8 +67,8 @@ class ArchivedJobScreen(ActingScreen):
         JobTypeFilter,
     )
     list_defer = ("arguments", "headers", "result", "error_message", "progress")
-    note = "Jobs that have ended, the latest enqueued first."
-    empty_note = "No job has finished yet."
+    note = gettext_lazy("Finished jobs, most recently enqueued first.")
+    empty_note = gettext_lazy("There are no finished jobs.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With names joined, and the start of the error for the list."""
@@ -78,7 +82,7 @@ class ArchivedJobScreen(ActingScreen):
 
     def short_phrase_of(self, row: Any) -> str:
         """Its number."""
-        return f"job {row.pk}"
+        return job_label(row.pk)
 
     def place_of(self, row: Any) -> dict[str, str]:
         """Its queue and tenant."""
@@ -88,41 +92,41 @@ class ArchivedJobScreen(ActingScreen):
         """Dead letters have a partition of their own, and groups an index; the other states and the names have none."""
         return chosen == {"state": str(JobState.DEAD.value)} or chosen.keys() == {"run_group"}
 
-    @admin.display(description="job")
+    @admin.display(description=gettext_lazy("job"))
     def number(self, job: ArchivedJob) -> int:
         """Its id."""
         return job.pk
 
-    @admin.display(description="state")
+    @admin.display(description=gettext_lazy("state"))
     def state_badge(self, job: ArchivedJob) -> SafeString:
         """The state it ended in, as a word."""
         return badge(JobState(job.state).label)
 
-    @admin.display(description="attempts")
+    @admin.display(description=gettext_lazy("attempts"))
     def attempts(self, job: ArchivedJob) -> str:
         """How many it used of those it had."""
         return f"{job.attempt}/{job.max_attempts}"
 
-    @admin.display(description="finished")
+    @admin.display(description=gettext_lazy("finished"))
     def finished(self, job: Any) -> SafeString | str:
         """How long ago it ended."""
         return moment(job.finished_at, job.read_at)
 
-    @admin.display(description="why")
+    @admin.display(description=gettext_lazy("reason"))
     def ending(self, job: Any) -> str:
         """The error or the reason, in one line."""
         return shorten_error(job.error_class, job.error_start) or job.reason or NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """State, progress and times; how it ended; what happened to it; what it carried."""
-        sections = [Section("Job", self._facts(obj))]
+        sections = [Section(_("Job"), self._facts(obj))]
         if obj.error_class or obj.reason:
-            facts = [("Error", breakable(obj.error_class or NOTHING)), ("Reason", obj.reason or NOTHING)]
+            facts = [(_("Error"), breakable(obj.error_class or NOTHING)), (_("Reason"), obj.reason or NOTHING)]
             if obj.culprit_id is not None:
-                facts.append(("Because of", link(self.admin_site, Job, obj.culprit_id, f"job {obj.culprit_id}")))
+                facts.append((_("Root cause"), link(self.admin_site, Job, obj.culprit_id, job_label(obj.culprit_id))))
             if obj.fingerprint is not None:
-                facts.append(("All of this error", error_link(self.admin_site, obj.fingerprint)))
-            sections.append(Section("Why it ended", facts, text=obj.error_message))
+                facts.append((_("Error group"), error_link(self.admin_site, obj.fingerprint)))
+            sections.append(Section(_("Outcome"), facts, text=obj.error_message))
         sections += occurrence_sections(self.admin_site, obj, obj)
         sections += dependency_sections(self.admin_site, request, obj)
         if obj.progress is not None:
@@ -130,30 +134,30 @@ class ArchivedJobScreen(ActingScreen):
         if obj.state == JobState.DEAD:
             sections += memory_sections(obj.pk)
             sections += retry_sections(obj, obj)
-        sections.append(Section("Times", _times(obj)))
+        sections.append(Section(_("Timing"), _times(obj)))
         sections += execution_sections(self.admin_site, request, obj.pk)
         sections += audit_sections(self.admin_site, request, AuditQuery(job_id=obj.pk), obj.read_at)
         if obj.result is not None:
-            sections.append(Section("Result", text=pretty_json(obj.result)))
+            sections.append(Section(_("Result"), text=pretty_json(obj.result)))
         return sections + payload_sections(obj)
 
     def _facts(self, job: Any) -> list[tuple[str, Any]]:
         return [
-            ("State", badge(JobState(job.state).label)),
-            ("Job type", job_type(job)),
-            ("Queue", link(self.admin_site, Queue, job.queue_id, job.queue.name)),
-            ("Priority", job.priority),
-            ("Attempts", self.attempts(job)),
-            ("Worker deaths", job.deaths),
-            ("Interruptions", job.interruptions),
+            (_("State"), badge(JobState(job.state).label)),
+            (_("Job type"), job_type(job)),
+            (_("Queue"), link(self.admin_site, Queue, job.queue_id, job.queue.name)),
+            (_("Priority"), job.priority),
+            (_("Attempts"), self.attempts(job)),
+            (_("Worker crashes"), job.deaths),
+            (_("Interruptions"), job.interruptions),
             *origin_facts(self.admin_site, job, job),
         ]
 
 
 def _times(job: Any) -> list[tuple[str, Any]]:
     return [
-        ("Created", exact_moment(job.created_at, job.read_at)),
-        ("Last due", exact_moment(job.available_at, job.read_at)),
-        ("Finished", exact_moment(job.finished_at, job.read_at)),
-        ("Created to finished", duration_between(job.created_at, job.finished_at)),
+        (_("Created"), exact_moment(job.created_at, job.read_at)),
+        (_("Last due"), exact_moment(job.available_at, job.read_at)),
+        (_("Finished"), exact_moment(job.finished_at, job.read_at)),
+        (_("Total time"), duration_between(job.created_at, job.finished_at)),
     ]

@@ -11,6 +11,9 @@ from django.core.exceptions import ObjectDoesNotExist, PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.utils.html import format_html
+from django.utils.text import capfirst
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.arguments_form import ArgumentsForm, CloneForm, EnqueueForm
@@ -18,6 +21,7 @@ from django_pgbroker.admin.confirmation import CONFIRMED
 from django_pgbroker.admin.display import link
 from django_pgbroker.admin.outcome import tell_outcome
 from django_pgbroker.admin.post_button import make_button
+from django_pgbroker.admin.text import job_label
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verbs import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, Verb
@@ -36,7 +40,7 @@ STORED = "stored"
 class JobTypeForm(forms.Form):
     """The first question of an enqueue."""
 
-    job_type = forms.ChoiceField(label="Job type")
+    job_type = forms.ChoiceField(label=gettext_lazy("Job type"))
 
     def __init__(self, *args: Any, **options: Any) -> None:
         super().__init__(*args, **options)
@@ -60,7 +64,7 @@ def with_enqueue[S: type[ActingScreen]](screen: S) -> S:
         _enqueue,
         is_offered=lambda screen, request, _: screen.is_permitted(request, ENQUEUE_JOB),
         is_for_one=False,
-        label="Enqueue a job",
+        label=gettext_lazy("Enqueue a job"),
     )
     setattr(screen, name, handler)
     return screen
@@ -78,15 +82,15 @@ def _enqueue(screen: ActingScreen, request: HttpRequest) -> HttpResponse:
     if "job_type" not in request.POST or not chosen.is_valid():
         form = chosen if "job_type" in request.POST else JobTypeForm()
         # this button confirms nothing: what is enqueued is said on the next page
-        context = {"form": form, "submit": "Go on", "back_url": screen.list_url(), "confirmed": ""}
-        return _draw(screen, request, "Enqueue a job", context)
+        context = {"form": form, "submit": _("Continue"), "back_url": screen.list_url(), "confirmed": ""}
+        return _draw(screen, request, _("Enqueue a job"), context)
     return _enqueue_type(screen, request, registry.get(chosen.cleaned_data["job_type"]))
 
 
 def _enqueue_type(screen: ActingScreen, request: HttpRequest, job_type: JobType) -> HttpResponse:
     fields = list_fields(job_type)
-    context = {"submit": "Enqueue", "hidden": [("job_type", job_type.name)], "back_url": screen.list_url()}
-    title = f"Enqueue {job_type.name}"
+    context = {"submit": _("Enqueue"), "hidden": [("job_type", job_type.name)], "back_url": screen.list_url()}
+    title = _("Enqueue %(job_type)s") % {"job_type": job_type.name}
     if CONFIRMED not in request.POST:
         form = EnqueueForm(fields_of_type=fields, verb=ENQUEUE_JOB)
         return _draw(screen, request, title, {**context, "form": form})
@@ -99,7 +103,7 @@ def _enqueue_type(screen: ActingScreen, request: HttpRequest, job_type: JobType)
     )
     if handle is None:
         return _draw(screen, request, title, {**context, "form": form})
-    _tell_new_job(screen, request, handle.id, "enqueued")
+    _tell_new_job(screen, request, handle.id, _("{job} was enqueued."))
     return HttpResponseRedirect(screen.list_url())
 
 
@@ -108,7 +112,7 @@ def _clone(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
         handle = clone_job(
             pk, arguments=arguments, actor=request.user, source="ui", reason=_reason(form), **form.values()
         )
-        _tell_new_job(screen, request, handle.id, f"enqueued as a clone of job {pk}")
+        _tell_new_job(screen, request, handle.id, _("{job} was enqueued as a clone of job {original}."), original=pk)
         return HttpResponseRedirect(screen.page_url(pk))
 
     return _answer_about_one(screen, request, pk, CLONE_JOB, CloneForm, carry_out)
@@ -117,7 +121,7 @@ def _clone(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
 def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
     def carry_out(form: ArgumentsForm, arguments: dict[str, Any]) -> HttpResponse:
         report = edit_job(pk, arguments, actor=request.user, source="ui", reason=_reason(form))
-        tell_outcome(screen, request, EDIT_JOB, f"job {pk}", report)
+        tell_outcome(screen, request, EDIT_JOB, job_label(pk), report)
         return HttpResponseRedirect(screen.page_url(pk))
 
     return _answer_about_one(screen, request, pk, EDIT_JOB, ArgumentsForm, carry_out)
@@ -142,19 +146,28 @@ def _answer_about_one(  # noqa: PLR0917
         screen.message_user(request, str(error), messages.ERROR)
         return HttpResponseRedirect(screen.page_url(pk))
     if not is_for_hands(job_type):
-        words = f"{job_type.name!r} is a job type of the broker itself; its jobs are left as they are."
+        words = _("Jobs of the internal job type %(job_type)s cannot be edited or cloned.") % {
+            "job_type": job_type.name
+        }
         screen.message_user(request, words, messages.ERROR)
         return HttpResponseRedirect(screen.page_url(pk))
     stored = _stored_arguments(job)
     fields = list_fields(job_type, stored)
-    title = f"{verb.label}: {screen.phrase_of(job)}"
-    context: dict[str, Any] = {"submit": "Save" if verb is EDIT_JOB else verb.label, "back_url": screen.page_url(pk)}
+    heading = _("Edit the arguments of %(target)s") if verb is EDIT_JOB else _("Clone %(target)s")
+    title = heading % {"target": screen.phrase_of(job)}
+    context: dict[str, Any] = {
+        "submit": _("Save") if verb is EDIT_JOB else _(verb.label),
+        "back_url": screen.page_url(pk),
+    }
     seen = mark_of(stored)
     if verb is EDIT_JOB:
         context["hidden"] = [(STORED, seen)]
     is_outdated = verb is EDIT_JOB and request.POST.get(STORED, seen) != seen
     if is_outdated:
-        words = "Somebody changed the arguments meanwhile. Nothing was saved: these are the new ones."
+        words = _(
+            "The arguments were changed while you were editing them. Your changes were not saved. The form "
+            "now shows the current arguments."
+        )
         screen.message_user(request, words, messages.ERROR)
     if CONFIRMED not in request.POST or is_outdated:
         form = form_class(fields_of_type=fields, verb=verb)
@@ -183,8 +196,8 @@ def _draw(screen: ActingScreen, request: HttpRequest, title: str, context: dict[
     return TemplateResponse(request, TEMPLATE, {**shared, "title": title, "confirmed": CONFIRMED, **context})
 
 
-def _tell_new_job(screen: ActingScreen, request: HttpRequest, job_id: int, done: str) -> None:
-    words = format_html("{} {}.", link(screen.admin_site, Job, job_id, f"Job {job_id}"), done)
+def _tell_new_job(screen: ActingScreen, request: HttpRequest, job_id: int, message: str, **values: object) -> None:
+    words = format_html(message, job=link(screen.admin_site, Job, job_id, capfirst(job_label(job_id))), **values)
     screen.message_user(request, words, messages.SUCCESS)
 
 

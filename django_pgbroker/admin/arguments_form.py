@@ -5,6 +5,8 @@ from collections.abc import Mapping
 from typing import Any
 
 from django import forms
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.act_forms import LONGEST_LIST, MomentField, ReasonForm, list_queues, offer_names
 from django_pgbroker.conf import get_settings
@@ -38,8 +40,8 @@ class ArgumentsForm(ReasonForm):
         """Its fields under two headings."""
         own = [_key_of(each.name) for each in self.fields_of_type]
         groups = [
-            ("Arguments", [self[name] for name in own]),
-            ("Options", [self[name] for name in self.fields if name not in own]),
+            (_("Arguments"), [self[name] for name in own]),
+            (_("Options"), [self[name] for name in self.fields if name not in own]),
         ]
         return [(title, fields) for title, fields in groups if fields]
 
@@ -68,7 +70,7 @@ class ArgumentsForm(ReasonForm):
             named = about[0] if len(about) == 1 else ""
         if named not in self.fields:
             named, words = "", str(error)
-        self.add_error(named or None, words[:1].upper() + words[1:])
+        self.add_error(named or None, words)
 
     def _text_of(self, field: ArgumentField) -> str:
         value = self.cleaned_data[_key_of(field.name)]
@@ -78,17 +80,18 @@ class ArgumentsForm(ReasonForm):
 class PlacedForm(ArgumentsForm):
     """With the queue and the priority of a new job."""
 
-    #: Whose queue and priority it gets when nothing is said.
-    model_job = "the job type"
+    #: The empty choice of the queue field, and the help text of the priority field.
+    default_queue = gettext_lazy("Job type default")
+    priority_help = gettext_lazy("From -100 to 100, or a named level. Leave blank to use the job type's priority.")
 
-    queue = forms.ChoiceField(required=False)
-    priority = forms.CharField(required=False)
+    queue = forms.ChoiceField(required=False, label=gettext_lazy("Queue"))
+    priority = forms.CharField(required=False, label=gettext_lazy("Priority"))
 
     def fill(self, subject: Any) -> None:
         """Offer the queues there are, and those that the settings declare."""
         declared = get_settings().queues or {}
-        offer_names(self, "queue", sorted({*list_queues(), *declared}), empty=f"that of {self.model_job}")
-        self.fields["priority"].help_text = f"-100 to 100, or a named level. Empty: that of {self.model_job}."
+        offer_names(self, "queue", sorted({*list_queues(), *declared}), empty=str(self.default_queue))
+        self.fields["priority"].help_text = self.priority_help
 
     def clean_priority(self) -> int | str:
         """A number where it is one, else the name of a level."""
@@ -98,21 +101,27 @@ class PlacedForm(ArgumentsForm):
 class EnqueueForm(PlacedForm):
     """With what a new job may be told."""
 
-    delay = forms.FloatField(required=False, min_value=0, label="Start in seconds", help_text="Empty: at once.")
-    run_at = MomentField(label="Or not before")
-    tenant = forms.ChoiceField(required=False)
+    delay = forms.FloatField(
+        required=False,
+        min_value=0,
+        label=gettext_lazy("Delay in seconds"),
+        help_text=gettext_lazy("Leave blank to run the job immediately."),
+    )
+    run_at = MomentField(label=gettext_lazy("Or run at"))
+    tenant = forms.ChoiceField(required=False, label=gettext_lazy("Tenant"))
 
     def fill(self, subject: Any) -> None:
         """Offer the tenants there are, too."""
         super().fill(subject)
         names = Tenant.objects.order_by("name").values_list("name", flat=True)[:LONGEST_LIST]
-        offer_names(self, "tenant", list(names), empty="the default one")
+        offer_names(self, "tenant", list(names), empty=_("Default tenant"))
 
 
 class CloneForm(PlacedForm):
     """With what the copy of a job may be told."""
 
-    model_job = "the original"
+    default_queue = gettext_lazy("Same as the original job")
+    priority_help = gettext_lazy("From -100 to 100, or a named level. Leave blank to use the original job's priority.")
 
 
 def _key_of(argument: str) -> str:
@@ -127,19 +136,25 @@ def _read_priority(text: str) -> int | str:
     # the length first: no number of thousands of digits is worth reading
     if len(text) < 5 and text.removeprefix("-").isdecimal() and LOWEST_PRIORITY <= int(text) <= HIGHEST_PRIORITY:
         return int(text)
-    named = f", or a level: {', '.join(levels)}" if levels else ""
-    raise forms.ValidationError(f"Give a number from {LOWEST_PRIORITY} to {HIGHEST_PRIORITY}{named}.")
+    if levels:
+        message = _("Enter a whole number from %(lowest)s to %(highest)s, or one of these levels: %(levels)s.")
+    else:
+        message = _("Enter a whole number from %(lowest)s to %(highest)s.")
+    raise forms.ValidationError(
+        message % {"lowest": LOWEST_PRIORITY, "highest": HIGHEST_PRIORITY, "levels": ", ".join(levels)}
+    )
 
 
 def _make_field(field: ArgumentField) -> forms.Field:
-    label = "Other arguments" if field.name == OTHER_ARGUMENTS else field.name
-    hint = field.hint if field.is_required else f"{field.hint} Empty: left to the handler.".strip()
+    label = _("Other arguments") if field.name == OTHER_ARGUMENTS else field.name
+    optional = _("Leave blank to use the handler's default.")
+    hint = field.hint if field.is_required else f"{field.hint} {optional}".strip()
     shared: Mapping[str, Any] = {"label": label, "help_text": hint, "initial": field.initial}
     if field.kind is FieldKind.FLAG and field.is_required:
         return forms.BooleanField(required=False, **{**shared, "initial": field.initial == "true"})
     if field.kind in {FieldKind.FLAG, FieldKind.CHOICE}:
         values = field.choices or (True, False)
-        choices = [("", "choose…" if field.is_required else "left to the handler")]
+        choices = [("", "---------" if field.is_required else _("Handler default"))]
         choices += [(text_of(value), text_of(value)) for value in values]
         return forms.ChoiceField(required=field.is_required, choices=choices, **{**shared, "help_text": field.hint})
     return forms.CharField(required=field.is_required, strip=False, widget=_make_widget(field), **shared)

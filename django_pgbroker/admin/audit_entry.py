@@ -5,11 +5,14 @@ from typing import Any
 from django.contrib import admin, messages
 from django.http import HttpRequest
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import NOTHING, exact_moment, is_key, moment, pretty_json
 from django_pgbroker.admin.filters import ActFilter, ActorFilter, SourceFilter
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
 from django_pgbroker.admin.section import Section
+from django_pgbroker.admin.text import job_label, run_group_label, source_label
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 
@@ -20,19 +23,27 @@ _FOUND_ACTS = 1_000
 _NAMED_JOBS = 3
 
 #: What an entry may be about, besides jobs and run groups. A name beside it says more than a number.
-_KINDS = ("queue", "error", "breaker", "job_type", "signal", "schedule", "worker")
+_KINDS = {
+    "queue": gettext_lazy("queue %(name)s"),
+    "error": gettext_lazy("error group %(name)s"),
+    "breaker": gettext_lazy("circuit breaker %(name)s"),
+    "job_type": gettext_lazy("job type %(name)s"),
+    "signal": gettext_lazy("signal %(name)s"),
+    "schedule": gettext_lazy("schedule %(name)s"),
+    "worker": gettext_lazy("worker %(name)s"),
+}
 
 
 @admin.register(AuditEntry)
 class AuditEntryScreen(ReadOnlyScreen):
     """Acts, the latest first."""
 
-    list_display = ("action", "done_to", "count", "actor", "occurred", "reason", "source")
+    list_display = ("action", "done_to", "count", "actor", "occurred", "reason", "source_name")
     list_filter = (ActFilter, ActorFilter, SourceFilter)
     list_defer = ("before", "after")
-    note = "What operators did, from the admin, from commands and from code, the latest first."
-    empty_note = "Nobody has done anything yet."
-    search_help_text = "Search takes the number of one job."
+    note = gettext_lazy("Actions performed from the admin, management commands and code, newest first.")
+    empty_note = gettext_lazy("No actions have been recorded.")
+    search_help_text = gettext_lazy("Search by job ID.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With the tenant joined."""
@@ -49,12 +60,21 @@ class AuditEntryScreen(ReadOnlyScreen):
         page = read_audit(AuditQuery(job_id=int(term)), limit=_FOUND_ACTS)
         return queryset.filter(pk__in=[entry.pk for entry in page.rows]), False
 
-    @admin.display(description="to")
+    def heading_of(self, obj: AuditEntry) -> str:
+        """Not capitalised, because it starts with the name of an action."""
+        return str(obj)
+
+    @admin.display(description=gettext_lazy("target"))
     def done_to(self, entry: AuditEntry) -> str:
         """What it was done to, in words."""
         return describe_target(entry.target)
 
-    @admin.display(description="when")
+    @admin.display(description=gettext_lazy("source"))
+    def source_name(self, entry: AuditEntry) -> str:
+        """Where the action came from."""
+        return source_label(entry.source)
+
+    @admin.display(description=gettext_lazy("time"))
     def occurred(self, entry: Any) -> SafeString | str:
         """How long ago."""
         return moment(entry.occurred_at, entry.read_at)
@@ -62,31 +82,33 @@ class AuditEntryScreen(ReadOnlyScreen):
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """Who, what, why; the target, and what it was before and after, as they are stored."""
         facts = [
-            ("Act", obj.action),
-            ("To", describe_target(obj.target)),
-            ("How many", obj.count),
-            ("Who", obj.actor),
-            ("From", obj.source),
-            ("When", exact_moment(obj.occurred_at, obj.read_at)),
-            ("Tenant", obj.tenant.name if obj.tenant else NOTHING),
-            ("Reason", obj.reason or NOTHING),
+            (_("Action"), obj.action),
+            (_("Target"), describe_target(obj.target)),
+            (_("Count"), obj.count),
+            (_("Actor"), obj.actor),
+            (_("Source"), source_label(obj.source)),
+            (_("Time"), exact_moment(obj.occurred_at, obj.read_at)),
+            (_("Tenant"), obj.tenant.name if obj.tenant else NOTHING),
+            (_("Reason"), obj.reason or NOTHING),
         ]
-        stored = (("Target", obj.target), ("Before", obj.before), ("After", obj.after))
+        stored = ((_("Target"), obj.target), (_("Before"), obj.before), (_("After"), obj.after))
         texts = [Section(title, text=pretty_json(value)) for title, value in stored if value is not None]
-        return [Section("Act", facts), *texts]
+        return [Section(_("Action"), facts), *texts]
 
 
 def describe_target(target: Any) -> str:
     """The target of an entry in words: ``job 7``, ``queue mail``, ``jobs 1, 2, 3 …``."""
     if not isinstance(target, dict):
         return NOTHING
-    for kind in _KINDS:
+    for kind, label in _KINDS.items():
         if kind in target:
-            return f"{kind.replace('_', ' ')} {target.get('name') or target[kind]}"
+            return label % {"name": target.get("name") or target[kind]}
     jobs = target.get("jobs") or []
     if not jobs and "run_group" in target:
-        return f"run group {target['name']}"
+        return run_group_label(target["name"])
     if not jobs:
-        return "what a filter found" if "filter" in target else NOTHING
+        return _("jobs matching a filter") if "filter" in target else NOTHING
     named = ", ".join(str(job) for job in jobs[:_NAMED_JOBS])
-    return f"job{'' if len(jobs) == 1 else 's'} {named}{' …' if len(jobs) > _NAMED_JOBS else ''}"
+    if len(jobs) == 1:
+        return job_label(named)
+    return _("jobs %(ids)s") % {"ids": f"{named} …" if len(jobs) > _NAMED_JOBS else named}

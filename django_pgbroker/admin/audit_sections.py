@@ -4,9 +4,11 @@ from datetime import datetime
 
 from django.contrib.admin import AdminSite
 from django.http import HttpRequest
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import NOTHING, link, moment
 from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.admin.text import source_label
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 
@@ -32,12 +34,12 @@ def audit_sections(site: AdminSite, request: HttpRequest, query: AuditQuery, rea
             entry.actor,
             moment(entry.occurred_at, read_at),
             entry.reason or NOTHING,
-            entry.source,
+            source_label(entry.source),
         )
         for entry in page.rows
     ]
-    remark = "" if rows else "Nothing so far."
+    remark = "" if rows else _("No actions have been recorded.")
     if page.next_before is not None:
-        remark = f"The newest {SHOWN_ACTS}. The audit log has all."
-    table = Table(("Act", "Who", "When", "Reason", "Source"), rows)
-    return [Section("What was done to it", table=table if rows else None, remark=remark)]
+        remark = _("Showing the latest %(count)s. See the audit log for older entries.") % {"count": SHOWN_ACTS}
+    table = Table((_("Action"), _("Actor"), _("Time"), _("Reason"), _("Source")), rows)
+    return [Section(_("History"), table=table if rows else None, remark=remark)]

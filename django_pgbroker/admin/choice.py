@@ -4,7 +4,11 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
+
 from django_pgbroker.admin.display import is_key
+from django_pgbroker.admin.text import count_words, format_count
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
@@ -48,23 +52,26 @@ def choose_jobs(jobs: Sequence[Any], gone: int, name: str, back_url: str, action
     Args:
         jobs: those of the selected ones that the list has, with queue and job type; no others are meant.
         gone: how many it does not have any more.
-        name: the verbose name of one, as in ``dead letter``.
+        name: the untranslated noun for one, as in ``dead letter``.
         back_url: the list.
         action: what the list must be sent again.
     """
     queues = {job.queue.name for job in jobs}
-    where = f" in queue {queues.pop()}" if len(queues) == 1 else ""
-    named = [f"{job.pk}: {job.job_type.name}, queue {job.queue.name}" for job in jobs[:_NAMED_ROWS]]
+    named = [
+        _("%(id)s: %(job_type)s, queue %(queue)s")
+        % {"id": job.pk, "job_type": job.job_type.name, "queue": job.queue.name}
+        for job in jobs[:_NAMED_ROWS]
+    ]
     if len(jobs) > _NAMED_ROWS:
-        named.append(f"and {len(jobs) - _NAMED_ROWS:,} more")
+        named.append(describe_more(len(jobs) - _NAMED_ROWS))
     number = count_words(len(jobs), name)
     return Choice(
         [job.pk for job in jobs],
-        f"{number}{where}",
+        _in_queue(number, queues.pop()) if len(queues) == 1 else number,
         back_url,
         rows=named,
         short=number,
-        remark=describe_gone(gone, name) if gone else "",
+        remark=describe_gone(gone) if gone else "",
         hidden=[("action", action), ("index", "0"), *(("_selected_action", str(job.pk)) for job in jobs)],
         is_many=len(jobs) > 1,
     )
@@ -74,7 +81,7 @@ def choose_named(rows: Sequence[Any], gone: int, name: str, back_url: str, actio
     """A selection of rows with names of their own; arguments as for ``choose_jobs``."""
     named = [row.name for row in rows[:_NAMED_ROWS]]
     if len(rows) > _NAMED_ROWS:
-        named.append(f"and {len(rows) - _NAMED_ROWS:,} more")
+        named.append(describe_more(len(rows) - _NAMED_ROWS))
     number = count_words(len(rows), name)
     return Choice(
         [row.pk for row in rows],
@@ -82,15 +89,24 @@ def choose_named(rows: Sequence[Any], gone: int, name: str, back_url: str, actio
         back_url,
         rows=named,
         short=number,
-        remark=describe_gone(gone, name) if gone else "",
+        remark=describe_gone(gone) if gone else "",
         hidden=[("action", action), ("index", "0"), *(("_selected_action", str(row.pk)) for row in rows)],
         is_many=True,
     )
 
 
-def describe_gone(count: int, name: str) -> str:
+def describe_more(count: int) -> str:
+    """The end of a list that was cut short."""
+    return ngettext("and %(count)s more", "and %(count)s more", count) % {"count": format_count(count)}
+
+
+def describe_gone(count: int) -> str:
     """What to say of selected rows that the list does not have."""
-    return f"{count_words(count, name)} {'is' if count == 1 else 'are'} not on this list any more, and left alone."
+    return ngettext(
+        "%(count)s selected item is no longer in this list and is not affected.",
+        "%(count)s selected items are no longer in this list and are not affected.",
+        count,
+    ) % {"count": format_count(count)}
 
 
 def read_filter(states: frozenset[JobState], filters: dict[str, str]) -> JobFilter:
@@ -118,50 +134,48 @@ def describe_filter(chosen: JobFilter, matches: Matches, name: str) -> str:
     Args:
         chosen: the filter.
         matches: how many, as far as they were counted.
-        name: the verbose name of one.
+        name: the untranslated noun for one.
     """
-    where = f" in queue {chosen.queue}" if chosen.queue else ""
-    what = f" of type {chosen.job_type}" if chosen.job_type else ""
-    why = f" of error {chosen.fingerprint}" if chosen.fingerprint else ""
     if matches.is_exact:
-        number = count_words(matches.count, name)
+        jobs = count_words(matches.count, name)
     elif matches.count > MOST_AT_ONCE:
-        number = f"more than {count_words(MOST_AT_ONCE, name)}"
+        # Translators: %(jobs)s is a count with its noun, such as "3 dead letters".
+        jobs = _("more than %(jobs)s") % {"jobs": count_words(MOST_AT_ONCE, name)}
     elif not matches.count:
-        number = f"the {name}s"
+        jobs = _("all matching jobs")
     else:
         # the count ended at a bound of the rows it looks at
-        number = f"at least {count_words(matches.count, name)}"
-    return f"{number}{what}{why}{where}"
+        jobs = _("at least %(jobs)s") % {"jobs": count_words(matches.count, name)}
+    if chosen.job_type:
+        jobs = _("%(jobs)s of type %(job_type)s") % {"jobs": jobs, "job_type": chosen.job_type}
+    if chosen.fingerprint:
+        jobs = _("%(jobs)s with error %(fingerprint)s") % {"jobs": jobs, "fingerprint": chosen.fingerprint}
+    return _in_queue(jobs, chosen.queue) if chosen.queue else jobs
 
 
-def remark_on_matches(matches: Matches, name: str) -> str:
-    """What else is to be said of all that match; empty when they were counted to the end.
-
-    Args:
-        matches: how many, as far as they were counted.
-        name: the verbose name of one.
-    """
+def remark_on_matches(matches: Matches) -> str:
+    """What else is to be said of all that match; empty when they were counted to the end."""
     if matches.is_exact:
         return ""
     if matches.count:
-        return "A job of the broker itself will do it, and shows how far it is."
-    looked = f"None was found among the {MOST_COUNTED_ROWS:,} {name}s looked at."
-    return f"{looked} A job of the broker itself would look at the rest."
+        return _("This action will run as a background job that reports its progress.")
+    message = _("No match was found in the first %(count)s jobs. A background job will check the rest.")
+    return message % {"count": format_count(MOST_COUNTED_ROWS)}
 
 
-def count_words(count: int, name: str) -> str:
-    """``1 job``, ``3 jobs``."""
-    return f"{count:,} {name}{'' if count == 1 else 's'}"
+def _in_queue(jobs: str, queue: str) -> str:
+    # Translators: %(jobs)s is a count with its noun, such as "3 dead letters".
+    return _("%(jobs)s in queue %(queue)s") % {"jobs": jobs, "queue": queue}
 
 
 def _find_name(model: Any, number: str | None) -> str | None:
     if number is None:
         return None
     if not is_key(number):
-        raise InvalidOption(f"The filter by {model._meta.verbose_name} is no number: choose one beside the list.")
+        message = _("The %(type)s filter must be an ID. Choose a filter from the sidebar.")
+        raise InvalidOption(message % {"type": model._meta.verbose_name})
     found: str | None = model.objects.filter(pk=int(number)).values_list("name", flat=True).first()
     if found is None:
-        kind = model._meta.verbose_name
-        raise InvalidOption(f"There is no {kind} with the number {number}: choose one beside the list.")
+        message = _("There is no %(type)s with ID %(id)s. Choose a filter from the sidebar.")
+        raise InvalidOption(message % {"type": model._meta.verbose_name, "id": number})
     return found

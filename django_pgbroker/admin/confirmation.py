@@ -6,6 +6,7 @@ from django.contrib import messages
 from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.choice import Choice
@@ -55,19 +56,18 @@ def confirm_or_carry_out(screen: Any, request: HttpRequest, act: Act, choice: Ch
 
 
 def _ask(screen: Any, request: HttpRequest, act: Act, choice: Choice, form: Any) -> HttpResponse:
-    # the phrase may hold braces of its own, so it goes in last
     request.current_app = screen.admin_site.name
-    before, _, after = act.question.partition("{}")
-    whole = f"{before}{choice.short}{after}"
+    whole = act.question % {"target": choice.short}
     context = {
         **screen.admin_site.each_context(request),
         "opts": screen.model._meta,
         "media": screen.media,
-        "title": f"{before}{choice.phrase}{after}",
+        "title": act.question % {"target": choice.phrase},
+        "prompt": act.prompt % {"target": choice.short or choice.phrase},
         "act": act,
         "choice": choice,
         "form": form,
         "confirmed": CONFIRMED,
-        "answer": whole if choice.short and len(whole) <= _LONGEST_BUTTON else act.verb.label,
+        "answer": whole if choice.short and len(whole) <= _LONGEST_BUTTON else _(act.verb.label),
     }
     return TemplateResponse(request, TEMPLATE, context)

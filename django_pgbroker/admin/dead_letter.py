@@ -4,6 +4,7 @@ from collections.abc import Mapping
 from typing import ClassVar
 
 from django.contrib import admin
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.archived_job import ArchivedJobScreen
 from django_pgbroker.admin.display import job_type
@@ -17,13 +18,14 @@ from django_pgbroker.models import DeadLetter
 class DeadLetterScreen(ArchivedJobScreen):
     """Jobs whose attempts are spent, or whose error may not be retried."""
 
+    kind = "dead letter"
     states = frozenset({JobState.DEAD})
     is_whole_list_offered = True
     filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id", "fingerprint": "fingerprint"}
     list_display = ["number", "ending", job_type, "queue", "attempts", "finished"]
     list_filter = (FingerprintFilter, RunGroupFilter, QueueFilter, JobTypeFilter)
-    note = "Jobs that failed for good: their attempts are spent, or their error may not be retried."
-    empty_note = "No dead letters. Every job has come through so far, or still has attempts left."
+    note = _("Jobs that exhausted their attempts or failed with an error that is not retried.")
+    empty_note = _("There are no dead letters.")
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
         """Errors and groups have an index; names have none."""

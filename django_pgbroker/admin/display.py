@@ -11,10 +11,12 @@ from django.db.models import Model
 from django.urls import NoReverseMatch, reverse
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.models import ErrorGroup
+from django_pgbroker.models.state_labels import state_label
 
 #: What stands where there is no value.
 NOTHING = "\N{EN DASH}"
@@ -33,7 +35,7 @@ def badge(label: str, tone: str = "") -> SafeString:
         tone: the label whose colour it has, where that is another one.
     """
     look = (tone or label).replace("_", "-")
-    return format_html('<span class="pgb-badge pgb-{}">{}</span>', look, label.replace("_", " "))
+    return format_html('<span class="pgb-badge pgb-{}">{}</span>', look, state_label(label))
 
 
 def breakable(name: str) -> SafeString:
@@ -42,7 +44,7 @@ def breakable(name: str) -> SafeString:
     return format_html_join(SafeString("<wbr>"), "{}", ((piece,) for piece in pieces))
 
 
-@display(description="job type")
+@display(description=_("job type"))
 def job_type(row: Any) -> SafeString:
     """The column with the job type of a job or an execution."""
     return breakable(row.job_type.name)

@@ -6,12 +6,16 @@ from django.contrib.admin import ModelAdmin, SimpleListFilter
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.db.models import Model, Q, QuerySet
 from django.http import HttpRequest
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_key
+from django_pgbroker.admin.text import Text, source_label
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, Outcome
 from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
 from django_pgbroker.models.querysets import in_group
+from django_pgbroker.models.state_labels import state_label
 
 #: A longer list of names helps nobody; ids beyond it still work in a link.
 _LONGEST_LIST = 300
@@ -31,39 +35,42 @@ class IdFilter(SimpleListFilter):
         if chosen is None:
             return queryset
         if not is_key(chosen):
-            raise IncorrectLookupParameters(f"{chosen!r} is no {self.title}")
+            raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {chosen!r}.")
         return queryset.filter(**{self.column: int(chosen)})
 
 
 class LiveStateFilter(IdFilter):
     """By the state of a live job."""
 
-    title = parameter_name = column = "state"
+    title = gettext_lazy("state")
+    parameter_name = column = "state"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The states a live job can be in."""
-        return [(str(state.value), state.label) for state in sorted(LIVE_STATES)]
+        return [(str(state.value), state_label(state.label)) for state in sorted(LIVE_STATES)]
 
 
 class FinishedStateFilter(IdFilter):
     """By the state that a job ended in."""
 
-    title = parameter_name = column = "state"
+    title = gettext_lazy("state")
+    parameter_name = column = "state"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The states a job can end in."""
-        return [(str(state.value), state.label) for state in sorted(FINISHED_STATES)]
+        return [(str(state.value), state_label(state.label)) for state in sorted(FINISHED_STATES)]
 
 
 class OutcomeFilter(IdFilter):
     """By the outcome of an execution."""
 
-    title = parameter_name = column = "outcome"
+    title = gettext_lazy("outcome")
+    parameter_name = column = "outcome"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The outcomes that leave an execution."""
         recorded = [outcome for outcome in Outcome if outcome is not Outcome.RELEASED]
-        return [(str(outcome.value), outcome.label.replace("_", " ")) for outcome in recorded]
+        return [(str(outcome.value), state_label(outcome.label)) for outcome in recorded]
 
 
 class NameFilter(IdFilter):
@@ -80,7 +87,8 @@ class NameFilter(IdFilter):
 class QueueFilter(NameFilter):
     """By queue."""
 
-    title = parameter_name = "queue"
+    title = gettext_lazy("queue")
+    parameter_name = "queue"
     column = "queue_id"
     names = Queue
 
@@ -88,7 +96,7 @@ class QueueFilter(NameFilter):
 class JobTypeFilter(NameFilter):
     """By job type."""
 
-    title = "job type"
+    title = gettext_lazy("job type")
     parameter_name = "job_type"
     column = "job_type_id"
     names = JobType
@@ -97,7 +105,7 @@ class JobTypeFilter(NameFilter):
 class RunGroupFilter(IdFilter):
     """By run group. Groups are many: none is offered, but pages of groups link to it, and it can be taken off."""
 
-    title = "run group"
+    title = gettext_lazy("run group")
     parameter_name = "run_group"
     column = "run_group_id"
 
@@ -107,7 +115,7 @@ class RunGroupFilter(IdFilter):
         if chosen is None:
             return queryset
         if not is_key(chosen):
-            raise IncorrectLookupParameters(f"{chosen!r} is no {self.title}")
+            raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {chosen!r}.")
         return in_group(queryset, int(chosen))
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
@@ -123,12 +131,12 @@ class RunGroupFilter(IdFilter):
 class StoppedFilter(SimpleListFilter):
     """Workers that run, or those that have stopped or died."""
 
-    title = "presence"
+    title = gettext_lazy("status")
     parameter_name = "stopped"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """Two choices."""
-        return [("0", "running"), ("1", "stopped or lost")]
+        return [("0", _("running")), ("1", _("stopped or lost"))]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
         """The workers of the chosen kind."""
@@ -139,11 +147,11 @@ class SwitchFilter(SimpleListFilter):
     """Those for which something holds, or those for which it does not."""
 
     condition: Q
-    words: tuple[str, str]
+    words: tuple[Text, Text]
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """Two choices."""
-        return [("1", self.words[0]), ("0", self.words[1])]
+        return [("1", str(self.words[0])), ("0", str(self.words[1]))]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
         """The rows of the chosen kind."""
@@ -163,14 +171,14 @@ class WordFilter(SimpleListFilter):
         if chosen is None:
             return queryset
         if "\x00" in chosen:
-            raise IncorrectLookupParameters(f"no {self.title} has a NUL in its name")
+            raise IncorrectLookupParameters(f"The {self.parameter_name} filter cannot contain a NUL character.")
         return queryset.filter(**{self.column: chosen})
 
 
 class ActFilter(WordFilter):
     """By verb."""
 
-    title = "act"
+    title = gettext_lazy("action")
     parameter_name = column = "action"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
@@ -181,7 +189,7 @@ class ActFilter(WordFilter):
 class ActorFilter(WordFilter):
     """By who did it."""
 
-    title = "actor"
+    title = gettext_lazy("actor")
     parameter_name = column = "actor"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
@@ -193,9 +201,9 @@ class ActorFilter(WordFilter):
 class SourceFilter(WordFilter):
     """By where the wish came from."""
 
-    title = "source"
+    title = gettext_lazy("source")
     parameter_name = column = "source"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The sources there are."""
-        return [(source, source) for source in ("ui", "command", "code", "duty")]
+        return [(source, source_label(source)) for source in ("ui", "command", "code", "duty")]

@@ -9,6 +9,8 @@ from django.core.exceptions import ObjectDoesNotExist
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import reverse
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy, ngettext
 
 from django_pgbroker.admin import job_acts
 from django_pgbroker.admin.acting import ActingScreen
@@ -30,10 +32,12 @@ from django_pgbroker.admin.progress import memory_sections, progress_cell, progr
 from django_pgbroker.admin.schedules.occurrence_section import occurrence_sections
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
+from django_pgbroker.admin.text import format_count, job_label
 from django_pgbroker.admin.workflows.dependency_sections import dependency_sections
 from django_pgbroker.domain.states import LIVE_STATES, JobState, ParkedReason
 from django_pgbroker.models import ArchivedJob, Job, JobProgress, Queue, Worker
 from django_pgbroker.models.querysets import with_titles
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
 
 #: Reasons of which a page tells more.
@@ -65,8 +69,8 @@ class JobScreen(ActingScreen):
     filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id"}
     list_display = ("number", "state_badge", job_type, "queue", "attempts", "due", "progress_bar", "worker_link")
     list_filter = (LiveStateFilter, RunGroupFilter, QueueFilter, JobTypeFilter)
-    note = "Jobs that wait or run, the latest first. Finished ones are in the archive."
-    empty_note = "No job waits or runs."
+    note = gettext_lazy("Waiting and running jobs, newest first. Finished jobs are listed under Archived jobs.")
+    empty_note = gettext_lazy("There are no waiting or running jobs.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With names joined; worker, progress and run group are read apart, as screen.py says."""
@@ -79,7 +83,7 @@ class JobScreen(ActingScreen):
 
     def short_phrase_of(self, row: Any) -> str:
         """Its number."""
-        return f"job {row.pk}"
+        return job_label(row.pk)
 
     def place_of(self, row: Any) -> dict[str, str]:
         """Its queue and tenant."""
@@ -116,33 +120,33 @@ class JobScreen(ActingScreen):
             and self.admin_site.is_registered(ArchivedJob)
         )
 
-    @admin.display(description="job")
+    @admin.display(description=gettext_lazy("job"))
     def number(self, job: Job) -> int:
         """Its id."""
         return job.pk
 
-    @admin.display(description="state")
+    @admin.display(description=gettext_lazy("state"))
     def state_badge(self, job: Job) -> SafeString:
         """Its state as a word."""
         return badge(JobState(job.state).label)
 
-    @admin.display(description="attempts")
+    @admin.display(description=gettext_lazy("attempts"))
     def attempts(self, job: Job) -> str:
         """How many it has used of those it has."""
         return f"{job.attempt}/{job.max_attempts}"
 
-    @admin.display(description="due")
+    @admin.display(description=gettext_lazy("due"))
     def due(self, job: Any) -> SafeString | str:
         """When it may start, or since when."""
         return moment(job.available_at, job.read_at)
 
-    @admin.display(description="progress")
+    @admin.display(description=gettext_lazy("progress"))
     def progress_bar(self, job: Job) -> SafeString | str:
         """How far it is, if its handler tells that."""
         found = _progress_of(job)
         return progress_cell(found.told) if found else NOTHING
 
-    @admin.display(description="worker")
+    @admin.display(description=gettext_lazy("worker"))
     def worker_link(self, job: Job) -> SafeString | str:
         """Who runs it."""
         return link(self.admin_site, Worker, job.worker.pk, job.worker.name) if job.worker else NOTHING
@@ -150,16 +154,16 @@ class JobScreen(ActingScreen):
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """State, progress, times and lease; what it carries; what happened to it."""
         payload = _payload_of(obj)
-        sections = [Section("Job", self._facts(obj, payload))]
+        sections = [Section(_("Job"), self._facts(obj, payload))]
         if progress := _progress_of(obj):
             sections.append(progress_section(progress.told, progress.updated_at, obj.read_at))
         if obj.is_tracked:
             sections += memory_sections(obj.pk)
         sections += occurrence_sections(self.admin_site, obj, payload)
         sections += dependency_sections(self.admin_site, request, obj)
-        sections.append(Section("Times", _times(obj)))
+        sections.append(Section(_("Timing"), _times(obj)))
         if obj.lease_token is not None:
-            sections.append(Section("Lease", self._lease(obj)))
+            sections.append(Section(_("Lease"), self._lease(obj)))
         sections += retry_sections(obj, payload)
         sections += execution_sections(self.admin_site, request, obj.pk)
         sections += audit_sections(self.admin_site, request, AuditQuery(job_id=obj.pk), obj.read_at)
@@ -167,45 +171,49 @@ class JobScreen(ActingScreen):
 
     def _facts(self, job: Any, payload: Any) -> list[tuple[str, Any]]:
         facts = [
-            ("State", badge(JobState(job.state).label)),
-            ("Job type", job_type(job)),
-            ("Queue", link(self.admin_site, Queue, job.queue_id, job.queue.name)),
-            ("Priority", job.priority),
-            ("Attempts", self.attempts(job)),
-            ("Worker deaths", job.deaths),
-            ("Interruptions", job.interruptions),
-            ("Time-out", f"{job.timeout_seconds} s" if job.timeout_seconds else NOTHING),
+            (_("State"), badge(JobState(job.state).label)),
+            (_("Job type"), job_type(job)),
+            (_("Queue"), link(self.admin_site, Queue, job.queue_id, job.queue.name)),
+            (_("Priority"), job.priority),
+            (_("Attempts"), self.attempts(job)),
+            (_("Worker crashes"), job.deaths),
+            (_("Interruptions"), job.interruptions),
+            (_("Timeout"), _("%(seconds)s s") % {"seconds": job.timeout_seconds} if job.timeout_seconds else NOTHING),
             *origin_facts(self.admin_site, job, payload),
         ]
         if job.parked_reason is not None:
-            facts.insert(1, ("Parked for", _parked_words(job.parked_reason)))
+            facts.insert(1, (_("Parked reason"), _parked_words(job.parked_reason)))
         if job.parked_reason in _BARRED:
-            facts.insert(2, ("Waits for", describe_bars(self.admin_site, job)))
+            facts.insert(2, (_("Waiting for"), describe_bars(self.admin_site, job)))
         if job.cancel_requested_at is not None:
             facts[1:1] = [
-                ("Cancel requested", exact_moment(job.cancel_requested_at, job.read_at)),
-                ("Cancel requested by", f"{job.cancel_requested_by}: {job.cancel_reason or 'no reason given'}"),
+                (_("Cancellation requested"), exact_moment(job.cancel_requested_at, job.read_at)),
+                (
+                    _("Requested by"),
+                    ": ".join(part for part in (job.cancel_requested_by, job.cancel_reason) if part) or NOTHING,
+                ),
             ]
         if job.unmet:
-            facts.insert(1, ("Waits for", "1 dependency" if job.unmet == 1 else f"{job.unmet:,} dependencies"))
+            unmet = ngettext("%(count)s dependency", "%(count)s dependencies", job.unmet)
+            facts.insert(1, (_("Waiting for"), unmet % {"count": format_count(job.unmet)}))
         return facts
 
     def _lease(self, job: Any) -> list[tuple[str, Any]]:
         return [
-            ("Worker", self.worker_link(job)),
-            ("Fencing token", job.lease_token),
-            ("Claimed", exact_moment(job.leased_at, job.read_at)),
-            ("Lease ends", exact_moment(job.lease_expires_at, job.read_at)),
-            ("Claimed for", duration_between(job.leased_at, job.read_at)),
+            (_("Worker"), self.worker_link(job)),
+            (_("Fencing token"), job.lease_token),
+            (_("Claimed"), exact_moment(job.leased_at, job.read_at)),
+            (_("Lease expires"), exact_moment(job.lease_expires_at, job.read_at)),
+            (_("Lease age"), duration_between(job.leased_at, job.read_at)),
         ]
 
 
 def _times(job: Any) -> list[tuple[str, Any]]:
     return [
-        ("Created", exact_moment(job.created_at, job.read_at)),
-        ("Due", exact_moment(job.available_at, job.read_at)),
-        ("Latest start", exact_moment(job.expires_at, job.read_at)),
-        ("Latest finish", exact_moment(job.deadline_at, job.read_at)),
+        (_("Created"), exact_moment(job.created_at, job.read_at)),
+        (_("Due"), exact_moment(job.available_at, job.read_at)),
+        (_("Expires"), exact_moment(job.expires_at, job.read_at)),
+        (_("Deadline"), exact_moment(job.deadline_at, job.read_at)),
     ]
 
 
@@ -226,6 +234,6 @@ def _progress_of(job: Any) -> JobProgress | None:
 
 def _parked_words(reason: int) -> str:
     try:
-        return ParkedReason(reason).label
+        return state_label(ParkedReason(reason).label)
     except ValueError:
-        return f"reason {reason}"
+        return _("unknown reason %(code)s") % {"code": reason}

@@ -4,6 +4,7 @@ from typing import Any
 
 from django.contrib.admin import AdminSite
 from django.http import HttpRequest
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import NOTHING, badge, duration, duration_between, link, moment, pretty_json
 from django_pgbroker.admin.section import Section, Table
@@ -18,7 +19,11 @@ SHOWN_EXECUTIONS = 50
 
 def describe_job(job: Any) -> str:
     """A job in words for the heading of a page: ``job 7 (shop.send_receipt, queue mail)``."""
-    return f"job {job.pk} ({job.job_type.name}, queue {job.queue.name})"
+    return _("job %(id)s (%(job_type)s, queue %(queue)s)") % {
+        "id": job.pk,
+        "job_type": job.job_type.name,
+        "queue": job.queue.name,
+    }
 
 
 def origin_facts(site: AdminSite, job: Any, carrier: Any) -> list[tuple[str, Any]]:
@@ -30,11 +35,11 @@ def origin_facts(site: AdminSite, job: Any, carrier: Any) -> list[tuple[str, Any
         carrier: the row with its correlation id and creator: its payload, or the archived job itself; may be ``None``.
     """
     return [
-        ("Tenant", job.tenant.name),
-        ("Created by", getattr(carrier, "created_by", None) or NOTHING),
-        ("Correlation id", getattr(carrier, "correlation_id", None) or NOTHING),
-        ("Run group", _link_group(site, job)),
-        *((title, text) for title, text in (("Name in its group", job.title), ("Key", job.key)) if text),
+        (_("Tenant"), job.tenant.name),
+        (_("Created by"), getattr(carrier, "created_by", None) or NOTHING),
+        (_("Correlation ID"), getattr(carrier, "correlation_id", None) or NOTHING),
+        (_("Run group"), _link_group(site, job)),
+        *((title, text) for title, text in ((_("Name in run group"), job.title), (_("Key"), job.key)) if text),
     ]
 
 
@@ -46,9 +51,10 @@ def _link_group(site: AdminSite, job: Any) -> Any:
 
 def payload_sections(carrier: Any) -> list[Section]:
     """What the job carries: arguments, and headers where there are any."""
-    sections = [Section(f"Arguments (payload version {carrier.version})", text=pretty_json(carrier.arguments))]
+    title = _("Arguments (payload version %(version)s)") % {"version": carrier.version}
+    sections = [Section(title, text=pretty_json(carrier.arguments))]
     if carrier.headers:
-        sections.append(Section("Headers", text=pretty_json(carrier.headers)))
+        sections.append(Section(_("Headers"), text=pretty_json(carrier.headers)))
     return sections
 
 
@@ -57,10 +63,10 @@ def retry_sections(job: Any, carrier: Any) -> list[Section]:
     outlook = foresee_retries(job, carrier)
     if outlook is None:
         return []
-    facts = [("Policy", outlook.policy)]
+    facts = [(_("Policy"), outlook.policy)]
     if outlook.waits:
-        facts.append(("Next waits", outlook.next_waits))
-    return [Section("Retry", facts=facts)]
+        facts.append((_("Next delays"), outlook.next_waits))
+    return [Section(_("Retries"), facts=facts)]
 
 
 def execution_sections(site: AdminSite, request: HttpRequest, job_id: int) -> list[Section]:
@@ -71,23 +77,30 @@ def execution_sections(site: AdminSite, request: HttpRequest, job_id: int) -> li
     rows = newest_first.prefetch_related("worker").annotate(read_at=Clock()).defer("traceback")[: SHOWN_EXECUTIONS + 1]
     executions = list(rows)
     table = Table(
-        ("Attempt", "Outcome", "Started", "Ran for", "Worker", "Error"),
+        (_("Attempt"), _("Outcome"), _("Started"), _("Duration"), _("Worker"), _("Error")),
         [_execution_row(site, execution) for execution in executions[:SHOWN_EXECUTIONS]],
     )
-    remark = "" if executions else "None has ended yet."
+    remark = "" if executions else _("No attempt has finished yet.")
     if len(executions) > SHOWN_EXECUTIONS:
-        remark = f"The newest {SHOWN_EXECUTIONS}. Search the executions by this job's number for all."
-    sections = [Section("Executions", table=table if executions else None, remark=remark)]
+        remark = _("Showing the latest %(count)s. Search Executions for the job ID to see all.") % {
+            "count": SHOWN_EXECUTIONS
+        }
+    sections = [Section(_("Executions"), table=table if executions else None, remark=remark)]
     failed = newest_first.filter(traceback__isnull=False).values_list("attempt", "traceback").first()
     if failed:
-        sections.insert(0, Section(f"Traceback of attempt {failed[0]}", text=failed[1]))
+        sections.insert(0, Section(_("Traceback of attempt %(number)s") % {"number": failed[0]}, text=failed[1]))
     return sections
 
 
 def _execution_row(site: AdminSite, execution: Any) -> tuple[Any, ...]:
     worker = execution.worker
     return (
-        link(site, Execution, f"{execution.job_id}-{execution.lease_token}", f"attempt {execution.attempt}"),
+        link(
+            site,
+            Execution,
+            f"{execution.job_id}-{execution.lease_token}",
+            _("attempt %(number)s") % {"number": execution.attempt},
+        ),
         badge(Outcome(execution.outcome).label),
         moment(execution.leased_at, execution.read_at),
         duration(execution.run_microseconds)

@@ -166,7 +166,7 @@ class KeysetChangeList(ChangeList):
     def _parse_key(self, text: str) -> Key:
         parts = text.split("-")
         if len(parts) != len(self.screen.key) or not all(part.isascii() and part.isdigit() for part in parts):
-            raise IncorrectLookupParameters(f"{text!r} is no position in this list")
+            raise IncorrectLookupParameters(f"Invalid page position: {text!r}.")
         return tuple(min(int(part), LARGEST_ID) if len(part) < 25 else LARGEST_ID for part in parts)
 
 

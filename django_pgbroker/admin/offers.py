@@ -4,6 +4,7 @@ from collections.abc import Callable
 from typing import Any
 
 from django.http import HttpRequest, HttpResponse
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.acting import ActingScreen
@@ -51,5 +52,5 @@ def _make_action(act: Act) -> Callable[..., HttpResponse | None]:
         return screen.act_on_selection(request, act)
 
     action.__name__ = act.name
-    action.short_description = act.verb.label  # type: ignore[attr-defined]
+    action.short_description = gettext_lazy(act.verb.label)  # type: ignore[attr-defined]
     return action

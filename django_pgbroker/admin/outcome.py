@@ -5,11 +5,15 @@ from typing import Any, NamedTuple
 from django.contrib import messages
 from django.contrib.admin import ModelAdmin
 from django.http import HttpRequest
-from django.utils.html import format_html, format_html_join
+from django.utils.html import format_html
 from django.utils.safestring import SafeString
+from django.utils.text import capfirst
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
 
-from django_pgbroker.admin.choice import count_words
+from django_pgbroker.admin.choice import describe_more
 from django_pgbroker.admin.display import link
+from django_pgbroker.admin.text import format_count, job_label, run_group_label
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verbs import Verb, find_verb
 from django_pgbroker.models import Job, RunGroup
@@ -19,16 +23,14 @@ from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 
 
 class SelectionReport(NamedTuple):
-    """What came of a verb on rows that were chosen, each by itself.
+    """What came of a verb on schedules that were chosen, each by itself.
 
     Args:
-        kind: what one of them is called.
         changed: how many were changed.
         same: how many were so already.
         refusals: why others were not, each in one sentence.
     """
 
-    kind: str
     changed: int
     same: int
     refusals: tuple[str, ...]
@@ -57,71 +59,106 @@ def tell_outcome(screen: "ModelAdmin[Any]", request: HttpRequest, verb: Verb, ph
     elif isinstance(result, JobHandle | RunGroupHandle):
         _tell_made(screen, request, phrase, result)
     elif result:
-        screen.message_user(request, f"{_capitalised(phrase)}: {verb.done}.", messages.SUCCESS)
+        screen.message_user(request, _describe_done(capfirst(phrase), verb), messages.SUCCESS)
     else:
-        screen.message_user(request, f"{_capitalised(phrase)} is so already; nothing changed.", messages.WARNING)
+        words = _("%(target)s is already in the requested state. Nothing was changed.") % {"target": capfirst(phrase)}
+        screen.message_user(request, words, messages.WARNING)
+
+
+def _describe_done(target: str, verb: Verb) -> SafeString:
+    # Translators: {target} is one object, such as "Job 7". {done} is the result of the action, such as "cancelled".
+    return format_html(_("{target} was {done}."), target=target, done=_(verb.done))
 
 
 def _tell_report(screen: "ModelAdmin[Any]", request: HttpRequest, report: VerbReport) -> None:
     verb = find_verb(report.verb)
+    words: str
     if report.background_job_id is not None:
-        job = link(screen.admin_site, Job, report.background_job_id, f"Job {report.background_job_id}")
-        words = format_html("{} of the broker does this in the background, and shows how far it is.", job)
+        job = link(screen.admin_site, Job, report.background_job_id, job_label(report.background_job_id))
+        words = format_html(_("The action will run in the background. See {job} for its progress."), job=job)
         screen.message_user(request, words, messages.SUCCESS)
         if report.obstacle:
-            screen.message_user(request, f"It waits: {report.obstacle}.", messages.WARNING)
+            words = _("The background job cannot start yet: %(reason)s.") % {"reason": report.obstacle}
+            screen.message_user(request, words, messages.WARNING)
         return
     if report.changed == 1 and not report.requested and report.ids:
-        job = link(screen.admin_site, Job, report.ids[0], f"Job {report.ids[0]}")
-        screen.message_user(request, format_html("{} {}.", job, verb.done), messages.SUCCESS)
+        job = link(screen.admin_site, Job, report.ids[0], capfirst(job_label(report.ids[0])))
+        screen.message_user(request, _describe_done(job, verb), messages.SUCCESS)
     elif ended := report.changed - report.requested:
-        screen.message_user(request, f"{count_words(ended, 'job')} {verb.done}.", messages.SUCCESS)
+        # Translators: %(done)s is the result of the action, such as "cancelled".
+        words = ngettext("%(count)s job was %(done)s.", "%(count)s jobs were %(done)s.", ended)
+        screen.message_user(request, words % {"count": format_count(ended), "done": _(verb.done)}, messages.SUCCESS)
     if report.requested:
-        running = f"{count_words(report.requested, 'running job')} asked to end."
-        screen.message_user(request, running, messages.SUCCESS)
+        words = ngettext(
+            "%(count)s running job was asked to stop.", "%(count)s running jobs were asked to stop.", report.requested
+        )
+        screen.message_user(request, words % {"count": format_count(report.requested)}, messages.SUCCESS)
     if report.refused:
         screen.message_user(request, _describe_refusals(report), messages.WARNING)
     if not (report.changed or report.refused):
-        screen.message_user(request, "No job matched; nothing changed.", messages.WARNING)
+        screen.message_user(request, _("No jobs matched. Nothing was changed."), messages.WARNING)
 
 
 def _tell_made(screen: "ModelAdmin[Any]", request: HttpRequest, phrase: str, made: JobHandle | RunGroupHandle) -> None:
     is_job = isinstance(made, JobHandle)
-    words = f"job {made.id}" if is_job else f"run group {made.id}"
-    named = link(screen.admin_site, Job if is_job else RunGroup, made.id, words)
-    screen.message_user(request, format_html("{}: {} made.", _capitalised(phrase), named), messages.SUCCESS)
+    label = job_label(made.id) if is_job else run_group_label(made.id)
+    named = link(screen.admin_site, Job if is_job else RunGroup, made.id, label)
+    # Translators: For example, "Schedule nightly created job 7."
+    words = format_html(_("{schedule} created {target}."), schedule=capfirst(phrase), target=named)
+    screen.message_user(request, words, messages.SUCCESS)
 
 
 def _tell_selection(screen: "ModelAdmin[Any]", request: HttpRequest, verb: Verb, report: SelectionReport) -> None:
     if report.changed:
-        words = f"{count_words(report.changed, report.kind)} {verb.done}."
+        # Translators: %(done)s is the result of the action, such as "disabled".
+        words = ngettext("%(count)s schedule was %(done)s.", "%(count)s schedules were %(done)s.", report.changed)
+        words %= {"count": format_count(report.changed), "done": _(verb.done)}
         screen.message_user(request, words, messages.SUCCESS)
     if report.same:
-        words = f"{count_words(report.same, report.kind)} so already; nothing changed there."
-        screen.message_user(request, words, messages.WARNING)
-    if report.refusals:
-        named = format_html_join("; ", "{}", ((each,) for each in report.refusals[:_NAMED_REFUSALS]))
-        more = len(report.refusals) - _NAMED_REFUSALS
-        rest = f"; and {more:,} more" if more > 0 else ""
-        words = format_html("{} not changed. {}{}.", count_words(len(report.refusals), report.kind), named, rest)
+        words = ngettext(
+            "%(count)s schedule was already in the requested state.",
+            "%(count)s schedules were already in the requested state.",
+            report.same,
+        )
+        screen.message_user(request, words % {"count": format_count(report.same)}, messages.WARNING)
+    if refused := len(report.refusals):
+        reasons = [each.removesuffix(".") for each in report.refusals[:_NAMED_REFUSALS]]
+        words = ngettext(
+            "%(count)s schedule was not changed (%(reasons)s).",
+            "%(count)s schedules were not changed (%(reasons)s).",
+            refused,
+        )
+        words %= {"count": format_count(refused), "reasons": _join_reasons(reasons, refused)}
         screen.message_user(request, words, messages.WARNING)
 
 
 def _tell_queue_change(screen: "ModelAdmin[Any]", request: HttpRequest, phrase: str, change: QueueChange) -> None:
-    what = "changed" if change.is_changed else "as it was"
-    words = f"{_capitalised(phrase)}: {what}. {count_words(change.reordered, 'job')} brought into the new order."
-    screen.message_user(request, words, messages.SUCCESS)
+    if change.is_changed:
+        words = ngettext(
+            "The settings of %(target)s were changed. %(count)s job was reordered.",
+            "The settings of %(target)s were changed. %(count)s jobs were reordered.",
+            change.reordered,
+        )
+    else:
+        words = ngettext(
+            "The settings of %(target)s are unchanged. %(count)s job was reordered.",
+            "The settings of %(target)s are unchanged. %(count)s jobs were reordered.",
+            change.reordered,
+        )
+    screen.message_user(request, words % {"target": phrase, "count": format_count(change.reordered)}, messages.SUCCESS)
     if not change.is_complete:
-        words = "Some jobs may still be in the old order: do it again in a while, with the same value."
+        words = _("Some jobs may not have been reordered. Save the same value again later to reorder them.")
         screen.message_user(request, words, messages.WARNING)
 
 
-def _describe_refusals(report: VerbReport) -> SafeString:
-    named = format_html_join("; ", "{}: {}", ((each.job_id, each.why) for each in report.refusals[:_NAMED_REFUSALS]))
-    more = report.refused - _NAMED_REFUSALS
-    rest = f"; and {more:,} more" if more > 0 else ""
-    return format_html("{} not changed. {}{}.", count_words(report.refused, "job"), named, rest)
+def _describe_refusals(report: VerbReport) -> str:
+    reasons = [f"{each.job_id}: {each.why}" for each in report.refusals[:_NAMED_REFUSALS]]
+    words = ngettext(
+        "%(count)s job was not changed (%(reasons)s).", "%(count)s jobs were not changed (%(reasons)s).", report.refused
+    )
+    return words % {"count": format_count(report.refused), "reasons": _join_reasons(reasons, report.refused)}
 
 
-def _capitalised(words: str) -> str:
-    return words[:1].upper() + words[1:]
+def _join_reasons(reasons: list[str], total: int) -> str:
+    more = total - _NAMED_REFUSALS
+    return "; ".join([*reasons, describe_more(more)] if more > 0 else reasons)

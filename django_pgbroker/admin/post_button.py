@@ -16,8 +16,11 @@ from django.http import HttpRequest
 from django.http.response import HttpResponseBase
 from django.template.response import TemplateResponse
 from django.urls import reverse
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.keyset import AFTER, BEFORE
+from django_pgbroker.admin.text import Text
 from django_pgbroker.domain.verbs import Verb
 
 type View = Callable[..., HttpResponseBase]
@@ -88,7 +91,7 @@ class PostHandler(ButtonHandler):
             **model_admin.admin_site.each_context(request),
             "opts": model_admin.opts,
             "media": model_admin.media,
-            "title": "Nothing was done",
+            "title": _("Nothing was changed"),
             "label": self.config["label"],
             "back_url": model_admin.page_url(kwargs["pk"]) if "pk" in kwargs else model_admin.list_url(),
         }
@@ -103,7 +106,7 @@ def make_button(
     *,
     is_offered: Callable[[Any, HttpRequest, Any], bool],
     is_for_one: bool,
-    label: str = "",
+    label: Text | None = None,
     tone: str = "",
     is_for_all: bool = False,
 ) -> tuple[str, PostHandler]:
@@ -136,7 +139,7 @@ def make_button(
         view,
         pattern=f"<int:pk>/{word}/" if is_for_one else f"{word}/",
         verb=verb,
-        label=label or verb.label,
+        label=gettext_lazy(verb.label) if label is None else label,
         change_form=is_for_one,
         change_list=not is_for_one,
         is_offered=is_offered,

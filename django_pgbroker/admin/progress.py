@@ -8,6 +8,7 @@ from django.db.models import TextField
 from django.db.models.functions import Cast, Left
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import NOTHING, exact_moment, moment
 from django_pgbroker.admin.section import Section, Table
@@ -39,14 +40,19 @@ def progress_section(told: Progress, updated_at: datetime | None, read_at: datet
     """
     done = _write_amount(told.done)
     facts: list[tuple[str, Any]] = [
-        ("Done", done if told.total is None else f"{done} of {_write_amount(told.total)}"),
-        ("Stage", told.stage or NOTHING),
+        (
+            _("Done"),
+            done
+            if told.total is None
+            else _("%(count)s of %(total)s") % {"count": done, "total": _write_amount(told.total)},
+        ),
+        (_("Stage"), told.stage or NOTHING),
     ]
     if told.percent is not None:
-        facts.insert(0, ("Progress", draw_bar(told.percent)))
+        facts.insert(0, (_("Progress"), draw_bar(told.percent)))
     if updated_at is not None:
-        facts.append(("Told", exact_moment(updated_at, read_at)))
-    return Section("Progress", facts)
+        facts.append((_("Updated"), exact_moment(updated_at, read_at)))
+    return Section(_("Progress"), facts)
 
 
 def read_archived(stored: Mapping[str, Any]) -> Progress:
@@ -65,17 +71,20 @@ def memory_sections(job_id: int) -> list[Section]:
     sections = []
     if steps:
         table = Table(
-            ("Step", "Finished", "Result"),
+            (_("Step"), _("Finished"), _("Result")),
             [
                 (step.name, moment(step.finished_at, step.read_at), _write_value(step.start))
                 for step in steps[:SHOWN_STEPS]
             ],
         )
-        remark = f"The newest {SHOWN_STEPS}." if len(steps) > SHOWN_STEPS else ""
-        sections.append(Section("Steps that are done", table=table, remark=remark))
+        remark = _("Showing the latest %(count)s.") % {"count": SHOWN_STEPS} if len(steps) > SHOWN_STEPS else ""
+        sections.append(Section(_("Completed steps"), table=table, remark=remark))
     if cursor:
-        facts = [("Value", _write_value(cursor.start)), ("Saved", exact_moment(cursor.finished_at, cursor.read_at))]
-        sections.append(Section("Cursor", facts))
+        facts = [
+            (_("Value"), _write_value(cursor.start)),
+            (_("Saved"), exact_moment(cursor.finished_at, cursor.read_at)),
+        ]
+        sections.append(Section(_("Cursor"), facts))
     return sections
 
 

@@ -7,6 +7,9 @@ from django.db.models import Exists, F, OuterRef, QuerySet
 from django.http import HttpRequest
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
+from django.utils.text import capfirst
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin import queue_acts
 from django_pgbroker.admin.act import Act
@@ -22,6 +25,7 @@ from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.states import LIVE_STATES, JobState
 from django_pgbroker.domain.verbs import PURGE_QUEUE
 from django_pgbroker.models import Breaker, Job, Queue
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.overview import STALE_AFTER_SECONDS, describe_count
 
@@ -50,8 +54,10 @@ class QueueScreen(ActingScreen):
     )  # fmt: skip
     list_per_page = 1_000
     search_fields = ()
-    note = "The longest wait first. A duty of the workers samples the figures every few seconds."
-    empty_note = "No queue yet: the first one appears with the first job, or is declared in settings.PGBROKER."
+    note = gettext_lazy("Queues with the longest wait come first. Workers sample the counts every few seconds.")
+    empty_note = gettext_lazy(
+        "There are no queues. A queue is created with its first job, or when you declare it in the PGBROKER setting."
+    )
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         """All on one page."""
@@ -66,9 +72,12 @@ class QueueScreen(ActingScreen):
         if act.verb is not PURGE_QUEUE:
             return ""
         if row.sampled_at is None:
-            return "How many are pending is not known: no duty has sampled the figures of this queue yet."
+            return _("The number of pending jobs is unknown because this queue has not been sampled yet.")
         age = describe_age((row.read_at - row.sampled_at).total_seconds())
-        return f"Pending when last sampled, {age}: {describe_count(row.pending_count)}."
+        return _("Pending jobs at the last sample (%(age)s): %(count)s.") % {
+            "age": age,
+            "count": describe_count(row.pending_count),
+        }
 
     def place_of(self, row: Queue) -> dict[str, str]:
         """Itself."""
@@ -76,7 +85,7 @@ class QueueScreen(ActingScreen):
 
     def heading_of(self, obj: Queue) -> str:
         """Its name."""
-        return f"Queue {obj.name}"
+        return _("Queue %(name)s") % {"name": obj.name}
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """Each with whether a breaker holds it back."""
@@ -84,58 +93,59 @@ class QueueScreen(ActingScreen):
         rows: Rows = super().get_queryset(request).annotate(is_held=Exists(tripped))
         return rows
 
-    @admin.display(description="status")
+    @admin.display(description=gettext_lazy("status"))
     def status(self, queue: Any) -> SafeString:
         """Whether claims take from it."""
         return badge("paused" if queue.is_paused else "held_by_breaker" if queue.is_held else "active")
 
-    @admin.display(description="oldest wait")
+    @admin.display(description=gettext_lazy("longest wait"))
     def oldest_wait(self, queue: Any) -> str:
         """How long its oldest pending job has been due."""
         return duration_between(queue.oldest_pending_at, queue.read_at)
 
-    @admin.display(description="pending")
+    @admin.display(description=gettext_lazy("pending"))
     def pending(self, queue: Queue) -> str:
         """Sampled."""
         return describe_count(queue.pending_count)
 
-    @admin.display(description="running")
+    @admin.display(description=gettext_lazy("running"))
     def running(self, queue: Queue) -> str:
         """Sampled."""
         return describe_count(queue.running_count)
 
-    @admin.display(description="scheduled")
+    @admin.display(description=gettext_lazy("scheduled"))
     def scheduled(self, queue: Queue) -> str:
         """Sampled."""
         return describe_count(queue.scheduled_count)
 
-    @admin.display(description="parked")
+    @admin.display(description=gettext_lazy("parked"))
     def parked(self, queue: Queue) -> str:
         """Sampled."""
         return describe_count(queue.parked_count)
 
-    @admin.display(description="blocked")
+    @admin.display(description=gettext_lazy("blocked"))
     def blocked(self, queue: Queue) -> str:
         """Sampled."""
         return describe_count(queue.blocked_count)
 
-    @admin.display(description="sampled")
+    @admin.display(description=gettext_lazy("sampled"))
     def sampled(self, queue: Any) -> SafeString | str:
         """How old the figures are, with a warning when no duty seems to write them."""
         if queue.sampled_at is None:
-            return format_html('<span class="pgb-warning">{}</span>', "never")
+            return format_html('<span class="pgb-warning">{}</span>', _("never"))
         words = moment(queue.sampled_at, queue.read_at)
         is_stale = (queue.read_at - queue.sampled_at).total_seconds() > STALE_AFTER_SECONDS
         return format_html('<span class="pgb-warning">{}</span>', words) if is_stale else words
 
-    @admin.display(description="paused")
+    @admin.display(description=gettext_lazy("paused"))
     def paused(self, queue: Any) -> SafeString | str:
         """Since when, by whom and why."""
         if queue.paused_at is None:
             return NOTHING
-        by = f" by {queue.paused_by}" if queue.paused_by else ""
-        why = f": {queue.pause_reason}" if queue.pause_reason else ""
-        return format_html("{}{}{}", moment(queue.paused_at, queue.read_at), by, why)
+        when = moment(queue.paused_at, queue.read_at)
+        if queue.paused_by:
+            when = format_html(_("{time} by {actor}"), time=when, actor=queue.paused_by)
+        return format_html("{}: {}", when, queue.pause_reason) if queue.pause_reason else when
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """Status, figures, and the way to its jobs."""
@@ -147,30 +157,32 @@ class QueueScreen(ActingScreen):
             JobState.BLOCKED: obj.blocked_count,
         }
         status = [
-            ("Status", self.status(obj)),
-            ("Oldest wait", self.oldest_wait(obj)),
-            ("Figures sampled", self.sampled(obj)),
-            ("Ageing", f"one priority step per {obj.ageing_seconds} s of waiting"),
-            ("Created", exact_moment(obj.created_at, obj.read_at)),
+            (_("Status"), self.status(obj)),
+            (_("Longest wait"), self.oldest_wait(obj)),
+            (_("Sampled"), self.sampled(obj)),
+            (_("Ageing"), _("one priority level per %(seconds)s s of waiting") % {"seconds": obj.ageing_seconds}),
+            (_("Created"), exact_moment(obj.created_at, obj.read_at)),
         ]
         if breaker := Breaker.objects.filter(queue_id=obj.pk).first():
-            state = BreakerState(breaker.state).label
-            status.insert(1, ("Breaker", link(self.admin_site, Breaker, breaker.pk, f"{breaker.name}: {state}")))
-        sections = [Section("Queue", status)]
+            state = state_label(BreakerState(breaker.state).label)
+            status.insert(
+                1, (_("Circuit breaker"), link(self.admin_site, Breaker, breaker.pk, f"{breaker.name}: {state}"))
+            )
+        sections = [Section(_("Queue"), status)]
         if obj.is_paused:
             paused = [
-                ("Since", exact_moment(obj.paused_at, obj.read_at)),
-                ("By", obj.paused_by or NOTHING),
-                ("Reason", obj.pause_reason or NOTHING),
-                ("Resumes by itself", exact_moment(obj.resume_at, obj.read_at)),
+                (_("Since"), exact_moment(obj.paused_at, obj.read_at)),
+                (_("By"), obj.paused_by or NOTHING),
+                (_("Reason"), obj.pause_reason or NOTHING),
+                (_("Resumes at"), exact_moment(obj.resume_at, obj.read_at)),
             ]
-            sections.append(Section("Paused", paused))
+            sections.append(Section(_("Paused"), paused))
         depth = [
             (
-                state.label.capitalize(),
+                capfirst(state_label(state.label)),
                 list_link(self.admin_site, Job, describe_count(counts[state]), state=state.value, queue=obj.pk),
             )
             for state in sorted(LIVE_STATES)
         ]
         acts = audit_sections(self.admin_site, request, AuditQuery(queue=obj.name), obj.read_at)
-        return [*sections, Section("Jobs", depth), *acts]
+        return [*sections, Section(_("Jobs"), depth), *acts]

@@ -12,10 +12,12 @@ from django.contrib.admin import ShowFacets
 from django.db.models import Model, QuerySet
 from django.http import HttpRequest, HttpResponse
 from django.utils.text import capfirst
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.display import NOTHING, is_key
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.section import Section
+from django_pgbroker.admin.text import Text
 from django_pgbroker.models.clock import Clock
 
 type Rows = QuerySet[Any, Any]
@@ -38,8 +40,8 @@ class ReadOnlyScreen(_ModelAdmin):
     #: Columns that the list does not read.
     list_defer: Sequence[str] = ()
     #: One sentence above the list, and the one in place of an empty list.
-    note = ""
-    empty_note = "Nothing here."
+    note: Text = ""
+    empty_note: Text = _("There is nothing to show.")
 
     actions = None
     sortable_by = ()
@@ -48,7 +50,7 @@ class ReadOnlyScreen(_ModelAdmin):
     show_full_result_count = False
     show_facets = ShowFacets.NEVER
     search_fields: ClassVar[tuple[str, ...]] = ("id",)  # draws the box; get_search_results does the search
-    search_help_text = "Search takes the number of one job."
+    search_help_text = _("Search by job ID.")
     change_list_template = "django_pgbroker/admin/list.html"
     change_form_template = "django_pgbroker/admin/detail.html"
 

@@ -5,6 +5,8 @@ from typing import Any
 from django.contrib import admin
 from django.http import HttpRequest
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin import worker_acts
 from django_pgbroker.admin.acting import ActingScreen
@@ -13,6 +15,7 @@ from django_pgbroker.admin.display import NOTHING, badge, duration_between, exac
 from django_pgbroker.admin.filters import StoppedFilter
 from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.admin.text import job_label
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.presence import describe_queues
 from django_pgbroker.domain.states import JobState
@@ -32,8 +35,8 @@ class WorkerScreen(ActingScreen):
     list_display = ("name", "presence", "heartbeat", "running", "queue_names", "started", "ended")
     list_filter = (StoppedFilter,)
     search_fields = ()
-    note = "Worker processes, the latest started first. Rows of stopped ones are kept for a week."
-    empty_note = "No worker has started yet. Start one with: manage.py pgbroker_worker"
+    note = gettext_lazy("Worker processes, most recently started first. Stopped workers are listed for a week.")
+    empty_note = gettext_lazy("There are no workers. Run “manage.py pgbroker_worker” to start one.")
 
     def index_serves(self, chosen: Any) -> bool:
         """The table is small."""
@@ -41,34 +44,34 @@ class WorkerScreen(ActingScreen):
 
     def heading_of(self, obj: Worker) -> str:
         """Its name."""
-        return f"Worker {obj.name}"
+        return _("Worker %(name)s") % {"name": obj.name}
 
-    @admin.display(description="presence")
+    @admin.display(description=gettext_lazy("status"))
     def presence(self, worker: Any) -> SafeString:
         """Alive, draining, lost or stopped."""
         return badge(presence_of(worker, worker.read_at).value)
 
-    @admin.display(description="heartbeat")
+    @admin.display(description=gettext_lazy("heartbeat"))
     def heartbeat(self, worker: Any) -> SafeString | str:
         """How long ago it last reported."""
         return moment(worker.heartbeat_at, worker.read_at)
 
-    @admin.display(description="running")
+    @admin.display(description=gettext_lazy("running"))
     def running(self, worker: Worker) -> str:
         """Busy slots of all its slots, at its last heartbeat."""
         return f"{worker.running_count}/{worker.concurrency}"
 
-    @admin.display(description="queues")
+    @admin.display(description=gettext_lazy("queues"))
     def queue_names(self, worker: Worker) -> str:
         """The queues it serves, with their weights."""
         return describe_queues(worker.queues) or NOTHING
 
-    @admin.display(description="started")
+    @admin.display(description=gettext_lazy("started"))
     def started(self, worker: Any) -> SafeString | str:
         """How long ago it started."""
         return moment(worker.started_at, worker.read_at)
 
-    @admin.display(description="stopped")
+    @admin.display(description=gettext_lazy("stopped"))
     def ended(self, worker: Any) -> SafeString | str:
         """How long ago it stopped or was found dead."""
         return moment(worker.stopped_at, worker.read_at)
@@ -77,9 +80,9 @@ class WorkerScreen(ActingScreen):
         """Presence, what it serves, the job types it knows, what it runs now."""
         known = JobType.objects.filter(pk__in=obj.job_type_ids).values_list("name", flat=True)
         sections = [
-            Section("Worker", self._facts(obj)),
-            Section("Times", self._times(obj)),
-            Section("Job types it knows", text="\n".join(known) or "none"),
+            Section(_("Worker"), self._facts(obj)),
+            Section(_("Timing"), self._times(obj)),
+            Section(_("Registered job types"), text="\n".join(known) or _("none")),
         ]
         if request.user.has_perm("django_pgbroker.view_job"):
             sections.insert(2, self._running_jobs(obj))
@@ -87,26 +90,26 @@ class WorkerScreen(ActingScreen):
 
     def _facts(self, worker: Any) -> list[tuple[str, Any]]:
         return [
-            ("Presence", self.presence(worker)),
-            ("Running", self.running(worker)),
-            ("Queues", self.queue_names(worker)),
-            ("Queues paused here", ", ".join(worker.paused_queues) or NOTHING),
-            ("Slots ordered", NOTHING if worker.ordered_concurrency is None else worker.ordered_concurrency),
-            ("Process", f"{worker.hostname}, pid {worker.process_id}"),
-            ("Version", worker.version),
-            ("Clock skew", NOTHING if worker.clock_skew_seconds is None else _skew_words(worker.clock_skew_seconds)),
-            ("Stop reason", worker.stop_reason or NOTHING),
+            (_("Status"), self.presence(worker)),
+            (_("Running"), self.running(worker)),
+            (_("Queues"), self.queue_names(worker)),
+            (_("Paused queues"), ", ".join(worker.paused_queues) or NOTHING),
+            (_("Requested concurrency"), NOTHING if worker.ordered_concurrency is None else worker.ordered_concurrency),
+            (_("Process"), _("%(host)s, PID %(pid)s") % {"host": worker.hostname, "pid": worker.process_id}),
+            (_("Version"), worker.version),
+            (_("Clock skew"), NOTHING if worker.clock_skew_seconds is None else _skew_words(worker.clock_skew_seconds)),
+            (_("Stop reason"), worker.stop_reason or NOTHING),
         ]
 
     def _times(self, worker: Any) -> list[tuple[str, Any]]:
         return [
-            ("Started", exact_moment(worker.started_at, worker.read_at)),
-            ("Last heartbeat", exact_moment(worker.heartbeat_at, worker.read_at)),
-            ("Heartbeat every", describe_seconds(worker.heartbeat_seconds)),
-            ("Asked to drain", exact_moment(worker.drain_requested_at, worker.read_at)),
-            ("Asked to stop", exact_moment(worker.stop_requested_at, worker.read_at)),
-            ("Draining", exact_moment(worker.draining_at, worker.read_at)),
-            ("Stopped", exact_moment(worker.stopped_at, worker.read_at)),
+            (_("Started"), exact_moment(worker.started_at, worker.read_at)),
+            (_("Last heartbeat"), exact_moment(worker.heartbeat_at, worker.read_at)),
+            (_("Heartbeat interval"), describe_seconds(worker.heartbeat_seconds)),
+            (_("Drain requested"), exact_moment(worker.drain_requested_at, worker.read_at)),
+            (_("Stop requested"), exact_moment(worker.stop_requested_at, worker.read_at)),
+            (_("Draining since"), exact_moment(worker.draining_at, worker.read_at)),
+            (_("Stopped"), exact_moment(worker.stopped_at, worker.read_at)),
         ]
 
     def _running_jobs(self, worker: Worker) -> Section:
@@ -115,7 +118,7 @@ class WorkerScreen(ActingScreen):
         jobs = list(running.select_related("job_type", "queue").order_by("id")[:_SHOWN_JOBS])
         rows = [
             (
-                link(self.admin_site, Job, job.pk, f"job {job.pk}"),
+                link(self.admin_site, Job, job.pk, job_label(job.pk)),
                 job.job_type.name,
                 job.queue.name,
                 duration_between(job.leased_at, job.read_at),
@@ -123,10 +126,14 @@ class WorkerScreen(ActingScreen):
             )
             for job in jobs
         ]
-        table = Table(("Job", "Job type", "Queue", "Claimed for", "Lease ends"), rows)
-        return Section("Claimed jobs", table=table if rows else None, remark="" if rows else "None at this moment.")
+        table = Table((_("Job"), _("Job type"), _("Queue"), _("Lease age"), _("Lease expires")), rows)
+        return Section(
+            _("Claimed jobs"),
+            table=table if rows else None,
+            remark="" if rows else _("This worker has no claimed jobs."),
+        )
 
 
 def _skew_words(seconds: float) -> str:
-    ahead = "ahead of" if seconds >= 0 else "behind"
-    return f"{describe_seconds(abs(seconds))} {ahead} the database"
+    words = _("%(duration)s ahead of the database") if seconds >= 0 else _("%(duration)s behind the database")
+    return words % {"duration": describe_seconds(abs(seconds))}

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from django.utils.translation import gettext_lazy as _
+
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.act_forms import LeftQueueForm, ResizeForm, ServedQueueForm
 from django_pgbroker.domain import verbs
@@ -19,33 +21,37 @@ def _takes_jobs(worker: Any) -> bool:
 DRAIN = Act(
     verbs.DRAIN_WORKER,
     workers.drain_worker,
-    "Drain {}",
+    _("Drain %(target)s"),
+    prompt=_("Are you sure you want to drain %(target)s?"),
     condition=_takes_jobs,
-    consequence="It takes no further job, finishes those that run, and ends.",
+    consequence=_("The worker stops claiming jobs, finishes its running jobs and exits."),
     is_destructive=True,
     is_mild=True,
 )
 STOP = Act(
     verbs.STOP_WORKER,
     workers.stop_worker,
-    "Stop {}",
+    _("Stop %(target)s"),
+    prompt=_("Are you sure you want to stop %(target)s?"),
     condition=lambda worker: _is_here(worker) and worker.stop_requested_at is None,
-    consequence="Its jobs are interrupted, which costs them no attempt, and run again elsewhere.",
+    consequence=_(
+        "Its running jobs are interrupted and run again on another worker. This does not count as an attempt."
+    ),
     is_destructive=True,
 )
-RESIZE = Act(verbs.RESIZE_WORKER, workers.resize_worker, "Resize {}", form=ResizeForm, condition=_takes_jobs)
+RESIZE = Act(verbs.RESIZE_WORKER, workers.resize_worker, _("Resize %(target)s"), form=ResizeForm, condition=_takes_jobs)
 PAUSE_QUEUE = Act(
     verbs.PAUSE_ON_WORKER,
     workers.pause_queue_on_worker,
-    "Pause a queue on {}",
+    _("Pause a queue on %(target)s"),
     form=ServedQueueForm,
     condition=lambda worker: _takes_jobs(worker) and bool(set(worker.queues) - set(worker.paused_queues)),
-    consequence="Other workers go on with this queue.",
+    consequence=_("Other workers continue to process the queue."),
 )
 RESUME_QUEUE = Act(
     verbs.RESUME_ON_WORKER,
     workers.resume_queue_on_worker,
-    "Resume a queue on {}",
+    _("Resume a queue on %(target)s"),
     form=LeftQueueForm,
     condition=lambda worker: _takes_jobs(worker) and bool(worker.paused_queues),
 )

@@ -13,19 +13,24 @@ _FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
 _NONE: frozenset[JobState] = frozenset()
 
 
+def _(message: str) -> str:
+    """Mark a string for ``makemessages`` without translating it. The admin translates it when it is displayed."""
+    return message
+
+
 @dataclass(frozen=True)
 class Verb:
-    """One act.
+    """An action that an operator can perform.
 
     Args:
-        name: in the audit log, as in ``job.cancel``.
-        label: what a button says.
-        done: what a message says after it: "3 jobs *cancelled*".
-        permission: codename of the Django permission of this app that allows it.
-        role: the least role that has it by default (requirements B, section 24).
-        states: from which states a job can be taken by it; empty for verbs that change no jobs.
-        by_filter: from which of them a filter can take jobs; by default from all, empty for a verb on one job.
-        needs_reason: whether the admin asks for a reason.
+        name: The name in the audit log, such as ``job.cancel``.
+        label: The button label, in English.
+        done: The past participle for result messages, in English: "3 jobs were *cancelled*".
+        permission: The codename of the Django permission that allows the action.
+        role: The lowest role that has the permission by default.
+        states: The job states that the action applies to. Empty for actions that change no jobs.
+        by_filter: The states that a filter can select. Defaults to ``states``. Empty for actions on a single job.
+        needs_reason: Whether the admin requires a reason.
     """
 
     name: str
@@ -58,14 +63,22 @@ class Verb:
 
 
 CANCEL_JOB = Verb(
-    "job.cancel", "Cancel", "cancelled", "cancel_job", Role.OPERATOR, _WAITING | {JobState.RUNNING}, needs_reason=True
+    "job.cancel",
+    _("Cancel"),
+    _("cancelled"),
+    "cancel_job",
+    Role.OPERATOR,
+    _WAITING | {JobState.RUNNING},
+    needs_reason=True,
 )
-RUN_JOB_NOW = Verb("job.run_now", "Run now", "made due", "run_job_now", Role.OPERATOR, frozenset({JobState.SCHEDULED}))
+RUN_JOB_NOW = Verb(
+    "job.run_now", _("Run now"), _("queued to run now"), "run_job_now", Role.OPERATOR, frozenset({JobState.SCHEDULED})
+)
 #: By a filter it takes the retries that wait: all the dead letters at once are for those who may redrive.
 RETRY_JOB = Verb(
     "job.retry",
-    "Retry now",
-    "sent back to be tried again",
+    _("Retry now"),
+    _("queued for retry"),
     "retry_job",
     Role.OPERATOR,
     _FAILED | {JobState.SCHEDULED},
@@ -73,73 +86,79 @@ RETRY_JOB = Verb(
 )
 POSTPONE_JOB = Verb(
     "job.postpone",
-    "Postpone",
-    "postponed",
+    _("Postpone"),
+    _("postponed"),
     "postpone_job",
     Role.OPERATOR,
     frozenset({JobState.PENDING, JobState.SCHEDULED}),
 )
 SET_JOB_PRIORITY = Verb(
-    "job.set_priority", "Change priority", "given another priority", "set_job_priority", Role.OPERATOR, _WAITING
+    "job.set_priority", _("Change priority"), _("reprioritized"), "set_job_priority", Role.OPERATOR, _WAITING
 )
-MOVE_JOB = Verb("job.move", "Move to a queue", "moved", "move_job", Role.OPERATOR, _WAITING)
+MOVE_JOB = Verb("job.move", _("Move to queue"), _("moved"), "move_job", Role.OPERATOR, _WAITING)
 #: A blocked job stops waiting for what it depends on; that is decided job by job.
 RELEASE_JOB = Verb(
     "job.release",
-    "Release",
-    "released",
+    _("Release"),
+    _("released"),
     "release_job",
     Role.OPERATOR,
     frozenset({JobState.PARKED, JobState.BLOCKED}),
     by_filter=frozenset({JobState.PARKED}),
 )
 EDIT_JOB = Verb(
-    "job.edit", "Edit arguments", "edited", "edit_job", Role.ADMIN, _WAITING | {JobState.DEAD}, by_filter=_NONE
+    "job.edit", _("Edit arguments"), _("edited"), "edit_job", Role.ADMIN, _WAITING | {JobState.DEAD}, by_filter=_NONE
 )
-CLONE_JOB = Verb("job.clone", "Clone", "cloned", "clone_job", Role.ADMIN, frozenset(JobState), by_filter=_NONE)
-ENQUEUE_JOB = Verb("job.enqueue", "Enqueue", "enqueued", "enqueue_job", Role.ADMIN)
-REDRIVE_JOB = Verb("job.redrive", "Redrive", "redriven", "redrive_job", Role.ADMIN, _FAILED)
+CLONE_JOB = Verb("job.clone", _("Clone"), _("cloned"), "clone_job", Role.ADMIN, frozenset(JobState), by_filter=_NONE)
+ENQUEUE_JOB = Verb("job.enqueue", _("Enqueue"), _("enqueued"), "enqueue_job", Role.ADMIN)
+REDRIVE_JOB = Verb("job.redrive", _("Redrive"), _("redriven"), "redrive_job", Role.ADMIN, _FAILED)
 DISCARD_JOB = Verb(
-    "job.discard", "Discard", "discarded", "discard_job", Role.ADMIN, frozenset({JobState.DEAD}), needs_reason=True
+    "job.discard",
+    _("Discard"),
+    _("discarded"),
+    "discard_job",
+    Role.ADMIN,
+    frozenset({JobState.DEAD}),
+    needs_reason=True,
 )
 
-PAUSE_QUEUE = Verb("queue.pause", "Pause", "paused", "pause_queue", Role.OPERATOR, needs_reason=True)
-RESUME_QUEUE = Verb("queue.resume", "Resume", "resumed", "pause_queue", Role.OPERATOR)
-SET_QUEUE = Verb("queue.set", "Change settings", "changed", "set_queue", Role.ADMIN)
+PAUSE_QUEUE = Verb("queue.pause", _("Pause"), _("paused"), "pause_queue", Role.OPERATOR, needs_reason=True)
+RESUME_QUEUE = Verb("queue.resume", _("Resume"), _("resumed"), "pause_queue", Role.OPERATOR)
+SET_QUEUE = Verb("queue.set", _("Change settings"), _("changed"), "set_queue", Role.ADMIN)
 PURGE_QUEUE = Verb(
-    "queue.purge", "Purge", "purged", "purge_queue", Role.ADMIN, frozenset({JobState.PENDING}), needs_reason=True
+    "queue.purge", _("Purge"), _("purged"), "purge_queue", Role.ADMIN, frozenset({JobState.PENDING}), needs_reason=True
 )
 
-DRAIN_WORKER = Verb("worker.drain", "Drain", "asked to drain", "drain_worker", Role.OPERATOR)
-STOP_WORKER = Verb("worker.stop", "Stop", "asked to stop", "stop_worker", Role.ADMIN, needs_reason=True)
-RESIZE_WORKER = Verb("worker.resize", "Resize", "asked to change its size", "resize_worker", Role.OPERATOR)
+DRAIN_WORKER = Verb("worker.drain", _("Drain"), _("asked to drain"), "drain_worker", Role.OPERATOR)
+STOP_WORKER = Verb("worker.stop", _("Stop"), _("asked to stop"), "stop_worker", Role.ADMIN, needs_reason=True)
+RESIZE_WORKER = Verb("worker.resize", _("Resize"), _("asked to resize"), "resize_worker", Role.OPERATOR)
 PAUSE_ON_WORKER = Verb(
-    "worker.pause_queue", "Pause a queue here", "asked to leave the queue", "pause_queue_on_worker", Role.OPERATOR
+    "worker.pause_queue", _("Pause queue"), _("asked to pause the queue"), "pause_queue_on_worker", Role.OPERATOR
 )
 RESUME_ON_WORKER = Verb(
-    "worker.resume_queue", "Resume a queue here", "asked to take the queue up", "pause_queue_on_worker", Role.OPERATOR
+    "worker.resume_queue", _("Resume queue"), _("asked to resume the queue"), "pause_queue_on_worker", Role.OPERATOR
 )
 
 QUARANTINE_TYPE = Verb(
-    "job_type.quarantine", "Quarantine", "quarantined", "quarantine_job_type", Role.OPERATOR, needs_reason=True
+    "job_type.quarantine", _("Quarantine"), _("quarantined"), "quarantine_job_type", Role.OPERATOR, needs_reason=True
 )
-RELEASE_TYPE = Verb("job_type.release", "Release", "released", "quarantine_job_type", Role.OPERATOR)
+RELEASE_TYPE = Verb("job_type.release", _("Release"), _("released"), "quarantine_job_type", Role.OPERATOR)
 
-OPEN_BREAKER = Verb("breaker.open", "Hold open", "opened", "trip_breaker", Role.OPERATOR, needs_reason=True)
-CLOSE_BREAKER = Verb("breaker.close", "Close", "closed", "trip_breaker", Role.OPERATOR)
+OPEN_BREAKER = Verb("breaker.open", _("Hold open"), _("opened"), "trip_breaker", Role.OPERATOR, needs_reason=True)
+CLOSE_BREAKER = Verb("breaker.close", _("Close"), _("closed"), "trip_breaker", Role.OPERATOR)
 
-MUTE_ERROR = Verb("error.mute", "Mute", "muted", "mute_error", Role.OPERATOR, needs_reason=True)
-UNMUTE_ERROR = Verb("error.unmute", "Unmute", "unmuted", "mute_error", Role.OPERATOR)
-NOTE_ERROR = Verb("error.note", "Note", "noted", "note_error", Role.OPERATOR)
+MUTE_ERROR = Verb("error.mute", _("Mute"), _("muted"), "mute_error", Role.OPERATOR, needs_reason=True)
+UNMUTE_ERROR = Verb("error.unmute", _("Unmute"), _("unmuted"), "mute_error", Role.OPERATOR)
+NOTE_ERROR = Verb("error.note", _("Edit note"), _("updated"), "note_error", Role.OPERATOR)
 QUARANTINE_ERROR = Verb(
-    "error.quarantine", "Quarantine", "quarantined", "quarantine_error", Role.OPERATOR, needs_reason=True
+    "error.quarantine", _("Quarantine"), _("quarantined"), "quarantine_error", Role.OPERATOR, needs_reason=True
 )
-RELEASE_ERROR = Verb("error.release", "Release", "released", "quarantine_error", Role.OPERATOR)
+RELEASE_ERROR = Verb("error.release", _("Release"), _("released"), "quarantine_error", Role.OPERATOR)
 
 CANCEL_GROUP = Verb(
     "run_group.cancel",
-    "Cancel",
-    "cancelled",
+    _("Cancel"),
+    _("cancelled"),
     "cancel_run_group",
     Role.OPERATOR,
     _WAITING | {JobState.RUNNING},
@@ -147,21 +166,23 @@ CANCEL_GROUP = Verb(
     needs_reason=True,
 )
 REDRIVE_GROUP = Verb(
-    "run_group.redrive", "Redrive", "redriven", "redrive_run_group", Role.ADMIN, _FAILED, by_filter=_NONE
+    "run_group.redrive", _("Redrive"), _("redriven"), "redrive_run_group", Role.ADMIN, _FAILED, by_filter=_NONE
 )
-SEAL_GROUP = Verb("run_group.seal", "Seal", "sealed", "seal_run_group", Role.OPERATOR)
+SEAL_GROUP = Verb("run_group.seal", _("Seal"), _("sealed"), "seal_run_group", Role.OPERATOR)
 
-SEND_SIGNAL = Verb("signal.send", "Send", "sent", "send_signal", Role.OPERATOR)
+SEND_SIGNAL = Verb("signal.send", _("Send"), _("sent"), "send_signal", Role.OPERATOR)
 
-CREATE_SCHEDULE = Verb("schedule.create", "Create", "created", "edit_schedule", Role.ADMIN)
-EDIT_SCHEDULE = Verb("schedule.edit", "Edit", "edited", "edit_schedule", Role.ADMIN)
-ENABLE_SCHEDULE = Verb("schedule.enable", "Enable", "enabled", "toggle_schedule", Role.OPERATOR)
-DISABLE_SCHEDULE = Verb("schedule.disable", "Disable", "disabled", "toggle_schedule", Role.OPERATOR, needs_reason=True)
-RUN_SCHEDULE = Verb("schedule.run_now", "Run now", "run", "run_schedule_now", Role.OPERATOR)
-BACKFILL_SCHEDULE = Verb("schedule.backfill", "Backfill", "backfilled", "backfill_schedule", Role.ADMIN)
-DELETE_SCHEDULE = Verb("schedule.delete", "Delete", "deleted", "edit_schedule", Role.ADMIN, needs_reason=True)
+CREATE_SCHEDULE = Verb("schedule.create", _("Create"), _("created"), "edit_schedule", Role.ADMIN)
+EDIT_SCHEDULE = Verb("schedule.edit", _("Edit"), _("edited"), "edit_schedule", Role.ADMIN)
+ENABLE_SCHEDULE = Verb("schedule.enable", _("Enable"), _("enabled"), "toggle_schedule", Role.OPERATOR)
+DISABLE_SCHEDULE = Verb(
+    "schedule.disable", _("Disable"), _("disabled"), "toggle_schedule", Role.OPERATOR, needs_reason=True
+)
+RUN_SCHEDULE = Verb("schedule.run_now", _("Run now"), _("triggered"), "run_schedule_now", Role.OPERATOR)
+BACKFILL_SCHEDULE = Verb("schedule.backfill", _("Backfill"), _("backfilled"), "backfill_schedule", Role.ADMIN)
+DELETE_SCHEDULE = Verb("schedule.delete", _("Delete"), _("deleted"), "edit_schedule", Role.ADMIN, needs_reason=True)
 #: By ``pgbroker_schedules sync`` and after migrate: the audit's name for what code declares.
-SYNC_SCHEDULE = Verb("schedule.sync", "Sync", "synced", "edit_schedule", Role.ADMIN)
+SYNC_SCHEDULE = Verb("schedule.sync", _("Sync"), _("synced"), "edit_schedule", Role.ADMIN)
 
 #: In the order in which screens offer them.
 VERBS = (

@@ -1,12 +1,15 @@
 """A finished job with its payload and its result or error."""
 
 from django.db import models
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.links import link_to
 from django_pgbroker.models.moment import Moment
 from django_pgbroker.models.querysets import ArchivedJobQuerySet
+from django_pgbroker.models.state_labels import state_label
 
 
 class ArchivedJob(models.Model):
@@ -18,7 +21,7 @@ class ArchivedJob(models.Model):
 
     id = models.BigIntegerField(primary_key=True)
     tenant = link_to("Tenant")
-    queue = link_to("Queue")
+    queue = link_to("Queue", verbose_name=_("queue"))
     job_type = link_to("JobType", verbose_name="job type")
     run_group = link_to("RunGroup", null=True, blank=True)
     created_at = Moment()
@@ -50,8 +53,8 @@ class ArchivedJob(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."archived_job"'
-        verbose_name = "archived job"
-        verbose_name_plural = "archived jobs"
+        verbose_name = _("archived job")
+        verbose_name_plural = _("archived jobs")
 
     def __str__(self) -> str:
-        return f"job {self.pk} ({JobState(self.state).label})"
+        return gettext("job %(id)s (%(state)s)") % {"id": self.pk, "state": state_label(JobState(self.state).label)}

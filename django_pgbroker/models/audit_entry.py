@@ -1,6 +1,8 @@
 """What an operator did, from the admin, a command or code."""
 
 from django.db import models
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
@@ -14,14 +16,14 @@ class AuditEntry(models.Model):
     id = models.BigAutoField(primary_key=True)
     occurred_at = Moment(db_default=Clock())
     tenant = link_to("Tenant", null=True, blank=True)
-    actor = models.TextField()
+    actor = models.TextField(_("actor"))
     source = models.TextField()
-    action = models.TextField()
+    action = models.TextField(_("action"))
     target = models.JSONField(default=dict)
-    reason = models.TextField(null=True, blank=True)
+    reason = models.TextField(_("reason"), null=True, blank=True)
     before = models.JSONField(null=True, blank=True)
     after = models.JSONField(null=True, blank=True)
-    count = models.BigIntegerField(default=1)
+    count = models.BigIntegerField(_("count"), default=1)
 
     objects = BrokerManager()
 
@@ -29,8 +31,8 @@ class AuditEntry(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."audit_entry"'
-        verbose_name = "audit entry"
-        verbose_name_plural = "audit entries"
+        verbose_name = _("audit entry")
+        verbose_name_plural = _("audit entries")
 
     def __str__(self) -> str:
-        return f"{self.action} by {self.actor}"
+        return gettext("%(action)s by %(actor)s") % {"action": self.action, "actor": self.actor}

@@ -1,6 +1,7 @@
 """A circuit breaker of job types or of a queue, shared by all workers."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.verbs import permissions_of
@@ -9,6 +10,7 @@ from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.identifiers import IdentifierList
 from django_pgbroker.models.links import link_to
 from django_pgbroker.models.moment import Moment
+from django_pgbroker.models.state_labels import state_label
 
 
 class Breaker(models.Model):
@@ -45,8 +47,8 @@ class Breaker(models.Model):
         db_table = '"pgbroker"."breaker"'
         ordering = ("name",)
         permissions = permissions_of("breaker")
-        verbose_name = "circuit breaker"
-        verbose_name_plural = "circuit breakers"
+        verbose_name = _("circuit breaker")
+        verbose_name_plural = _("circuit breakers")
 
     def __str__(self) -> str:
-        return f"{self.name} ({BreakerState(self.state).label})"
+        return f"{self.name} ({state_label(BreakerState(self.state).label)})"

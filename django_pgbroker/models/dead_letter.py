@@ -1,5 +1,7 @@
 """The dead letters: archived jobs that wait for an operator."""
 
+from django.utils.translation import gettext_lazy as _
+
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models.archived_job import ArchivedJob
 from django_pgbroker.models.broker_manager import BrokerManager
@@ -21,5 +23,5 @@ class DeadLetter(ArchivedJob):
 
     class Meta:
         proxy = True
-        verbose_name = "dead letter"
-        verbose_name_plural = "dead letters"
+        verbose_name = _("dead letter")
+        verbose_name_plural = _("dead letters")

@@ -1,6 +1,7 @@
 """Errors that are the same fault: how many, since when, and what operators decided about them."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
@@ -37,8 +38,8 @@ class ErrorGroup(models.Model):
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."error_group"'
         permissions = permissions_of("error")
-        verbose_name = "error group"
-        verbose_name_plural = "error groups"
+        verbose_name = _("error group")
+        verbose_name_plural = _("error groups")
 
     def __str__(self) -> str:
         return f"{self.error_class} ({self.fingerprint:016x})"

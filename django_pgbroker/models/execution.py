@@ -1,12 +1,15 @@
 """One ended claim of a job. Rows are only ever added."""
 
 from django.db import models
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.links import link_to
 from django_pgbroker.models.moment import Moment
 from django_pgbroker.models.querysets import ExecutionQuerySet
+from django_pgbroker.models.state_labels import state_label
 
 
 class Execution(models.Model):
@@ -26,7 +29,7 @@ class Execution(models.Model):
     finished_at = Moment()
     run_microseconds = models.BigIntegerField(null=True, blank=True)
     fingerprint = models.BigIntegerField(null=True, blank=True)
-    attempt = models.SmallIntegerField()
+    attempt = models.SmallIntegerField(_("attempt"))
     outcome = models.SmallIntegerField(
         choices=[(outcome.value, outcome.label) for outcome in Outcome if outcome is not Outcome.RELEASED]
     )
@@ -41,8 +44,12 @@ class Execution(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."execution"'
-        verbose_name = "execution"
-        verbose_name_plural = "executions"
+        verbose_name = _("execution")
+        verbose_name_plural = _("executions")
 
     def __str__(self) -> str:
-        return f"attempt {self.attempt} of job {self.job_id} ({Outcome(self.outcome).label})"
+        return gettext("attempt %(number)s of job %(id)s (%(outcome)s)") % {
+            "number": self.attempt,
+            "id": self.job_id,
+            "outcome": state_label(Outcome(self.outcome).label),
+        }

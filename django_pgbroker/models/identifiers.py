@@ -9,7 +9,7 @@ from django.db.models import Field
 class IdentifierList(Field):  # type: ignore[type-arg]
     """A ``bigint[]``, in Python a list of ints."""
 
-    description = "List of ids"
+    description = "List of IDs"
 
     def db_type(self, connection: BaseDatabaseWrapper) -> str:
         """The column's type."""

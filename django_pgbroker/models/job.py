@@ -1,6 +1,8 @@
 """A live job: the narrow row that claims and acknowledges work on."""
 
 from django.db import models
+from django.utils.translation import gettext
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.states import LIVE_STATES, JobState
 from django_pgbroker.domain.verbs import permissions_of
@@ -10,6 +12,7 @@ from django_pgbroker.models.links import link_to
 from django_pgbroker.models.moment import Moment
 from django_pgbroker.models.never import TimestampOrNever
 from django_pgbroker.models.querysets import JobQuerySet
+from django_pgbroker.models.state_labels import state_label
 
 
 class Job(models.Model):
@@ -17,7 +20,7 @@ class Job(models.Model):
 
     id = models.BigAutoField(primary_key=True)
     tenant = link_to("Tenant")
-    queue = link_to("Queue")
+    queue = link_to("Queue", verbose_name=_("queue"))
     job_type = link_to("JobType", verbose_name="job type")
     created_at = Moment()
     available_at = Moment()
@@ -57,8 +60,8 @@ class Job(models.Model):
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."job"'
         permissions = permissions_of("job")
-        verbose_name = "job"
-        verbose_name_plural = "jobs"
+        verbose_name = _("job")
+        verbose_name_plural = _("jobs")
 
     def __str__(self) -> str:
-        return f"job {self.pk} ({JobState(self.state).label})"
+        return gettext("job %(id)s (%(state)s)") % {"id": self.pk, "state": state_label(JobState(self.state).label)}

@@ -1,6 +1,7 @@
 """The name of a job type as the database knows it; the handler itself lives in the registry."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
@@ -28,8 +29,8 @@ class JobType(models.Model):
         db_table = '"pgbroker"."job_type"'
         ordering = ("name",)
         permissions = permissions_of("job_type")
-        verbose_name = "job type"
-        verbose_name_plural = "job types"
+        verbose_name = _("job type")
+        verbose_name_plural = _("job types")
 
     def __str__(self) -> str:
         return self.name

@@ -1,6 +1,7 @@
 """A named lane of jobs, with the pause switch and the sampled depth."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
@@ -12,7 +13,7 @@ class Queue(models.Model):
     """One queue. The counts are sampled by a duty at ``sampled_at``; they are not exact at this moment."""
 
     id = models.BigAutoField(primary_key=True)
-    name = models.TextField(unique=True)
+    name = models.TextField(_("name"), unique=True)
     ageing_seconds = models.IntegerField(default=60)
     paused_at = Moment(null=True, blank=True)
     paused_by = models.TextField(null=True, blank=True)
@@ -35,8 +36,8 @@ class Queue(models.Model):
         db_table = '"pgbroker"."queue"'
         ordering = ("name",)
         permissions = permissions_of("queue")
-        verbose_name = "queue"
-        verbose_name_plural = "queues"
+        verbose_name = _("queue")
+        verbose_name_plural = _("queues")
 
     def __str__(self) -> str:
         return self.name

@@ -1,6 +1,7 @@
 """Jobs with a common fate."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, CompletionPolicy, GroupState
@@ -46,8 +47,8 @@ class RunGroup(models.Model):
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."run_group"'
         permissions = permissions_of("run_group")
-        verbose_name = "run group"
-        verbose_name_plural = "run groups"
+        verbose_name = _("run group")
+        verbose_name_plural = _("run groups")
 
     def __str__(self) -> str:
         return self.name

@@ -5,6 +5,7 @@ from typing import Any
 from django.core.checks import CheckMessage
 from django.db import models
 from django.db.models.fields.json import KeyTextTransform
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
@@ -71,8 +72,8 @@ class Schedule(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."schedule"'
-        verbose_name = "schedule"
-        verbose_name_plural = "schedules"
+        verbose_name = _("schedule")
+        verbose_name_plural = _("schedules")
         permissions = permissions_of("schedule")
 
     def __str__(self) -> str:

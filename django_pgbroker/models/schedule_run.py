@@ -1,6 +1,7 @@
 """One due instant of a schedule, and what became of it."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.models.broker_manager import BrokerManager
@@ -31,8 +32,8 @@ class ScheduleRun(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."schedule_run"'
-        verbose_name = "occurrence"
-        verbose_name_plural = "occurrences"
+        verbose_name = _("occurrence")
+        verbose_name_plural = _("occurrences")
 
     def __str__(self) -> str:
         return f"{self.scheduled_for:%Y-%m-%d %H:%M:%S %Z}"

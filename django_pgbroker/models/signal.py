@@ -1,6 +1,7 @@
 """What jobs wait for from outside."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
@@ -14,7 +15,7 @@ class Signal(models.Model):
 
     id = models.BigAutoField(primary_key=True)
     tenant = link_to("Tenant")
-    name = models.TextField()
+    name = models.TextField(_("name"))
     payload = models.JSONField(null=True, blank=True)
     sent_at = Moment(db_default=Clock())
     sent_by = models.TextField(null=True, blank=True)
@@ -26,8 +27,8 @@ class Signal(models.Model):
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."signal"'
         permissions = permissions_of("signal")
-        verbose_name = "signal"
-        verbose_name_plural = "signals"
+        verbose_name = _("signal")
+        verbose_name_plural = _("signals")
 
     def __str__(self) -> str:
         return self.name

@@ -2,6 +2,7 @@
 
 from django.db import models
 
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.links import link_to
@@ -38,4 +39,4 @@ class StatMinute(models.Model):
         verbose_name_plural = "minutes of statistics"
 
     def __str__(self) -> str:
-        return f"{self.jobs} jobs {Outcome(self.outcome).label} in {self.minute:%Y-%m-%d %H:%M}"
+        return f"{counted(self.jobs, 'job')} {Outcome(self.outcome).label} in {self.minute:%Y-%m-%d %H:%M}"

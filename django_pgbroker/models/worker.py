@@ -1,6 +1,7 @@
 """The presence of a worker process, and the orders it was given."""
 
 from django.db import models
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
@@ -14,7 +15,7 @@ class Worker(models.Model):
     """One worker process, from its start until it stopped or was found dead."""
 
     id = models.BigAutoField(primary_key=True)
-    name = models.TextField()
+    name = models.TextField(_("name"))
     hostname = models.TextField()
     process_id = models.IntegerField()
     version = models.TextField()
@@ -41,8 +42,8 @@ class Worker(models.Model):
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."worker"'
         permissions = permissions_of("worker")
-        verbose_name = "worker"
-        verbose_name_plural = "workers"
+        verbose_name = _("worker")
+        verbose_name_plural = _("workers")
 
     def __str__(self) -> str:
         return self.name

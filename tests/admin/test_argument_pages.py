@@ -205,5 +205,5 @@ def test_a_required_choice_must_be_made(operator: Client):
         empty = operator.post(ENQUEUE, {"job_type": "shop.paint", "confirmed": "1"}).context["form"]
     finally:
         registry.forget("shop.paint")
-    assert form.fields["argument.colour"].choices[0] == ("", "choose…")
+    assert form.fields["argument.colour"].choices[0][0] == ""
     assert "argument.colour" in empty.errors

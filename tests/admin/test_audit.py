@@ -38,6 +38,6 @@ def test_the_target_is_named_whatever_it_is(operator: Client):
         "run group daily",
         "signal paid-order-7",
         "job type shop.charge",
-        "breaker resource:bank",
+        "circuit breaker resource:bank",
         "queue mail",
     ]

@@ -12,7 +12,7 @@ from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import AuditEntry, Breaker
 from tests import factories
 from tests.admin.screens import detail_url, list_url, sections_of
-from tests.messages import mentions, numbers_in
+from tests.messages import numbers_in
 
 pytestmark = pytest.mark.django_db
 
@@ -54,7 +54,7 @@ def test_the_page_of_a_breaker_tells_rules_probes_and_history(operator: Client, 
         value for section in sections_of(operator, detail_url("breaker", breaker.pk)) for _, value in section.facts
     ]
     assert [3, 4] in [numbers_in(value)[:2] for value in facts]
-    assert any(mentions(value, 5, "50%") for value in facts)
+    assert {"5", "50%"} <= set(map(str, facts))
     assert "closed</span> → <span" in page
     assert "breaker.open" in page
 

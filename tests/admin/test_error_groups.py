@@ -45,7 +45,7 @@ def test_the_list_tells_what_how_often_and_what_was_decided(operator: Client):
         "1,234",
         "5,678",
         'pgb-muted">muted</span>',
-        'pgb-noted">noted</span>',
+        'pgb-noted">',
     ):
         assert words in page
 

@@ -297,7 +297,7 @@ def test_empty_screens_say_what_emptiness_means(operator: Client):
         response = operator.get(list_url(model))
         note = response.context["cl"].model_admin.empty_note
         assert note
-        assert escape(note) in response.content.decode()
+        assert escape(str(note)) in response.content.decode()
 
 
 def test_live_rows_are_listed_by_their_own_key(operator: Client):

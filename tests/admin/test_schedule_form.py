@@ -61,7 +61,7 @@ def test_a_preview_says_what_the_clock_does(operator: Client):
         ({"tz": "EST"}, "tz", "America/New_York"),
         ({"tz": "Europe/Berlni"}, "tz", "Europe/Berlin"),
         ({"tz": ""}, "tz", "required"),
-        ({"jitter": "5 apples"}, "jitter", "unit"),
+        ({"jitter": "5 apples"}, "jitter", "15 min"),
         ({"jitter": "2 d"}, "jitter", "1 d"),
         ({"grace": "0 s"}, "grace", "31 d"),
         ({"catch_up_count": "1001"}, "catch_up_count", "1000"),

@@ -311,7 +311,7 @@ def test_a_count_that_ended_early_promises_no_more_than_it_saw():
         description = describe_filter(chosen, Matches(count, is_exact=False), "job")
         assert numbers_in(description) == shown
         assert description != describe_filter(chosen, Matches(min(count, 2_000), is_exact=True), "job")
-    assert 200_000 in numbers_in(remark_on_matches(Matches(0, is_exact=False), "job"))
+    assert 200_000 in numbers_in(remark_on_matches(Matches(0, is_exact=False)))
     assert mentions(describe_filter(chosen, Matches(1, is_exact=True), "job"), 1, "mail")
 
 

@@ -6,6 +6,8 @@ from django.contrib import admin
 from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.audit_sections import audit_sections
@@ -15,6 +17,7 @@ from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.admin.text import format_count, job_label
 from django_pgbroker.admin.whole_list import WholeChangeList
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.failures.breaker_states import BreakerState
@@ -33,8 +36,12 @@ class BreakerScreen(ActingScreen):
     list_display = ("title", "status", "counted", "since", "trial", "why")
     list_per_page = 1_000
     search_fields = ()
-    note = "Those that hold something back first. The code declares them; workers count and open them together."
-    empty_note = "No breaker is declared: see @job(breaker=CircuitBreaker(…)) and PGBROKER['QUEUES']."
+    note = gettext_lazy(
+        "Open and half-open breakers come first. Breakers are declared in code and shared by all workers."
+    )
+    empty_note = gettext_lazy(
+        "There are no circuit breakers. Declare one with @job(breaker=CircuitBreaker(…)) or in PGBROKER['QUEUES']."
+    )
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         """All on one page."""
@@ -50,11 +57,11 @@ class BreakerScreen(ActingScreen):
 
     def phrase_of(self, row: Breaker) -> str:
         """By its name."""
-        return f"breaker {row.name}"
+        return _("circuit breaker %(name)s") % {"name": row.name}
 
     def short_phrase_of(self, row: Breaker) -> str:
         """In few words."""
-        return "breaker"
+        return _("this breaker")
 
     def place_of(self, row: Breaker) -> dict[str, str]:
         """The queue that it guards."""
@@ -62,40 +69,43 @@ class BreakerScreen(ActingScreen):
 
     def heading_of(self, obj: Breaker) -> str:
         """Its name."""
-        return f"Breaker {obj.name}"
+        return _("Circuit breaker %(name)s") % {"name": obj.name}
 
-    @admin.display(description="breaker")
+    @admin.display(description=gettext_lazy("name"))
     def title(self, breaker: Breaker) -> SafeString:
         """Its name."""
         return breakable(breaker.name)
 
-    @admin.display(description="state")
+    @admin.display(description=gettext_lazy("state"))
     def status(self, breaker: Breaker) -> SafeString:
         """Its state as a word."""
         return badge(BreakerState(breaker.state).label)
 
-    @admin.display(description="failed")
+    @admin.display(description=gettext_lazy("failures"))
     def counted(self, breaker: Breaker) -> str:
         """Failures of all calls that are counted now."""
         failures, successes = count_lately(breaker)
-        return f"{failures:,} of {failures + successes:,}"
+        return _("%(count)s of %(total)s") % {
+            "count": format_count(failures),
+            "total": format_count(failures + successes),
+        }
 
-    @admin.display(description="since")
+    @admin.display(description=gettext_lazy("since"))
     def since(self, breaker: Any) -> SafeString | str:
         """Since when it has been in its state."""
         return moment(breaker.changed_at, breaker.read_at)
 
-    @admin.display(description="next trial")
+    @admin.display(description=gettext_lazy("next probe"))
     def trial(self, breaker: Any) -> SafeString | str:
         """When jobs are let through, or which."""
         if breaker.state == BreakerState.CLOSED:
             return NOTHING
         if breaker.state == BreakerState.OPEN:
-            return moment(breaker.probes_at, breaker.read_at) if breaker.probes_at else "never: opened by hand"
-        links = [(link(self.admin_site, Job, job_id, f"job {job_id}"),) for job_id in breaker.probe_ids]
-        return format_html_join(", ", "{}", links) or "waits for a job"
+            return moment(breaker.probes_at, breaker.read_at) if breaker.probes_at else _("none (opened manually)")
+        links = [(link(self.admin_site, Job, job_id, job_label(job_id)),) for job_id in breaker.probe_ids]
+        return format_html_join(", ", "{}", links) or _("waiting for a job")
 
-    @admin.display(description="why")
+    @admin.display(description=gettext_lazy("reason"))
     def why(self, breaker: Breaker) -> str:
         """What or who brought it into its state."""
         return ": ".join(part for part in (breaker.changed_by, breaker.change_reason) if part) or NOTHING
@@ -103,25 +113,32 @@ class BreakerScreen(ActingScreen):
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """State, rules, what it guards, what it has gone through."""
         status = [
-            ("State", self.status(obj)),
-            ("Since", exact_moment(obj.changed_at, obj.read_at)),
-            ("By", obj.changed_by or ("itself" if obj.state else NOTHING)),
-            ("Why", obj.change_reason or NOTHING),
-            ("Next trial", self.trial(obj)),
-            ("Failed of counted", self.counted(obj)),
+            (_("State"), self.status(obj)),
+            (_("Since"), exact_moment(obj.changed_at, obj.read_at)),
+            (_("Changed by"), obj.changed_by or (_("automatic") if obj.state else NOTHING)),
+            (_("Reason"), obj.change_reason or NOTHING),
+            (_("Next probe"), self.trial(obj)),
+            (_("Failures"), self.counted(obj)),
         ]
         rules = [
-            ("Opens after", f"{obj.failure_count:,} failures that are {obj.failure_share:.0%} of the calls or more"),
-            ("Counted over", describe_seconds(obj.window_seconds)),
-            ("Stays open for", describe_seconds(obj.open_seconds)),
-            ("Jobs on trial", obj.probe_count),
-            ("Declared", exact_moment(obj.declared_at, obj.read_at)),
+            (_("Minimum failures"), format_count(obj.failure_count)),
+            (_("Minimum failure rate"), f"{obj.failure_share:.0%}"),
+            (_("Window"), describe_seconds(obj.window_seconds)),
+            (_("Open duration"), describe_seconds(obj.open_seconds)),
+            (_("Probe jobs"), obj.probe_count),
+            (_("Declared"), exact_moment(obj.declared_at, obj.read_at)),
         ]
-        guarded = [("Queue", link(self.admin_site, Queue, obj.queue.pk, obj.queue.name))] if obj.queue else []
+        guarded = [(_("Queue"), link(self.admin_site, Queue, obj.queue.pk, obj.queue.name))] if obj.queue else []
         if obj.job_type_ids:
-            guarded.append(("Job types", self._type_links(obj)))
+            guarded.append((_("Job types"), self._type_links(obj)))
         acts = audit_sections(self.admin_site, request, AuditQuery(breaker=obj.name), obj.read_at)
-        return [Section("Breaker", status), Section("Guards", guarded), Section("Rules", rules), _history(obj), *acts]
+        return [
+            Section(_("Circuit breaker"), status),
+            Section(_("Applies to"), guarded),
+            Section(_("Settings"), rules),
+            _history(obj),
+            *acts,
+        ]
 
     def _type_links(self, breaker: Breaker) -> SafeString:
         types = JobType.objects.filter(pk__in=breaker.job_type_ids).order_by("name")
@@ -138,10 +155,12 @@ def _history(breaker: Any) -> Section:
                 "{} → {}", badge(BreakerState(each.from_state).label), badge(BreakerState(each.to_state).label)
             ),
             moment(each.occurred_at, breaker.read_at),
-            each.actor or "itself",
+            each.actor or _("automatic"),
             each.reason or NOTHING,
         )
         for each in changes
     ]
-    table = Table(("Change", "When", "By", "Why"), rows)
-    return Section("History", table=table if rows else None, remark="" if rows else "It has never changed its state.")
+    table = Table((_("Change"), _("Time"), _("Changed by"), _("Reason")), rows)
+    return Section(
+        _("State changes"), table=table if rows else None, remark="" if rows else _("The state has never changed.")
+    )

@@ -3,6 +3,8 @@
 from functools import partial
 from typing import Any
 
+from django.utils.translation import gettext_lazy as _
+
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.act_forms import NoteForm, RedriveForm
 from django_pgbroker.domain import verbs
@@ -20,45 +22,59 @@ def _change_dead_letters(change: Any, fingerprint: int, **asking: Any) -> VerbRe
 REDRIVE = Act(
     verbs.REDRIVE_JOB,
     partial(_change_dead_letters, job_verbs.redrive_jobs),
-    "Redrive all dead letters of {}",
+    _("Redrive all dead letters in %(target)s"),
+    prompt=_("Are you sure you want to redrive all dead letters in %(target)s?"),
     form=RedriveForm,
     condition=lambda group: group.dead_count > 0,
-    consequence="They go back to their queues, as the same jobs.",
+    consequence=_("Redriven jobs return to their queues and keep their IDs and history."),
 )
 MUTE = Act(
-    verbs.MUTE_ERROR, error_groups.mute_error, "Mute {}", condition=lambda group: group.muted_at is None
-)  # fmt: skip
+    verbs.MUTE_ERROR,
+    error_groups.mute_error,
+    _("Mute %(target)s"),
+    prompt=_("Are you sure you want to mute %(target)s?"),
+    condition=lambda group: group.muted_at is None,
+)
 UNMUTE = Act(
-    verbs.UNMUTE_ERROR, error_groups.unmute_error, "Unmute {}", condition=lambda group: group.muted_at is not None
+    verbs.UNMUTE_ERROR,
+    error_groups.unmute_error,
+    _("Unmute %(target)s"),
+    condition=lambda group: group.muted_at is not None,
 )
 NOTE = Act(
-    verbs.NOTE_ERROR, error_groups.note_error, "Write a note on {}", form=NoteForm, condition=lambda _: True,
-    consequence="It takes the place of the former note; an empty one takes that away.",
-)  # fmt: skip
+    verbs.NOTE_ERROR,
+    error_groups.note_error,
+    _("Edit the note on %(target)s"),
+    form=NoteForm,
+    condition=lambda _: True,
+    consequence=_("Saving replaces the current note."),
+)
 DISCARD = Act(
     verbs.DISCARD_JOB,
     partial(_change_dead_letters, job_verbs.discard_jobs),
-    "Discard all dead letters of {}",
+    _("Discard all dead letters in %(target)s"),
+    prompt=_("Are you sure you want to discard all dead letters in %(target)s?"),
     condition=lambda group: group.dead_count > 0,
-    consequence="They are cancelled, and go with the history when it is old.",
+    consequence=_("Discarded jobs are marked as cancelled and are deleted when their retention period ends."),
     is_destructive=True,
 )
 
 QUARANTINE = Act(
     verbs.QUARANTINE_ERROR,
     quarantine.quarantine_error,
-    "Quarantine {}",
+    _("Quarantine %(target)s"),
+    prompt=_("Are you sure you want to quarantine %(target)s?"),
     condition=lambda group: group.quarantined_at is None,
-    consequence="Jobs that would be tried again after this error wait until somebody releases it.",
+    consequence=_("Jobs that fail with this error are not retried until the error group is released."),
     is_destructive=True,
     is_mild=True,
 )
 RELEASE = Act(
     verbs.RELEASE_ERROR,
     quarantine.release_error,
-    "Release {}",
+    _("Release %(target)s"),
     condition=lambda group: group.quarantined_at is not None,
-    consequence="Jobs that wait because of it may run at once.",
+    consequence=_("Jobs held by this quarantine can run immediately."),
 )
 
 #: In the order of the buttons.

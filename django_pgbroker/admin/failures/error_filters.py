@@ -6,6 +6,7 @@ from django.contrib.admin import ModelAdmin, SimpleListFilter
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.db.models import OuterRef, Q, QuerySet, Subquery
 from django.http import HttpRequest
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_key
 from django_pgbroker.admin.filters import JobTypeFilter, QueueFilter, SwitchFilter
@@ -22,26 +23,28 @@ _OFFERED = 20
 class DeadFilter(SwitchFilter):
     """By whether there are dead letters."""
 
-    title = "dead letters"
+    title = gettext_lazy("dead letters")
     parameter_name = "dead"
     condition = Q(dead_count__gt=0)
-    words = ("some", "none")
+    words = (gettext_lazy("with dead letters"), gettext_lazy("without dead letters"))
 
 
 class MutedFilter(SwitchFilter):
     """By whether it alarms nobody."""
 
-    title = parameter_name = "muted"
+    title = gettext_lazy("mute status")
+    parameter_name = "muted"
     condition = Q(muted_at__isnull=False)
-    words = ("muted", "not muted")
+    words = (gettext_lazy("muted"), gettext_lazy("not muted"))
 
 
 class QuarantinedFilter(SwitchFilter):
     """By whether its jobs are kept apart."""
 
-    title = parameter_name = "quarantined"
+    title = gettext_lazy("quarantine status")
+    parameter_name = "quarantined"
     condition = Q(quarantined_at__isnull=False)
-    words = ("in quarantine", "not in quarantine")
+    words = (gettext_lazy("quarantined"), gettext_lazy("not quarantined"))
 
 
 class _MemberFilter(SimpleListFilter):
@@ -55,7 +58,7 @@ class _MemberFilter(SimpleListFilter):
         if chosen is None:
             return queryset
         if not is_key(chosen):
-            raise IncorrectLookupParameters(f"{chosen!r} is no {self.title}")
+            raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {chosen!r}.")
         members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("fingerprint"), **{self.column: int(chosen)})
         # EXISTS would become a join, which reads the members of all groups; a value is looked up for each row
         found: QuerySet[Any, Any] = queryset.alias(member=Subquery(members.values("pk")[:1]))
@@ -73,7 +76,7 @@ class MemberJobTypeFilter(_MemberFilter, JobTypeFilter):
 class FingerprintFilter(SimpleListFilter):
     """Dead letters by the error that they died of."""
 
-    title = "error"
+    title = gettext_lazy("error group")
     parameter_name = "fingerprint"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:

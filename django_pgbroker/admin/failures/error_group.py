@@ -10,6 +10,8 @@ from django.db.models.functions import Left
 from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy, ngettext
 
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.acting import ActingScreen
@@ -36,6 +38,7 @@ from django_pgbroker.admin.keyset import Key, KeysetChangeList
 from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.admin.text import format_count, job_label
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
@@ -75,12 +78,12 @@ class ErrorGroupScreen(ActingScreen):
     key = ("last_seen_at", "fingerprint")
     search_column = "fingerprint"
     search_fields = ("fingerprint",)
-    search_help_text = "Search takes a fingerprint of 16 hexadecimal digits."
+    search_help_text = gettext_lazy("Search by fingerprint (16 hexadecimal digits).")
     list_display = ("number", "error", "seen", "dead", "last_seen", "flags")
     list_filter = (DeadFilter, MutedFilter, QuarantinedFilter, MemberQueueFilter, MemberJobTypeFilter)
     list_defer = ("message", "traceback")
-    note = "All that failed by one fault is one error. The latest seen first; counts are a few seconds old."
-    empty_note = "No error so far: every job came through at the first attempt."
+    note = gettext_lazy("Failures grouped by fingerprint, most recently seen first. Counts may be a few seconds old.")
+    empty_note = gettext_lazy("There are no error groups.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With the start of the message for the list."""
@@ -93,7 +96,7 @@ class ErrorGroupScreen(ActingScreen):
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
         """Those with dead letters have an index of their own."""
-        return chosen == {"dead": "1"}
+        return chosen == {_("dead letters"): "1"}
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         """The error with this fingerprint."""
@@ -108,51 +111,59 @@ class ErrorGroupScreen(ActingScreen):
 
     def phrase_of(self, row: ErrorGroup) -> str:
         """With its class."""
-        return f"error {write_fingerprint(row.fingerprint)} ({row.error_class or 'unknown'})"
+        return _("error group %(fingerprint)s (%(error)s)") % {
+            "fingerprint": write_fingerprint(row.fingerprint),
+            "error": row.error_class or _("unknown"),
+        }
 
     def short_phrase_of(self, row: ErrorGroup) -> str:
         """The kind alone: fingerprints are long."""
-        return "this error"
+        return _("this error group")
 
     def remark_on(self, act: Act, row: ErrorGroup) -> str:
         """How many dead letters there are."""
         if act not in {error_acts.REDRIVE, error_acts.DISCARD}:
             return ""
-        return (
-            f"Dead letters when last counted, a few seconds ago: {row.dead_count:,}. More than 2,000 are left to a job "
-            "of the broker itself, which shows how far it is."
-        )
+        return ngettext(
+            "This error group had %(count)s dead letter a few seconds ago. More than 2,000 are processed by a"
+            " background job that reports its progress.",
+            "This error group had %(count)s dead letters a few seconds ago. More than 2,000 are processed by "
+            "a background job that reports its progress.",
+            row.dead_count,
+        ) % {"count": format_count(row.dead_count)}
 
     def heading_of(self, obj: ErrorGroup) -> str:
         """Its class and message, in one line."""
-        return shorten_error(obj.error_class, obj.message) or f"Error {write_fingerprint(obj.fingerprint)}"
+        return shorten_error(obj.error_class, obj.message) or _("Error group %(name)s") % {
+            "name": write_fingerprint(obj.fingerprint)
+        }
 
-    @admin.display(description="error")
+    @admin.display(description=gettext_lazy("fingerprint"))
     def number(self, group: ErrorGroup) -> SafeString:
         """Its fingerprint."""
         return format_html("<code>{}</code>", write_fingerprint(group.fingerprint))
 
-    @admin.display(description="what")
+    @admin.display(description=gettext_lazy("error"))
     def error(self, group: Any) -> str:
         """Class and message, in one line."""
         return shorten_error(group.error_class, group.error_start) or NOTHING
 
-    @admin.display(description="seen")
+    @admin.display(description=gettext_lazy("count"))
     def seen(self, group: ErrorGroup) -> str:
         """How often."""
-        return f"{group.seen_count:,}"
+        return format_count(group.seen_count)
 
-    @admin.display(description="dead")
+    @admin.display(description=gettext_lazy("dead letters"))
     def dead(self, group: ErrorGroup) -> str:
         """How many dead letters there are."""
-        return f"{group.dead_count:,}"
+        return format_count(group.dead_count)
 
-    @admin.display(description="last seen")
+    @admin.display(description=gettext_lazy("last seen"))
     def last_seen(self, group: Any) -> SafeString | str:
         """How long ago."""
         return moment(group.last_seen_at, group.read_at)
 
-    @admin.display(description="decided")
+    @admin.display(description=gettext_lazy("status"))
     def flags(self, group: ErrorGroup) -> SafeString | str:
         """What people have decided about it."""
         decided = (("muted", group.muted_at), ("quarantined", group.quarantined_at), ("noted", group.note))
@@ -162,14 +173,14 @@ class ErrorGroupScreen(ActingScreen):
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """Counts, the note, whose jobs, a traceback, what was done."""
         detail = find_error(obj.fingerprint)
-        sections = [Section("Error", self._facts(obj), text=obj.message, is_prose=True)]
+        sections = [Section(_("Error"), self._facts(obj), text=obj.message, is_prose=True)]
         if obj.note:
-            sections.append(Section("Note", [("Written by", obj.noted_by or NOTHING)], text=obj.note, is_prose=True))
+            sections.append(Section(_("Note"), [(_("Author"), obj.noted_by or NOTHING)], text=obj.note, is_prose=True))
         sections += _decisions(obj)
         sections.append(self._members(detail.members))
         if obj.traceback:
-            facts = [("Of", exact_moment(obj.sampled_at, obj.read_at))]
-            sections.append(Section("A traceback", facts, text=obj.traceback))
+            facts = [(_("Recorded"), exact_moment(obj.sampled_at, obj.read_at))]
+            sections.append(Section(_("Sample traceback"), facts, text=obj.traceback))
         if detail.dead_letters and request.user.has_perm("django_pgbroker.view_deadletter"):
             sections.append(self._dead_letters(detail.dead_letters))
         acts = audit_sections(self.admin_site, request, AuditQuery(error=obj.fingerprint), obj.read_at)
@@ -177,17 +188,17 @@ class ErrorGroupScreen(ActingScreen):
 
     def _facts(self, group: Any) -> list[tuple[str, Any]]:
         fingerprint = write_fingerprint(group.fingerprint)
-        dead: Any = f"{group.dead_count:,}"
+        dead: Any = format_count(group.dead_count)
         if group.dead_count:
             dead = list_link(self.admin_site, DeadLetter, dead, fingerprint=fingerprint)
         return [
-            ("Fingerprint", format_html("<code>{}</code>", fingerprint)),
-            ("Class", breakable(group.error_class or NOTHING)),
-            ("Seen", f"{group.seen_count:,} times"),
-            ("Dead letters", dead),
-            ("First seen", exact_moment(group.first_seen_at, group.read_at)),
-            ("Last seen", exact_moment(group.last_seen_at, group.read_at)),
-            ("Latest job", link(self.admin_site, Job, group.last_job_id, f"job {group.last_job_id}")),
+            (_("Fingerprint"), format_html("<code>{}</code>", fingerprint)),
+            (_("Exception class"), breakable(group.error_class or NOTHING)),
+            (_("Count"), format_count(group.seen_count)),
+            (_("Dead letters"), dead),
+            (_("First seen"), exact_moment(group.first_seen_at, group.read_at)),
+            (_("Last seen"), exact_moment(group.last_seen_at, group.read_at)),
+            (_("Latest job"), link(self.admin_site, Job, group.last_job_id, job_label(group.last_job_id))),
         ]
 
     def _members(self, members: tuple[Any, ...]) -> Section:
@@ -196,18 +207,24 @@ class ErrorGroupScreen(ActingScreen):
                 member.tenant.name,
                 link(self.admin_site, Queue, member.queue_id, member.queue.name),
                 breakable(member.job_type.name),
-                f"{member.seen_count:,}",
-                f"{member.dead_count:,}",
+                format_count(member.seen_count),
+                format_count(member.dead_count),
             )
             for member in members
         ]
-        remark = f"The {SHOWN_MEMBERS} most seen." if len(rows) == SHOWN_MEMBERS else ""
-        return Section("Whose jobs", table=Table(("Tenant", "Queue", "Job type", "Seen", "Dead"), rows), remark=remark)
+        remark = (
+            _("Showing the %(count)s most frequent.") % {"count": SHOWN_MEMBERS} if len(rows) == SHOWN_MEMBERS else ""
+        )
+        return Section(
+            _("Affected jobs"),
+            table=Table((_("Tenant"), _("Queue"), _("Job type"), _("Count"), _("Dead letters")), rows),
+            remark=remark,
+        )
 
     def _dead_letters(self, jobs: tuple[Any, ...]) -> Section:
         rows = [
             (
-                link(self.admin_site, DeadLetter, job.pk, f"job {job.pk}"),
+                link(self.admin_site, DeadLetter, job.pk, job_label(job.pk)),
                 breakable(job.job_type.name),
                 job.queue.name,
                 moment(job.finished_at, job.read_at),
@@ -215,20 +232,23 @@ class ErrorGroupScreen(ActingScreen):
             )
             for job in jobs
         ]
-        return Section("Newest dead letters", table=Table(("Job", "Job type", "Queue", "Finished", "Error"), rows))
+        return Section(
+            _("Latest dead letters"),
+            table=Table((_("Job"), _("Job type"), _("Queue"), _("Finished"), _("Error")), rows),
+        )
 
 
 def _decisions(group: Any) -> list[Section]:
     found = []
     for title, when, actor, reason in (
-        ("Muted", group.muted_at, group.muted_by, group.mute_reason),
-        ("Quarantined", group.quarantined_at, group.quarantined_by, group.quarantine_reason),
+        (_("Muted"), group.muted_at, group.muted_by, group.mute_reason),
+        (_("Quarantined"), group.quarantined_at, group.quarantined_by, group.quarantine_reason),
     ):
         if when is not None:
             facts = [
-                ("Since", exact_moment(when, group.read_at)),
-                ("By", actor or NOTHING),
-                ("Reason", reason or NOTHING),
+                (_("Since"), exact_moment(when, group.read_at)),
+                (_("By"), actor or NOTHING),
+                (_("Reason"), reason or NOTHING),
             ]
             found.append(Section(title, facts))
     return found

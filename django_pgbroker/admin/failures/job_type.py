@@ -7,6 +7,8 @@ from django.db.models import F
 from django.http import HttpRequest
 from django.utils.html import format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.audit_sections import audit_sections
@@ -15,6 +17,7 @@ from django_pgbroker.admin.failures import job_type_acts
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.admin.text import format_count
 from django_pgbroker.admin.whole_list import WholeChangeList
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
@@ -34,8 +37,8 @@ class JobTypeScreen(ActingScreen):
     list_display = ("title", "status", "since", "by", "why", "deaths")
     list_per_page = 1_000
     search_fields = ()
-    note = "Those in quarantine first. Their jobs wait until somebody releases them."
-    empty_note = "No job type yet: they appear when a worker starts, or with their first job."
+    note = gettext_lazy("Quarantined job types come first. Their jobs wait until the job type is released.")
+    empty_note = gettext_lazy("There are no job types. They appear when a worker starts or a job is enqueued.")
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         """All on one page."""
@@ -47,60 +50,60 @@ class JobTypeScreen(ActingScreen):
 
     def short_phrase_of(self, row: JobType) -> str:
         """In few words."""
-        return "job type"
+        return _("this job type")
 
     def heading_of(self, obj: JobType) -> str:
         """Its name."""
-        return f"Job type {obj.name}"
+        return _("Job type %(name)s") % {"name": obj.name}
 
-    @admin.display(description="job type")
+    @admin.display(description=gettext_lazy("job type"))
     def title(self, row: JobType) -> SafeString:
         """Its name."""
         return breakable(row.name)
 
-    @admin.display(description="status")
+    @admin.display(description=gettext_lazy("status"))
     def status(self, row: JobType) -> SafeString:
         """Whether claims take its jobs."""
         return badge("quarantined" if row.is_quarantined else "active")
 
-    @admin.display(description="since")
+    @admin.display(description=gettext_lazy("quarantined"))
     def since(self, row: Any) -> SafeString | str:
         """Since when it has been in quarantine."""
         return moment(row.quarantined_at, row.read_at)
 
-    @admin.display(description="by")
+    @admin.display(description=gettext_lazy("quarantined by"))
     def by(self, row: JobType) -> str:
         """Who put it there."""
         return row.quarantined_by or NOTHING
 
-    @admin.display(description="why")
+    @admin.display(description=gettext_lazy("reason"))
     def why(self, row: JobType) -> str:
         """What for."""
         return row.quarantine_reason or NOTHING
 
-    @admin.display(description="deaths")
+    @admin.display(description=gettext_lazy("worker crashes"))
     def deaths(self, row: JobType) -> str:
         """How often its handlers died with their process lately."""
-        return f"{row.death_count:,}" if row.death_count else NOTHING
+        return format_count(row.death_count) if row.death_count else NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """Quarantine, deaths, breakers, and the way to its jobs."""
         facts = [
-            ("Status", self.status(obj)),
-            ("Declared by this code", "yes" if registry.knows(obj.name) else "no"),
-            ("Deaths counted", self.deaths(obj)),
-            ("Counted since", exact_moment(obj.deaths_since, obj.read_at)),
-            ("Live jobs", list_link(self.admin_site, Job, "those that wait or run", job_type=obj.pk)),
-            ("Created", exact_moment(obj.created_at, obj.read_at)),
+            (_("Status"), self.status(obj)),
+            (_("Registered in this process"), _("Yes") if registry.knows(obj.name) else _("No")),
+            (_("Worker crashes"), self.deaths(obj)),
+            (_("Crashes counted since"), exact_moment(obj.deaths_since, obj.read_at)),
+            (_("Jobs"), list_link(self.admin_site, Job, _("View waiting and running jobs"), job_type=obj.pk)),
+            (_("Created"), exact_moment(obj.created_at, obj.read_at)),
         ]
-        sections = [Section("Job type", facts)]
+        sections = [Section(_("Job type"), facts)]
         if obj.is_quarantined:
             quarantine = [
-                ("Since", exact_moment(obj.quarantined_at, obj.read_at)),
-                ("By", self.by(obj)),
-                ("Why", self.why(obj)),
+                (_("Since"), exact_moment(obj.quarantined_at, obj.read_at)),
+                (_("By"), self.by(obj)),
+                (_("Reason"), self.why(obj)),
             ]
-            sections.append(Section("Quarantine", quarantine))
+            sections.append(Section(_("Quarantine"), quarantine))
         sections.append(self._breakers(obj))
         return sections + audit_sections(self.admin_site, request, AuditQuery(job_type=obj.name), obj.read_at)
 
@@ -110,21 +113,27 @@ class JobTypeScreen(ActingScreen):
             (link(self.admin_site, Breaker, each.pk, each.name), badge(BreakerState(each.state).label))
             for each in guarding
         ]
-        table = Table(("Breaker", "State"), rows)
-        return Section("Guarded by", table=table if rows else None, remark="" if rows else "No breaker.")
+        table = Table((_("Circuit breaker"), _("State")), rows)
+        return Section(
+            _("Circuit breakers"),
+            table=table if rows else None,
+            remark="" if rows else _("This job type has no circuit breaker."),
+        )
 
 
 def describe_bars(site: Any, job: Job) -> SafeString:
     """Links to what a parked job waits for: a job type or an error in quarantine, or the breakers that hold it back."""
     if job.parked_reason == ParkedReason.BREAKER:
         links = [
-            (link(site, Breaker, each.pk, f"breaker {each.name}"),)
+            (link(site, Breaker, each.pk, _("circuit breaker %(name)s") % {"name": each.name}),)
             for each in Breaker.objects.filter(state__gt=0).order_by("name")
             if job.job_type_id in each.job_type_ids or each.queue_id == job.queue_id
         ]
     elif job.parked_on == -job.job_type_id:
-        links = [(link(site, JobType, job.job_type_id, f"job type {job.job_type.name}"),)]
+        links = [(link(site, JobType, job.job_type_id, _("job type %(name)s") % {"name": job.job_type.name}),)]
     else:
         fingerprint = -(job.parked_on or 0)
-        links = [(link(site, ErrorGroup, fingerprint, f"error {write_fingerprint(fingerprint)}"),)]
+        links = [
+            (link(site, ErrorGroup, fingerprint, _("error group %(name)s") % {"name": write_fingerprint(fingerprint)}),)
+        ]
     return format_html_join(", ", "{}", links)

@@ -4,11 +4,13 @@ import json
 from typing import Any
 
 from django.contrib.admin import AdminSite
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import exact_moment, link
 from django_pgbroker.admin.section import Section
 from django_pgbroker.domain.schedules.occurrence_note import read_occurrence
 from django_pgbroker.models import Schedule
+from django_pgbroker.models.state_labels import state_label
 
 
 def occurrence_sections(site: AdminSite, job: Any, carrier: Any) -> list[Section]:
@@ -26,10 +28,10 @@ def occurrence_sections(site: AdminSite, job: Any, carrier: Any) -> list[Section
     schedule = Schedule.objects.filter(tenant_id=job.tenant_id, name=occurrence.schedule).values_list("pk", flat=True)
     pk = schedule.first()
     facts = [
-        ("Of schedule", link(site, Schedule, pk, occurrence.schedule) if pk else occurrence.schedule),
-        ("Due", exact_moment(occurrence.scheduled_for, job.read_at)),
-        ("Why", occurrence.cause),
+        (_("Schedule"), link(site, Schedule, pk, occurrence.schedule) if pk else occurrence.schedule),
+        (_("Due"), exact_moment(occurrence.scheduled_for, job.read_at)),
+        (_("Cause"), state_label(occurrence.cause)),
     ]
     if occurrence.missed is not None:
-        facts.append(("Stands for", str(occurrence.missed)))
-    return [Section("Occurrence", facts)]
+        facts.append((_("Missed occurrences"), str(occurrence.missed)))
+    return [Section(_("Occurrence"), facts)]

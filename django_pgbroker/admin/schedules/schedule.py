@@ -7,6 +7,8 @@ from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
 from django.http import HttpRequest, HttpResponse
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.acting import ActingScreen
@@ -56,14 +58,15 @@ class ScheduleChangeList(KeysetChangeList):
 class ScheduleScreen(ActingScreen):
     """Schedules, the newest first."""
 
+    kind = "schedule"
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
-    search_help_text = "Search takes the beginning of a name, or a number."
+    search_help_text = gettext_lazy("Search by the start of a name, or by ID (#12).")
     list_display = ("title", "state", "due", "next_due", "last")
     # the link is on the name alone
     list_display_links = None
     list_filter = (ScheduleStateFilter, OwnerFilter, TenantFilter, ScheduledTypeFilter)
-    note = "What runs again and again, the newest schedule first. Times of day are by the clock of each schedule."
-    empty_note = "No schedule so far: create one here, or see `@job(schedule=…)`."
+    note = gettext_lazy("Newest first. Times are in each schedule's time zone.")
+    empty_note = gettext_lazy("There are no schedules. Create one here, or declare one with @job(schedule=…).")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With the tenant, read apart as screen.py says."""
@@ -91,10 +94,10 @@ class ScheduleScreen(ActingScreen):
         rows = list(self.get_queryset(request).filter(pk__in=ids).order_by("pk"))
         gone = len(ids) - len(rows)
         if gone and (CONFIRMED in request.POST or not rows):
-            self.message_user(request, describe_gone(gone, "schedule"), messages.WARNING)
+            self.message_user(request, describe_gone(gone), messages.WARNING)
         if not rows:
             return None
-        choice = choose_named(rows, gone, "schedule", request.get_full_path(), act.name)
+        choice = choose_named(rows, gone, self.kind, request.get_full_path(), act.name)
         return confirm_or_carry_out(self, request, act, choice)
 
     def place_of(self, row: Any) -> dict[str, str]:
@@ -103,13 +106,13 @@ class ScheduleScreen(ActingScreen):
 
     def short_phrase_of(self, row: Schedule) -> str:
         """Names may be long."""
-        return "this schedule"
+        return _("this schedule")
 
     def heading_of(self, obj: Schedule) -> str:
         """Its name."""
-        return f"Schedule {obj.name}"
+        return _("Schedule %(name)s") % {"name": obj.name}
 
-    @admin.display(description="name")
+    @admin.display(description=gettext_lazy("name"))
     def title(self, schedule: Any) -> SafeString:
         """What it is called, what runs, and whose it is where that is code."""
         target = schedule.overview.target
@@ -121,12 +124,12 @@ class ScheduleScreen(ActingScreen):
             format_html_join("", '<span class="pgb-under">{}</span>', ((each,) for each in under)),
         )
 
-    @admin.display(description="state")
+    @admin.display(description=gettext_lazy("state"))
     def state(self, schedule: Any) -> SafeString:
         """How it stands."""
         return standing_badge(schedule.overview.standing)
 
-    @admin.display(description="when")
+    @admin.display(description=gettext_lazy("timing"))
     def due(self, schedule: Any) -> SafeString:
         """In words, and as it is written."""
         overview: ScheduleOverview = schedule.overview
@@ -135,7 +138,7 @@ class ScheduleScreen(ActingScreen):
         written = overview.spec.recurrence.cron or overview.spec.recurrence.zone
         return format_html('{} <span class="pgb-under">{}</span>', overview.words, written)
 
-    @admin.display(description="next")
+    @admin.display(description=gettext_lazy("next run"))
     def next_due(self, schedule: Any) -> SafeString | str:
         """How far away, and by the clock of the schedule."""
         spec = schedule.overview.spec
@@ -150,14 +153,14 @@ class ScheduleScreen(ActingScreen):
             format_html_join("", '<span class="pgb-under">{}</span>', ((each,) for each in times)),
         )
 
-    @admin.display(description="last")
+    @admin.display(description=gettext_lazy("last run"))
     def last(self, schedule: Any) -> SafeString | str:
         """What became of the latest occurrence, and how late it was made."""
         last = schedule.overview.last
         if last is None:
             return NOTHING
         late = last.latency.total_seconds() if last.cause is Cause.DUE else 0
-        words = f"{describe_seconds(late)} late" if late >= 1 else ""
+        words = _("%(duration)s late") % {"duration": describe_seconds(late)} if late >= 1 else ""
         return format_html(
             '{} <span class="pgb-under">{}</span><span class="pgb-under">{}</span>',
             outcome_badge(last), moment(last.run.scheduled_for, schedule.read_at), words,

@@ -3,6 +3,8 @@
 from collections.abc import Callable
 from typing import Any
 
+from django.utils.translation import gettext_lazy as _
+
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.outcome import SelectionReport
 from django_pgbroker.domain import verbs
@@ -25,7 +27,7 @@ def _each(operation: Callable[..., Any]) -> Callable[..., Any]:
                 refusals.append(f"#{schedule_id}: {error}")
             else:
                 changed, same = changed + bool(is_changed), same + (not is_changed)
-        return SelectionReport("schedule", changed, same, tuple(refusals))
+        return SelectionReport(changed, same, tuple(refusals))
 
     return carry_out
 
@@ -38,33 +40,39 @@ def _delete(schedule_id: int, **asking: Any) -> bool:
 ENABLE = Act(
     verbs.ENABLE_SCHEDULE,
     _each(schedules.enable_schedule),
-    "Enable {}",
+    _("Enable %(target)s"),
+    prompt=_("Are you sure you want to enable %(target)s?"),
     condition=lambda schedule: not schedule.is_enabled and schedule.removed_at is None,
-    consequence="It is due from now on. Nothing that it would have done meanwhile is made up for.",
+    consequence=_("Occurrences that were due while a schedule was disabled are not run."),
     is_bulk=True,
 )
 DISABLE = Act(
     verbs.DISABLE_SCHEDULE,
     _each(schedules.disable_schedule),
-    "Disable {}",
+    _("Disable %(target)s"),
+    prompt=_("Are you sure you want to disable %(target)s?"),
     condition=lambda schedule: schedule.is_enabled,
-    consequence="It makes no occurrences until it is enabled. Jobs that it has made go on.",
+    consequence=_("A disabled schedule creates no occurrences. Jobs that it has already created are not affected."),
     is_bulk=True,
 )
 RUN = Act(
     verbs.RUN_SCHEDULE,
     _each(schedule_runs.run_schedule_now),
-    "Run {} now",
+    _("Run %(target)s now"),
+    prompt=_("Are you sure you want to run %(target)s now?"),
     condition=lambda _: True,
-    consequence="One occurrence is made at once. Its timetable stays as it is.",
+    consequence=_("Each schedule runs once immediately. Its regular run times do not change."),
     is_bulk=True,
 )
 DELETE = Act(
     verbs.DELETE_SCHEDULE,
     _delete,
-    "Delete {}",
+    _("Delete %(target)s"),
+    prompt=_("Are you sure you want to delete %(target)s?"),
     condition=lambda schedule: schedule.owner is None or schedule.removed_at is not None,
-    consequence="Its definition and, in time, its history are gone. Jobs and run groups that it has made stay.",
+    consequence=_(
+        "The schedule is deleted now and its history is removed later. Jobs and run groups that it created are kept."
+    ),
     is_destructive=True,
 )
 

@@ -6,10 +6,12 @@ from datetime import timedelta
 from typing import Any
 
 from django import forms
+from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.act_forms import ReasonForm
-from django_pgbroker.admin.schedules.schedule_inputs import SPAN_HINT, SpanField
+from django_pgbroker.admin.schedules.schedule_inputs import SpanField
 from django_pgbroker.admin.schedules.schedule_words import DAY_RULES, MISFIRES, MISSING, OVERLAPS, REPEATED
+from django_pgbroker.admin.text import Text
 from django_pgbroker.domain.options import LONGEST_TEXT
 from django_pgbroker.domain.schedules.job_plan import LONGEST_JOB_SECONDS, MOST_ATTEMPTS
 from django_pgbroker.domain.schedules.misfire import LONGEST_GRACE, LONGEST_WINDOW, SHORTEST_GRACE
@@ -35,42 +37,63 @@ class Group:
         has_columns: whether its fields stand side by side where there is room.
     """
 
-    title: str
+    title: Text
     fields: list[forms.BoundField]
-    hint: str = ""
+    hint: Text = ""
     may_fold: bool = False
     is_folded: bool = False
     has_columns: bool = False
 
 
 #: Title, names of the fields, hint, whether it may be folded, whether it has columns.
-GROUPS: tuple[tuple[str, tuple[str, ...], str, bool, bool], ...] = (
-    ("Schedule", ("name", "tenant"), "", False, True),
-    ("What runs", ("job", "arguments"), "", False, False),
-    ("Options of its job", ("queue", "priority", "max_attempts", "timeout", "expires", "deadline"),
-     "Left empty, they are those of the job type.", True, True),
-    ("A run group instead of a job", ("run_group",), "", True, False),
-    ("When", ("cron", "tz", "every", "at"), "Give one of expression, interval and time, and the zone.", False, True),
-    ("When the clock changes", ("missing", "repeated"),
-     "For expressions whose hour is not * or */n: those follow the clock.", False, True),
-    ("Finer points of when", ("start", "end", "anchor", "jitter", "day_rule", "has_seconds"), "", True, True),
-    ("When it was missed", ("misfire", "grace", "catch_up_count", "catch_up_window"),
-     "An occurrence is missed when nobody made it within the grace.", False, True),
-    ("While the one before has not ended", ("overlap",), "", False, False),
-    ("Why", ("reason", "is_enabled"), "", False, False),
-)  # fmt: skip
+GROUPS: tuple[tuple[Text, tuple[str, ...], Text, bool, bool], ...] = (
+    (_("Schedule"), ("name", "tenant"), "", False, True),
+    (_("Job"), ("job", "arguments"), "", False, False),
+    (
+        _("Job options"),
+        ("queue", "priority", "max_attempts", "timeout", "expires", "deadline"),
+        _("Leave a field blank to use the job type's default."),
+        True,
+        True,
+    ),
+    (_("Run group (instead of a job)"), ("run_group",), "", True, False),
+    (
+        _("Timing"),
+        ("cron", "tz", "every", "at"),
+        _("Enter a time zone and one of: a cron expression, an interval or a single run time."),
+        False,
+        True,
+    ),
+    (
+        _("Daylight saving time"),
+        ("missing", "repeated"),
+        _("These settings apply to cron expressions, unless the hour field is * or */n."),
+        False,
+        True,
+    ),
+    (_("Advanced"), ("start", "end", "anchor", "jitter", "day_rule", "has_seconds"), "", True, True),
+    (
+        _("Missed occurrences"),
+        ("misfire", "grace", "catch_up_count", "catch_up_window"),
+        _("An occurrence is missed if no scheduler creates it within the grace period."),
+        False,
+        True,
+    ),
+    (_("Overlap"), ("overlap",), "", False, False),
+    (_("Other"), ("reason", "is_enabled"), "", False, False),
+)
 
 
-def _choose(words: Mapping[Any, str], label: str) -> forms.ChoiceField:
+def _choose(words: Mapping[Any, Text], label: Text) -> forms.ChoiceField:
     return forms.ChoiceField(choices=[(str(each), text) for each, text in words.items()], label=label)
 
 
-def _write_code(rows: int, hint: str, label: str) -> forms.CharField:
+def _write_code(rows: int, hint: Text, label: Text) -> forms.CharField:
     widget = forms.Textarea(attrs={"rows": rows, "spellcheck": "false", "class": "pgb-code"})
     return forms.CharField(required=False, strip=True, widget=widget, label=label, help_text=hint)
 
 
-def _write_time(label: str, hint: str) -> forms.CharField:
+def _write_time(label: Text, hint: Text) -> forms.CharField:
     widget = forms.TextInput(attrs={"autocomplete": "off", "placeholder": "2026-05-05 12:00"})
     return forms.CharField(required=False, widget=widget, label=label, max_length=60, help_text=hint)
 
@@ -78,62 +101,95 @@ def _write_time(label: str, hint: str) -> forms.CharField:
 class ScheduleFields(ReasonForm):
     """What a definition may say, as fields; named as the words of ``read_schedule``."""
 
-    name = forms.CharField(max_length=200, help_text="Given once within the tenant.")
-    tenant = forms.ChoiceField()
-    job = forms.ChoiceField(required=False, label="Job type")
-    arguments = _write_code(3, 'A JSON object, as in {"order_id": 7}. Empty: none.', "Arguments")
-    queue = forms.ChoiceField(required=False)
-    priority = forms.CharField(required=False, max_length=60, help_text="-100 to 100, or a named level.")
-    max_attempts = forms.IntegerField(required=False, min_value=1, max_value=MOST_ATTEMPTS, label="Attempts at most")
+    name = forms.CharField(max_length=200, label=_("Name"), help_text=_("Must be unique within the tenant."))
+    tenant = forms.ChoiceField(label=_("Tenant"))
+    job = forms.ChoiceField(required=False, label=_("Job type"))
+    arguments = _write_code(
+        3, _('A JSON object, such as {"order_id": 7}. Leave blank for no arguments.'), _("Arguments")
+    )
+    queue = forms.ChoiceField(required=False, label=_("Queue"))
+    priority = forms.CharField(
+        required=False, max_length=60, label=_("Priority"), help_text=_("From -100 to 100, or a named level.")
+    )
+    max_attempts = forms.IntegerField(required=False, min_value=1, max_value=MOST_ATTEMPTS, label=_("Maximum attempts"))
     timeout = SpanField(
-        _SECOND, _LONGEST_JOB, label="Time-out", help_text=f"How long one attempt may run, {SPAN_HINT}."
+        _SECOND,
+        _LONGEST_JOB,
+        label=_("Timeout"),
+        help_text=_("The time limit for one attempt, such as 90 s, 15 min, 6 h or 1 d."),
     )
     expires = SpanField(
-        _SECOND, _LONGEST_JOB, label="Start within", help_text="Of the making of the job; else it expires."
+        _SECOND,
+        _LONGEST_JOB,
+        label=_("Expires after"),
+        help_text=_("The job expires if it has not started this long after it was created."),
     )
     deadline = SpanField(
-        _SECOND, _LONGEST_JOB, label="Finish within", help_text="Of the making of the job; no attempt begins later."
+        _SECOND,
+        _LONGEST_JOB,
+        label=_("Deadline"),
+        help_text=_("No attempt starts later than this after the job was created."),
     )
     run_group = _write_code(
         8,
-        'JSON, as in {"jobs": {"load": {"job": "shop.load"}, "mail": {"job": "shop.mail", "depends_on": ["load"]}}}.',
-        "Template",
+        _(
+            'A JSON object, such as {"jobs": {"load": {"job": "shop.load"}, "mail": {"job": "shop.mail", '
+            '"depends_on": ["load"]}}}.'
+        ),
+        _("Template"),
     )
     cron = forms.CharField(
         required=False,
         max_length=LONGEST_TEXT,
-        label="Cron expression",
+        label=_("Cron expression"),
         widget=forms.TextInput(attrs={"autocomplete": "off", "spellcheck": "false", "class": "pgb-code"}),
-        help_text="Minute, hour, day of month, month, day of week, as in 0 7 * * mon-fri.",
+        help_text=_("Minute, hour, day of month, month and day of week, such as 0 7 * * mon-fri."),
     )
     tz = forms.CharField(
         max_length=60,
-        label="Time zone",
+        label=_("Time zone"),
         widget=forms.TextInput(attrs={"autocomplete": "off", "spellcheck": "false", "list": ZONES_ID}),
-        help_text="The place whose clock counts, as in Europe/Berlin, or UTC.",
+        help_text=_("A time zone name, such as Europe/Berlin or UTC."),
     )
     every = SpanField(
         SHORTEST_INTERVAL,
         LONGEST_INTERVAL,
-        label="Or every",
-        help_text=f"Elapsed time, {SPAN_HINT}.",
+        label=_("Interval"),
+        help_text=_("A duration, such as 90 s, 15 min, 6 h or 1 d."),
     )
-    at = _write_time("Or once, at", "By the clock of the zone.")
-    missing = _choose(MISSING, "A time that is jumped over")
-    repeated = _choose(REPEATED, "A time that comes twice")
-    start = _write_time("Start", "The first instant that counts.")
-    end = _write_time("End", "The first instant that counts no more.")
-    anchor = _write_time("Count the interval from", "Empty: from the start, else from 1970 in UTC.")
+    at = _write_time(_("Run once at"), _("In the schedule's time zone."))
+    missing = _choose(MISSING, _("If the time is skipped"))
+    repeated = _choose(REPEATED, _("If the time occurs twice"))
+    start = _write_time(_("Start"), _("The schedule does not run before this time."))
+    end = _write_time(_("End"), _("The schedule does not run at or after this time."))
+    anchor = _write_time(
+        _("Interval anchor"),
+        _("Intervals are counted from this time. Defaults to the start time, or else 1970-01-01 UTC."),
+    )
     jitter = SpanField(
-        timedelta(0), LONGEST_JITTER, help_text="How much later a job may start, so that many are spread."
+        timedelta(0),
+        LONGEST_JITTER,
+        label=_("Jitter"),
+        help_text=_("Delay each job by up to this long to spread the load."),
     )
-    day_rule = _choose(DAY_RULES, "Where day of month and day of week are both given")
-    has_seconds = forms.BooleanField(required=False, label="The expression begins with a field for seconds")
-    misfire = _choose(MISFIRES, "Those that were missed")
-    grace = SpanField(SHORTEST_GRACE, LONGEST_GRACE, help_text="So much later still counts as on time.")
+    day_rule = _choose(DAY_RULES, _("If both day of month and day of week are set"))
+    has_seconds = forms.BooleanField(required=False, label=_("The cron expression starts with a seconds field"))
+    misfire = _choose(MISFIRES, _("Misfire policy"))
+    grace = SpanField(
+        SHORTEST_GRACE,
+        LONGEST_GRACE,
+        label=_("Grace period"),
+        help_text=_("How late an occurrence can be and still count as on time."),
+    )
     catch_up_count = forms.IntegerField(
-        required=False, min_value=1, max_value=MOST_LISTED, label="At most, where each runs"
+        required=False,
+        min_value=1,
+        max_value=MOST_LISTED,
+        label=_("Catch-up limit"),
+        help_text=_("The maximum number of missed occurrences to run."),
     )
-    catch_up_window = SpanField(SHORTEST_GRACE, LONGEST_WINDOW, label="Not older than, where each runs")
-    overlap = _choose(OVERLAPS, "An occurrence that is due then")
-    is_enabled = forms.BooleanField(required=False, initial=True, label="Enabled: it is due from now on")
+    catch_up_window = SpanField(
+        SHORTEST_GRACE, LONGEST_WINDOW, label=_("Catch-up window"), help_text=_("Older occurrences are not caught up.")
+    )
+    overlap = _choose(OVERLAPS, _("If the previous run has not finished"))
+    is_enabled = forms.BooleanField(required=False, initial=True, label=_("Enabled"))

@@ -6,12 +6,15 @@ from django.contrib.admin import ModelAdmin, SimpleListFilter
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.db.models import Q, QuerySet
 from django.http import HttpRequest
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_key
 from django_pgbroker.admin.filters import IdFilter, NameFilter, WordFilter
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
 from django_pgbroker.models import JobType, Schedule, Tenant
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_overview import narrow_to_standing
 
 #: A longer list of names helps nobody; others still work in a link.
@@ -21,11 +24,12 @@ _LONGEST_LIST = 300
 class ScheduleStateFilter(SimpleListFilter):
     """By how it stands."""
 
-    title = parameter_name = "state"
+    title = gettext_lazy("state")
+    parameter_name = "state"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """How schedules may stand."""
-        return [(each.value, each.value) for each in ScheduleStanding]
+        return [(each.value, state_label(each.value)) for each in ScheduleStanding]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
         """The schedules that stand so."""
@@ -33,18 +37,19 @@ class ScheduleStateFilter(SimpleListFilter):
         if chosen is None:
             return queryset
         if chosen not in list(ScheduleStanding):
-            raise IncorrectLookupParameters(f"{chosen!r} is no state of a schedule")
+            raise IncorrectLookupParameters(f"Unknown schedule state {chosen!r}.")
         return narrow_to_standing(queryset, chosen)
 
 
 class OwnerFilter(SimpleListFilter):
     """By who makes it: code that declares it, or people."""
 
-    title = parameter_name = "owner"
+    title = gettext_lazy("owner")
+    parameter_name = "owner"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """Two choices."""
-        return [("code", "code"), ("people", "people")]
+        return [("code", _("declared in code")), ("people", _("created manually"))]
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
         """The schedules of the chosen kind."""
@@ -54,7 +59,8 @@ class OwnerFilter(SimpleListFilter):
 class TenantFilter(NameFilter):
     """By tenant."""
 
-    title = parameter_name = "tenant"
+    title = gettext_lazy("tenant")
+    parameter_name = "tenant"
     column = "tenant_id"
     names = Tenant
 
@@ -62,7 +68,7 @@ class TenantFilter(NameFilter):
 class ScheduledTypeFilter(WordFilter):
     """By the type of the jobs that it makes; schedules have its name."""
 
-    title = "job type"
+    title = gettext_lazy("job type")
     parameter_name = column = "job_type"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
@@ -74,7 +80,8 @@ class ScheduledTypeFilter(WordFilter):
 class ScheduleFilter(IdFilter):
     """By schedule. They may be many: none is offered, but pages of schedules link to it, and it can be taken off."""
 
-    title = parameter_name = "schedule"
+    title = gettext_lazy("schedule")
+    parameter_name = "schedule"
     column = "schedule_id"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
@@ -90,18 +97,20 @@ class ScheduleFilter(IdFilter):
 class OccurrenceStateFilter(IdFilter):
     """By what became of it."""
 
-    title = parameter_name = column = "state"
+    title = gettext_lazy("state")
+    parameter_name = column = "state"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The states there are."""
-        return [(str(state.value), state.label) for state in OccurrenceState]
+        return [(str(state.value), state_label(state.label)) for state in OccurrenceState]
 
 
 class CauseFilter(IdFilter):
     """By why it was made."""
 
-    title = parameter_name = column = "cause"
+    title = gettext_lazy("cause")
+    parameter_name = column = "cause"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The causes there are."""
-        return [(str(cause.value), cause.label) for cause in Cause]
+        return [(str(cause.value), state_label(cause.label)) for cause in Cause]

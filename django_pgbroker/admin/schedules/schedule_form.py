@@ -7,6 +7,7 @@ from typing import Any
 
 from django import forms
 from django.utils import timezone
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.act_forms import LONGEST_LIST, list_queues, offer_names
 from django_pgbroker.admin.schedules.schedule_fields import GROUPS, Group, ScheduleFields
@@ -69,13 +70,13 @@ class ScheduleForm(ScheduleFields):
         """Offer what there is, and begin with the definition."""
         given = subject if isinstance(subject, dict) else {}
         declared = get_settings().queues or {}
-        offer_names(self, "queue", sorted({*list_queues(), *declared}), empty="that of the job type")
+        offer_names(self, "queue", sorted({*list_queues(), *declared}), empty=_("Job type default"))
         tenants = Tenant.objects.order_by("name").values_list("name", flat=True)[:LONGEST_LIST]
         offer_names(self, "tenant", sorted({*tenants, DEFAULT_TENANT}))
         self.initial["tenant"] = DEFAULT_TENANT
         known = {each.name for each in registry.all() if is_for_hands(each)}
         stored = given.get("job")
-        offer_names(self, "job", sorted({*known, *([stored] if isinstance(stored, str) else [])}), empty="none")
+        offer_names(self, "job", sorted({*known, *([stored] if isinstance(stored, str) else [])}), empty="---------")
         here = timezone.get_current_timezone_name()
         self.initial.update(
             {
@@ -125,7 +126,7 @@ class ScheduleForm(ScheduleFields):
             ValidationError: it cannot be.
         """
         try:
-            return read_required_text("the name", self.cleaned_data["name"])
+            return read_required_text("name", self.cleaned_data["name"])
         except InvalidOption as error:
             raise forms.ValidationError(str(error)) from error
 
@@ -138,9 +139,7 @@ class ScheduleForm(ScheduleFields):
     def blame(self, error: PgbrokerError) -> None:
         """Show an error at the field that it is about."""
         name, words = self._place(error)
-        # of a run group it begins with the name of a job
-        shown = words if name == "run_group" else words[:1].upper() + words[1:]
-        self.add_error(name if name in self.fields else None, shown)
+        self.add_error(name if name in self.fields else None, words)
 
     def _place(self, error: PgbrokerError) -> tuple[str, str]:
         if isinstance(error, InvalidSchedule):
@@ -155,7 +154,7 @@ class ScheduleForm(ScheduleFields):
 
     def _place_word(self, error: InvalidSchedule) -> tuple[str, str]:
         if error.field == "cron, every, at":
-            return "cron", "give an expression, an interval or a time, and only one of them"
+            return "cron", _("Enter exactly one of: a cron expression, an interval or a single run time.")
         if error.field == "cron":
             return "cron", error.reason
         if error.field in _CRON_FIELDS:
@@ -163,7 +162,7 @@ class ScheduleForm(ScheduleFields):
         if error.field == "zone":
             return "tz", error.reason
         if error.field == "job" and not self.cleaned_data.get("job"):
-            return "job", "choose what runs, or write a run group"
+            return "job", _("Select a job type or enter a run group template.")
         if error.field == "job":
             return _find_word(error.reason), error.reason
         return (error.field, error.reason) if error.field in self.fields else ("", str(error))
@@ -229,9 +228,9 @@ def _read_json(text: str) -> dict[str, Any]:
     try:
         found = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise forms.ValidationError(f"This is no JSON: {error}") from error
+        raise forms.ValidationError(_("Enter valid JSON (%(error)s).") % {"error": error}) from error
     if not isinstance(found, dict):
-        raise forms.ValidationError('This is no JSON object: write one as in {"name": "value"}.')
+        raise forms.ValidationError(_('Enter a JSON object, such as {"name": "value"}.'))
     return found
 
 
@@ -258,9 +257,14 @@ def _write(word: str, value: Any, zone: str) -> Any:
 def _describe_arguments(job_type: str) -> str:
     """Which arguments a handler takes."""
     fields = list_fields(registry.get(job_type))
-    named = [f"{each.name}{'' if each.is_required else ' (optional)'}" for each in _own(fields)]
-    takes = ", ".join(named) or ("arguments of any name" if fields else "no arguments")
-    return f"A JSON object. {job_type} takes {takes}."
+    named = [each.name if each.is_required else _("%(name)s (optional)") % {"name": each.name} for each in _own(fields)]
+    if named:
+        words = _("A JSON object. %(job_type)s takes these arguments: %(arguments)s.")
+    elif fields:
+        words = _("A JSON object. %(job_type)s takes any keyword arguments.")
+    else:
+        words = _("A JSON object. %(job_type)s takes no arguments.")
+    return words % {"job_type": job_type, "arguments": ", ".join(named)}
 
 
 def _own(fields: Iterable[Any]) -> list[Any]:

@@ -4,6 +4,7 @@ import re
 from datetime import UTC, datetime, timedelta
 
 from django import forms
+from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.time_zones import find_zone
@@ -13,8 +14,6 @@ _UNITS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 _MEANINGS = {"": 1, "m": 60, "w": 604_800, **_UNITS}
 _PART = re.compile(r"(\d{1,9})\s*([a-z]*)")
 _SPAN = re.compile(rf"(?:{_PART.pattern}\s*)+")
-
-SPAN_HINT = "as in 90 s, 15 min, 6 h, 1 d"
 
 
 class SpanField(forms.CharField):
@@ -40,8 +39,8 @@ class SpanField(forms.CharField):
             return None
         seconds = read_span(text)
         if not self.shortest <= timedelta(seconds=seconds) <= self.longest:
-            bounds = f"from {write_span(self.shortest)} to {write_span(self.longest)}"
-            raise forms.ValidationError(f"Write a span {bounds}.")
+            bounds = {"shortest": write_span(self.shortest), "longest": write_span(self.longest)}
+            raise forms.ValidationError(_("Enter a duration from %(shortest)s to %(longest)s.") % bounds)
         return seconds
 
 
@@ -53,8 +52,8 @@ def read_span(text: str) -> int:
     """
     lowered = text.strip().lower()
     parts = _PART.findall(lowered) if _SPAN.fullmatch(lowered) else []
-    if not parts or any(unit not in _MEANINGS for _, unit in parts):
-        raise forms.ValidationError(f"This is no span: write a number and a unit, {SPAN_HINT}.")
+    if not parts or any(unit not in _MEANINGS for _number, unit in parts):
+        raise forms.ValidationError(_("Enter a valid duration, such as 90 s, 15 min, 6 h or 1 d."))
     return sum(int(number) * _MEANINGS[unit] for number, unit in parts)
 
 
@@ -77,17 +76,21 @@ def read_time(text: str, zone: str) -> datetime:
     try:
         found = datetime.fromisoformat(text.strip())
     except ValueError:
-        raise forms.ValidationError("This is no time: write one as in 2026-05-05 12:00.") from None
+        raise forms.ValidationError(_("Enter a valid date and time, such as 2026-05-05 12:00.")) from None
     if not FIRST_YEAR <= found.year < LAST_YEAR:
-        raise forms.ValidationError(f"Write a year from {FIRST_YEAR} to {LAST_YEAR - 1}.")
+        raise forms.ValidationError(
+            _("Enter a year from %(first)s to %(last)s.") % {"first": FIRST_YEAR, "last": LAST_YEAR - 1}
+        )
     if found.utcoffset() is not None:
         return found.astimezone(UTC)
     instants = resolve(found, zone, MissingTime.SKIP, RepeatedTime.BOTH)
     if not instants:
-        raise forms.ValidationError(f"The clock of {zone} jumps over this time: write another one.")
+        message = _("This time does not exist in %(zone)s because of a clock change. Enter another time.")
+        raise forms.ValidationError(message % {"zone": zone})
     if len(instants) > 1:
-        both = " or ".join(write_time(each, zone) for each in instants)
-        raise forms.ValidationError(f"The clock of {zone} shows this time twice: write {both}.")
+        first, second = (write_time(each, zone) for each in instants)
+        message = _("This time occurs twice in %(zone)s. Enter %(first)s or %(second)s.")
+        raise forms.ValidationError(message % {"zone": zone, "first": first, "second": second})
     return instants[0]
 
 

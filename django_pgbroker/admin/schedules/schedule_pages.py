@@ -9,11 +9,12 @@ from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.utils.html import format_html
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy, ngettext
 
 from django_pgbroker.admin.act_forms import ReasonForm
 from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.argument_pages import STORED, mark_of
-from django_pgbroker.admin.choice import count_words
 from django_pgbroker.admin.confirmation import CONFIRMED
 from django_pgbroker.admin.display import link
 from django_pgbroker.admin.outcome import tell_outcome
@@ -21,6 +22,7 @@ from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.schedules.schedule_form import ScheduleForm
 from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_time
 from django_pgbroker.admin.schedules.schedule_sections import preview_sections
+from django_pgbroker.admin.text import format_count
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
@@ -42,16 +44,20 @@ BACKFILL_TEMPLATE = "django_pgbroker/admin/backfill.html"
 class BackfillForm(ReasonForm):
     """From when to when, by the clock of the schedule."""
 
-    first = forms.CharField(max_length=60, label="From", widget=forms.TextInput(attrs={"autocomplete": "off"}))
-    last = forms.CharField(max_length=60, label="To", widget=forms.TextInput(attrs={"autocomplete": "off"}))
+    first = forms.CharField(
+        max_length=60, label=gettext_lazy("From"), widget=forms.TextInput(attrs={"autocomplete": "off"})
+    )
+    last = forms.CharField(
+        max_length=60, label=gettext_lazy("To"), widget=forms.TextInput(attrs={"autocomplete": "off"})
+    )
 
     def fill(self, subject: Any) -> None:
         """Say whose clock it is."""
         self.zone = str(subject.time_zone or "UTC")
-        self.fields["first"].help_text = f"By the clock of {self.zone}, as in 2026-05-05 12:00."
-        self.fields[
-            "last"
-        ].help_text = "The end does not belong to it. What the timetable will still make is left to it."
+        self.fields["first"].help_text = _("A time in %(zone)s, such as 2026-05-05 12:00.") % {"zone": self.zone}
+        self.fields["last"].help_text = _(
+            "This time is excluded, as are occurrences that the scheduler has yet to create."
+        )
 
     def clean_first(self) -> datetime:
         """An instant."""
@@ -70,7 +76,7 @@ def with_schedule_pages[S: type[ActingScreen]](screen: S) -> S:
             _create,
             is_offered=lambda screen, request, _: screen.is_permitted(request, CREATE_SCHEDULE),
             is_for_one=False,
-            label="Create a schedule",
+            label=gettext_lazy("Create a schedule"),
         ),
         make_button(
             EDIT_SCHEDULE,
@@ -98,7 +104,7 @@ def _create(screen: ActingScreen, request: HttpRequest) -> HttpResponse:
     screen.require(request, CREATE_SCHEDULE)
     begun = CONFIRMED in request.POST or PREVIEW in request.POST
     form = ScheduleForm(request.POST if begun else None, verb=CREATE_SCHEDULE)
-    context = {"form": form, "back_url": screen.list_url(), "submit": "Create"}
+    context = {"form": form, "back_url": screen.list_url(), "submit": _("Create")}
     if CONFIRMED in request.POST and form.is_valid():
         given = form.cleaned_data
         try:
@@ -117,9 +123,9 @@ def _create(screen: ActingScreen, request: HttpRequest) -> HttpResponse:
             form.blame(error)
         else:
             named = link(screen.admin_site, Schedule, schedule_id, given["name"])
-            screen.message_user(request, format_html("Schedule {} created.", named), messages.SUCCESS)
+            screen.message_user(request, format_html(_("Schedule {name} was created."), name=named), messages.SUCCESS)
             return HttpResponseRedirect(screen.page_url(schedule_id))
-    return _draw_form(screen, request, "Create a schedule", context)
+    return _draw_form(screen, request, _("Create a schedule"), context)
 
 
 def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
@@ -129,13 +135,18 @@ def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
         return HttpResponseRedirect(screen.page_url(pk))
     screen.require(request, EDIT_SCHEDULE, row)
     if row.owner is not None:
-        words = f"{row.name} is declared in {describe_owner(row.owner)}: change it there. It may be disabled here."
+        words = _(
+            "Schedule %(name)s is declared in %(owner)s. You can disable it here, but you must edit it in the code."
+        ) % {"name": row.name, "owner": describe_owner(row.owner)}
         screen.message_user(request, words, messages.ERROR)
         return HttpResponseRedirect(screen.page_url(pk))
     seen = mark_of(row.definition)
     is_outdated = request.POST.get(STORED, seen) != seen
     if is_outdated:
-        words = "Somebody changed the schedule meanwhile. Nothing was saved: this is the new definition."
+        words = _(
+            "The schedule was changed while you were editing it. Your changes were not saved. The form now "
+            "shows the current definition."
+        )
         screen.message_user(request, words, messages.ERROR)
     begun = (CONFIRMED in request.POST or PREVIEW in request.POST) and not is_outdated
     form = ScheduleForm(
@@ -145,7 +156,7 @@ def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
         name=row.name,
         tenant=row.tenant.name,
     )
-    context = {"form": form, "back_url": screen.page_url(pk), "submit": "Save", "hidden": [(STORED, seen)]}
+    context = {"form": form, "back_url": screen.page_url(pk), "submit": _("Save"), "hidden": [(STORED, seen)]}
     if begun and CONFIRMED in request.POST and form.is_valid():
         reason = form.cleaned_data["reason"] or None
         try:
@@ -157,7 +168,7 @@ def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
         else:
             tell_outcome(screen, request, EDIT_SCHEDULE, screen.phrase_of(row), changed)
             return HttpResponseRedirect(screen.page_url(pk))
-    return _draw_form(screen, request, f"Edit schedule {row.name}", context)
+    return _draw_form(screen, request, _("Edit schedule %(name)s") % {"name": row.name}, context)
 
 
 def _draw_form(screen: ActingScreen, request: HttpRequest, title: str, context: dict[str, Any]) -> HttpResponse:
@@ -199,31 +210,48 @@ def _backfill(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpRespon
             if not is_dry:
                 return _tell_backfill(screen, request, row, found)
             context |= {"found": found, "words": _describe(found, form.zone), "count": len(found.made)}
-    return _draw(screen, request, BACKFILL_TEMPLATE, f"Backfill schedule {row.name}", context)
+    return _draw(screen, request, BACKFILL_TEMPLATE, _("Backfill schedule %(name)s") % {"name": row.name}, context)
 
 
 def _tell_backfill(screen: ActingScreen, request: HttpRequest, row: Any, found: Backfill) -> HttpResponse:
     if found.made:
-        words = f"Schedule {row.name}: {count_words(len(found.made), 'occurrence')} made."
+        words = ngettext(
+            "%(count)s occurrence of schedule %(name)s was created.",
+            "%(count)s occurrences of schedule %(name)s were created.",
+            len(found.made),
+        ) % {"count": format_count(len(found.made)), "name": row.name}
         screen.message_user(request, words, messages.SUCCESS)
     else:
-        words = f"Schedule {row.name}: no occurrence of this range was left to be made; nothing changed."
+        words = _("Schedule %(name)s has no occurrences to create in this range. Nothing was changed.") % {
+            "name": row.name
+        }
         screen.message_user(request, words, messages.WARNING)
     return HttpResponseRedirect(screen.page_url(row.pk))
 
 
 def _describe(found: Backfill, zone: str) -> str:
     if not found.instants:
-        return "Nothing was due in this range."
-    known = (
-        f" {found.there_already:,} of the range were made before, and stay as they are." if found.there_already else ""
-    )
+        return _("No occurrences were due in this range.")
     if not found.made:
-        return f"Nothing to make.{known}"
-    if len(found.made) == 1:
-        return f"1 occurrence would be made, for {write_time(found.made[0], zone)}.{known}"
-    first, last = write_time(found.made[0], zone), write_time(found.made[-1], zone)
-    return f"{len(found.made):,} occurrences would be made, from {first} to {last}.{known}"
+        words = _("There are no occurrences to create.")
+    elif len(found.made) == 1:
+        words = _("1 occurrence will be created, for %(time)s.") % {"time": write_time(found.made[0], zone)}
+    else:
+        words = ngettext(
+            "%(count)s occurrence will be created, from %(first)s to %(last)s.",
+            "%(count)s occurrences will be created, from %(first)s to %(last)s.",
+            len(found.made),
+        )
+        first, last = write_time(found.made[0], zone), write_time(found.made[-1], zone)
+        words %= {"count": format_count(len(found.made)), "first": first, "last": last}
+    if not found.there_already:
+        return words
+    known = ngettext(
+        "%(count)s occurrence in this range already exists and will not be changed.",
+        "%(count)s occurrences in this range already exist and will not be changed.",
+        found.there_already,
+    ) % {"count": format_count(found.there_already)}
+    return f"{words} {known}"
 
 
 def _draw(

@@ -7,6 +7,8 @@ from django.contrib import admin
 from django.db.models import Q, QuerySet
 from django.http import HttpRequest
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import NOTHING, breakable, exact_moment, link
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
@@ -15,6 +17,7 @@ from django_pgbroker.admin.schedules.schedule_sections import latency_words, mad
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
 from django_pgbroker.admin.section import Section
 from django_pgbroker.models import Schedule, ScheduleRun
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_history import overview_runs
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
@@ -61,8 +64,11 @@ class ScheduleRunScreen(ReadOnlyScreen):
     search_fields: ClassVar[tuple[str, ...]] = ()
     list_display = ("due", "schedule_link", "outcome", "why", "made", "lateness", "missed")
     list_filter = (ScheduleFilter, OccurrenceStateFilter, CauseFilter)
-    note = "What schedules have made, missed and skipped, the newest first. The page of a schedule leads to its own."
-    empty_note = "No occurrence so far."
+    note = gettext_lazy(
+        "Created, missed and skipped occurrences, newest first. To see those of one schedule, follow the "
+        "link on its page."
+    )
+    empty_note = gettext_lazy("There are no occurrences.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With the schedule, read apart as screen.py says."""
@@ -79,40 +85,42 @@ class ScheduleRunScreen(ReadOnlyScreen):
     def heading_of(self, obj: Any) -> str:
         """Of what, and when."""
         schedule = _schedule_of(obj)
-        return f"Occurrence of {schedule.name if schedule else 'a deleted schedule'}, {obj}"
+        if schedule is None:
+            return _("Occurrence of a deleted schedule, %(time)s") % {"time": obj}
+        return _("Occurrence of %(name)s, %(time)s") % {"name": schedule.name, "time": obj}
 
-    @admin.display(description="due (UTC)")
+    @admin.display(description=gettext_lazy("due (UTC)"))
     def due(self, run: ScheduleRun) -> str:
         """The instant."""
         return f"{run.scheduled_for:%Y-%m-%d %H:%M:%S}"
 
-    @admin.display(description="schedule")
+    @admin.display(description=gettext_lazy("schedule"))
     def schedule_link(self, run: Any) -> SafeString | str:
         """Whose occurrence it is; its schedule may be deleted."""
         schedule = _schedule_of(run)
         return link(self.admin_site, Schedule, schedule.pk, breakable(schedule.name)) if schedule else NOTHING
 
-    @admin.display(description="outcome")
+    @admin.display(description=gettext_lazy("outcome"))
     def outcome(self, run: Any) -> SafeString | str:
         """What became of it."""
         return outcome_badge(run.overview)
 
-    @admin.display(description="why")
+    @admin.display(description=gettext_lazy("cause"))
     def why(self, run: Any) -> str:
         """Its cause."""
-        return str(run.overview.cause.label)
+        return state_label(run.overview.cause.label)
 
-    @admin.display(description="made")
+    @admin.display(description=gettext_lazy("job or run group"))
     def made(self, run: Any) -> SafeString | str:
         """Its job or run group."""
         return made_link(self.admin_site, run.overview)
 
-    @admin.display(description="so late")
+    @admin.display(description=gettext_lazy("delay"))
     def lateness(self, run: Any) -> str:
         """How long after its instant it was made."""
         return latency_words(run.overview)
 
-    @admin.display(description="missed")
+    @admin.display(description=gettext_lazy("missed"))
     def missed(self, run: Any) -> str:
         """Those that it stands for."""
         return missed_words(run.overview)
@@ -121,16 +129,16 @@ class ScheduleRunScreen(ReadOnlyScreen):
         """All of it."""
         [overview] = overview_runs([obj])
         facts = [
-            ("Schedule", self.schedule_link(obj)),
-            ("Due", exact_moment(obj.scheduled_for, obj.read_at)),
-            ("Outcome", outcome_badge(overview)),
-            ("Why", overview.cause.label),
-            ("Made", made_link(self.admin_site, overview)),
-            ("Noted", exact_moment(obj.created_at, obj.read_at)),
-            ("So late", latency_words(overview)),
-            ("Missed", missed_words(overview)),
+            (_("Schedule"), self.schedule_link(obj)),
+            (_("Due"), exact_moment(obj.scheduled_for, obj.read_at)),
+            (_("Outcome"), outcome_badge(overview)),
+            (_("Cause"), state_label(overview.cause.label)),
+            (_("Job or run group"), made_link(self.admin_site, overview)),
+            (_("Recorded"), exact_moment(obj.created_at, obj.read_at)),
+            (_("Delay"), latency_words(overview)),
+            (_("Missed"), missed_words(overview)),
         ]
-        return [Section("Occurrence", facts)]
+        return [Section(_("Occurrence"), facts)]
 
 
 def _schedule_of(run: Any) -> Any:

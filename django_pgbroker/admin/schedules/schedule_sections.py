@@ -7,14 +7,18 @@ from zoneinfo import ZoneInfo
 
 from django.contrib.admin import AdminSite
 from django.http import HttpRequest
+from django.utils import dateformat
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.text import capfirst
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, breakable, exact_moment, link, list_link, moment, pretty_json
 from django_pgbroker.admin.schedules.schedule_strip import draw_strip
 from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.admin.text import format_count, job_label, run_group_label
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.group_template import GroupTemplate
@@ -24,6 +28,7 @@ from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_sc
 from django_pgbroker.domain.schedules.schedule_words import describe_owner, describe_target
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.models import Job, RunGroup, ScheduleRun
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.schedules.schedule_history import (
     MOST_IN_STRIP,
@@ -40,6 +45,18 @@ from django_pgbroker.operations.schedules.schedule_preview import SchedulePrevie
 
 #: Occurrences on the page; the list of occurrences has all.
 SHOWN_RUNS = 10
+
+#: Labels for the policy names, which are JSON keys and stay untranslated.
+_POLICY_LABELS = {
+    "missed occurrences": gettext_lazy("Missed occurrences"),
+    "while the one before runs": gettext_lazy("Overlap"),
+    "when the clock changes": gettext_lazy("Clock changes"),
+    "a time that the clock jumps over": gettext_lazy("If the time is skipped"),
+    "a time that comes twice": gettext_lazy("If the time occurs twice"),
+    "jitter": gettext_lazy("Jitter"),
+    "start": gettext_lazy("Start"),
+    "end": gettext_lazy("End"),
+}
 
 #: The colours of words that no other state has.
 _TONES = {
@@ -61,9 +78,9 @@ def outcome_badge(run: RunOverview | None) -> SafeString | str:
 def made_link(site: AdminSite, run: RunOverview | None) -> SafeString | str:
     """The job or the run group of an occurrence."""
     if run is not None and run.run.job_id is not None:
-        return link(site, Job, run.run.job_id, f"job {run.run.job_id}")
+        return link(site, Job, run.run.job_id, job_label(run.run.job_id))
     if run is not None and run.run.run_group_id is not None:
-        return link(site, RunGroup, run.run.run_group_id, f"run group {run.run.run_group_id}")
+        return link(site, RunGroup, run.run.run_group_id, run_group_label(run.run.run_group_id))
     return NOTHING
 
 
@@ -108,14 +125,16 @@ def schedule_sections(site: AdminSite, request: HttpRequest, schedule: Any) -> l
 
 def preview_sections(spec: ScheduleSpec, preview: SchedulePreview, now: datetime) -> list[Section]:
     """What a definition that is not stored would do."""
-    remark = "" if preview.to_come else "It would never run: nothing is due after now."
+    remark = "" if preview.to_come else _("This schedule has no future occurrences.")
     table = _list_instants(preview.to_come, now) if preview.to_come else None
     sections = [
-        Section("In words", [("When", preview.words), ("Runs", describe_target(spec)), *_policies(preview)]),
-        Section("Next", table=table, remark=remark),
+        Section(
+            _("Summary"), [(_("Description"), preview.words), (_("Target"), describe_target(spec)), *_policies(preview)]
+        ),
+        Section(_("Upcoming runs"), table=table, remark=remark),
     ]
     if preview.past:
-        sections.append(Section("It would have been due", table=_list_instants(preview.past[::-1], now)))
+        sections.append(Section(_("Past run times"), table=_list_instants(preview.past[::-1], now)))
     return sections
 
 
@@ -124,32 +143,32 @@ def _notices(overview: ScheduleOverview) -> list[Section]:
     schedule, standing = overview.schedule, overview.standing
     notices = []
     if schedule.removed_at is not None:
-        facts = [("Since", exact_moment(schedule.removed_at, schedule.read_at))]
-        words = (
-            f"The {describe_owner(schedule.owner)} does not declare it any more: it makes nothing. It may be deleted."
-        )
-        notices.append(Section("Removed from the code", facts, remark=words, tone="amber"))
+        facts = [(_("Since"), exact_moment(schedule.removed_at, schedule.read_at))]
+        words = _("This schedule is no longer declared in %(owner)s and does not run. You can delete it.") % {
+            "owner": describe_owner(schedule.owner)
+        }
+        notices.append(Section(_("Removed from code"), facts, remark=words, tone="amber"))
     if not schedule.is_enabled:
         facts = [
-            ("Since", exact_moment(schedule.disabled_at, schedule.read_at)),
-            ("By", schedule.disabled_by or NOTHING),
-            ("Reason", schedule.disabled_reason or NOTHING),
+            (_("Since"), exact_moment(schedule.disabled_at, schedule.read_at)),
+            (_("By"), schedule.disabled_by or NOTHING),
+            (_("Reason"), schedule.disabled_reason or NOTHING),
         ]
-        notices.append(Section("Disabled", facts, tone="amber"))
+        notices.append(Section(_("Disabled"), facts, tone="amber"))
     if standing is ScheduleStanding.FAILING:
         facts = [
-            ("Failed in a row", f"{schedule.failures:,}"),
-            ("Last", exact_moment(schedule.failed_at, schedule.read_at)),
-            ("Tried again", exact_moment(schedule.wake_at, schedule.read_at)),
+            (_("Consecutive failures"), format_count(schedule.failures)),
+            (_("Last failure"), exact_moment(schedule.failed_at, schedule.read_at)),
+            (_("Next retry"), exact_moment(schedule.wake_at, schedule.read_at)),
         ]
-        notices.append(Section("Failing", facts, text=schedule.failure or "", is_prose=True, tone="red"))
+        notices.append(Section(_("Failing"), facts, text=schedule.failure or "", is_prose=True, tone="red"))
     if standing is ScheduleStanding.LATE:
         since = describe_seconds(overview.lateness.total_seconds())
-        words = (
-            f"Due for {since}, and nobody has made it. Is a scheduler there? pgbroker_scheduler, or a worker without "
-            "--no-maintenance, makes what is due."
-        )
-        notices.append(Section("Late", remark=words, tone="amber"))
+        words = _(
+            "This schedule is overdue by %(duration)s. Check that pgbroker_scheduler, or a worker without "
+            "--no-maintenance, is running."
+        ) % {"duration": since}
+        notices.append(Section(_("Late"), remark=words, tone="amber"))
     return notices
 
 
@@ -157,32 +176,37 @@ def _standing(overview: ScheduleOverview) -> Section:
     schedule = overview.schedule
     late = schedule.last_lateness
     facts = [
-        ("State", standing_badge(overview.standing)),
-        ("Next", exact_moment(schedule.next_run_at, schedule.read_at) if is_active(schedule) else NOTHING),
-        ("Last made", exact_moment(schedule.last_run_at, schedule.read_at)),
-        ("Made so late", NOTHING if late is None else describe_seconds(late.total_seconds())),
-        ("Owner", f"{describe_owner(schedule.owner)}: edit it there" if schedule.owner else "people"),
-        ("Tenant", schedule.tenant.name),
-        ("Created by", schedule.created_by or NOTHING),
-        ("Created", exact_moment(schedule.created_at, schedule.read_at)),
-        ("Made", f"{schedule.made_count:,}"),
-        ("Missed", f"{schedule.missed_count:,}"),
-        ("Skipped", f"{schedule.skipped_count:,}"),
-        ("Failures to make it", f"{schedule.failed_count:,}"),
-        ("Conflicts", f"{schedule.conflict_count:,}"),
+        (_("State"), standing_badge(overview.standing)),
+        (_("Next run"), exact_moment(schedule.next_run_at, schedule.read_at) if is_active(schedule) else NOTHING),
+        (_("Last run"), exact_moment(schedule.last_run_at, schedule.read_at)),
+        (_("Delay"), NOTHING if late is None else describe_seconds(late.total_seconds())),
+        (
+            _("Owner"),
+            _("declared in %(owner)s") % {"owner": describe_owner(schedule.owner)}
+            if schedule.owner
+            else _("created manually"),
+        ),
+        (_("Tenant"), schedule.tenant.name),
+        (_("Created by"), schedule.created_by or NOTHING),
+        (_("Created"), exact_moment(schedule.created_at, schedule.read_at)),
+        (_("Runs created"), format_count(schedule.made_count)),
+        (_("Missed"), format_count(schedule.missed_count)),
+        (_("Skipped"), format_count(schedule.skipped_count)),
+        (_("Failures"), format_count(schedule.failed_count)),
+        (_("Conflicts"), format_count(schedule.conflict_count)),
     ]
-    return Section("Schedule", facts)
+    return Section(_("Schedule"), facts)
 
 
 def _when(spec: ScheduleSpec, preview: SchedulePreview) -> Section:
-    facts: list[tuple[str, Any]] = [("When", preview.words)]
+    facts: list[tuple[str, Any]] = [(_("Description"), preview.words)]
     if spec.recurrence.cron is not None:
-        facts.append(("Expression", format_html("<code>{}</code>", spec.recurrence.cron)))
-    return Section("When", [*facts, ("Time zone", spec.recurrence.zone), *_policies(preview)])
+        facts.append((_("Cron expression"), format_html("<code>{}</code>", spec.recurrence.cron)))
+    return Section(_("Timing"), [*facts, (_("Time zone"), spec.recurrence.zone), *_policies(preview)])
 
 
 def _policies(preview: SchedulePreview) -> list[tuple[str, Any]]:
-    return [(capfirst(name), words) for name, words in preview.policies]
+    return [(str(_POLICY_LABELS.get(name, capfirst(name))), words) for name, words in preview.policies]
 
 
 def _what(spec: ScheduleSpec) -> Section:
@@ -195,21 +219,21 @@ def _what(spec: ScheduleSpec) -> Section:
             (name.replace("_", " "), each.job, NOTHING, _write_short(each.arguments))
             for name, each in spec.target.callbacks.items()
         ]
-        return Section("Runs a group", table=Table(("Job", "Job type", "Waits for", "Arguments"), rows))
+        return Section(_("Run group"), table=Table((_("Job"), _("Job type"), _("Depends on"), _("Arguments")), rows))
     plan = spec.target
-    spans = (("Time-out", plan.timeout), ("Start within", plan.expires), ("Finish within", plan.deadline))
-    options = (("Queue", plan.queue), ("Priority", plan.priority), ("Attempts at most", plan.max_attempts))
-    facts: list[tuple[str, Any]] = [("Job type", breakable(plan.job))]
+    spans = ((_("Timeout"), plan.timeout), (_("Expires after"), plan.expires), (_("Deadline"), plan.deadline))
+    options = ((_("Queue"), plan.queue), (_("Priority"), plan.priority), (_("Maximum attempts"), plan.max_attempts))
+    facts: list[tuple[str, Any]] = [(_("Job type"), breakable(plan.job))]
     facts += [(label, value) for label, value in options if value is not None]
     facts += [(label, describe_seconds(value)) for label, value in spans if value is not None]
-    return Section("Runs", facts, text=pretty_json(dict(plan.arguments)) if plan.arguments else None)
+    return Section(_("Job"), facts, text=pretty_json(dict(plan.arguments)) if plan.arguments else None)
 
 
 def _next(schedule: Any, preview: SchedulePreview) -> Section:
     if not preview.to_come:
-        return Section("Next", remark="None any more.")
-    remark = "" if is_active(schedule) else "None of them runs as it is: this is what it would do from now on."
-    return Section("Next", table=_list_instants(preview.to_come, schedule.read_at), remark=remark)
+        return Section(_("Upcoming runs"), remark=_("This schedule has no future occurrences."))
+    remark = "" if is_active(schedule) else _("This schedule is inactive. These are the times at which it would run.")
+    return Section(_("Upcoming runs"), table=_list_instants(preview.to_come, schedule.read_at), remark=remark)
 
 
 def _previous(site: AdminSite, schedule: Any, preview: SchedulePreview) -> list[Section]:
@@ -224,12 +248,14 @@ def _previous(site: AdminSite, schedule: Any, preview: SchedulePreview) -> list[
         (row[0], outcome_badge(fate), made_link(site, fate), *row[1:])
         for row, fate in zip(table.rows, fates, strict=True)
     ]
-    head = (table.headings[0], "Outcome", "Made", *table.headings[1:])
-    return [Section("Previous", table=Table(head, filled))]
+    head = (table.headings[0], _("Outcome"), _("Job or run group"), *table.headings[1:])
+    return [Section(_("Past run times"), table=Table(head, filled))]
 
 
 def _write_local(local: datetime) -> SafeString:
-    return format_html('{} <span class="pgb-quiet">{}</span>', f"{local:%a} {_write_wall(local)}", f"{local:%:z}")
+    return format_html(
+        '{} <span class="pgb-quiet">{}</span>', f"{dateformat.format(local, 'D')} {_write_wall(local)}", f"{local:%:z}"
+    )
 
 
 def _write_wall(when: datetime) -> str:
@@ -239,13 +265,13 @@ def _write_wall(when: datetime) -> str:
 def _list_instants(instants: Iterable[Occurrence], now: datetime) -> Table:
     shown = list(instants)
     columns: dict[str, list[Any]] = {
-        "Local time": [_write_local(each.local) for each in shown],
-        "From now": [moment(each.instant, now) for each in shown],
+        _("Local time"): [_write_local(each.local) for each in shown],
+        _("Relative time"): [moment(each.instant, now) for each in shown],
     }
     if any(each.local.tzinfo != find_zone(UTC_NAME) for each in shown):
         columns["UTC"] = [wall_time(each.instant) for each in shown]
     if any(each.note for each in shown):
-        columns["The clock"] = [
+        columns[_("Clock change")] = [
             format_html('<span class="pgb-clock-note">{}</span>', each.note) if each.note else "" for each in shown
         ]
     return Table(tuple(columns), list(zip(*columns.values(), strict=True)))
@@ -256,20 +282,21 @@ def _calendar(detail: ScheduleDetail, zone: str) -> list[Section]:
         return []
     schedule = detail.overview.schedule
     strip = read_heat_strip(schedule.pk, zone, schedule.read_at)
-    cut = f"The latest {MOST_IN_STRIP:,} occurrences alone are counted. " if strip.is_cut else ""
-    remark = f"{cut}A column is a week, Monday on top, by the clock of {zone}."
-    return [Section("Last weeks", drawing=draw_strip(strip), remark=remark)] if strip.days else []
+    remark = _("Each column is a week, starting on Monday. Dates are in %(zone)s.") % {"zone": zone}
+    if strip.is_cut:
+        remark += " " + _("Only the latest %(count)s occurrences are counted.") % {"count": format_count(MOST_IN_STRIP)}
+    return [Section(_("Recent weeks"), drawing=draw_strip(strip), remark=remark)] if strip.days else []
 
 
 def _history(site: AdminSite, request: HttpRequest, detail: ScheduleDetail, zone: str) -> Section:
     if not detail.runs:
-        return Section("Last occurrences", remark="None so far.")
+        return Section(_("Recent occurrences"), remark=_("There are no occurrences."))
     place = find_zone(zone)
     rows = [
         (
             local_time(each.run.scheduled_for, place),
             outcome_badge(each),
-            each.cause.label,
+            state_label(each.cause.label),
             made_link(site, each),
             latency_words(each),
             missed_words(each),
@@ -278,20 +305,18 @@ def _history(site: AdminSite, request: HttpRequest, detail: ScheduleDetail, zone
     ]
     more: SafeString | str = ""
     if request.user.has_perm("django_pgbroker.view_schedulerun"):
-        more = format_html(
-            "See {}.", list_link(site, ScheduleRun, "all of its occurrences", schedule=detail.overview.pk)
-        )
-    head = ("Due", "Outcome", "Why", "Made", "So late", "Missed")
-    return Section("Last occurrences", table=Table(head, rows), remark=more)
+        more = list_link(site, ScheduleRun, _("View all occurrences"), schedule=detail.overview.pk)
+    head = (_("Due"), _("Outcome"), _("Cause"), _("Job or run group"), _("Delay"), _("Missed"))
+    return Section(_("Recent occurrences"), table=Table(head, rows), remark=more)
 
 
 def _unreadable(schedule: Any) -> Section:
-    words = "This definition cannot be read any more, so nothing is made of it."
+    words = _("This schedule does not run because its definition is no longer valid.")
     try:
         read_schedule(schedule.definition)
     except InvalidSchedule as error:
         words = f"{words} {error}"
-    return Section("Definition", remark=words, text=pretty_json(schedule.definition), tone="red")
+    return Section(_("Definition"), remark=words, text=pretty_json(schedule.definition), tone="red")
 
 
 def _is_made(run: RunOverview) -> bool:

@@ -1,8 +1,12 @@
 """The last weeks of a schedule as a calendar: a cell a day, coloured by the worst that happened in it."""
 
+from django.utils import dateformat
+from django.utils.dates import WEEKDAYS_ABBR
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
 
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_history import HeatStrip, StripDay
 
 #: What a cell says without its colour, by the worst of its day.
@@ -28,17 +32,23 @@ def draw_strip(strip: HeatStrip) -> SafeString:
     legend = format_html_join(
         "",
         '<li><span class="pgb-day pgb-day-{}" aria-hidden="true">{}</span> {}</li>',
-        ((word, sign, word) for word, sign in _SIGNS.items() if word in used),
+        ((word, sign, state_label(word)) for word, sign in _SIGNS.items() if word in used),
     )
+    label = _("Occurrences by day, from %(first)s to %(last)s") % {
+        "first": strip.days[0].day,
+        "last": strip.days[-1].day,
+    }
+    # The stylesheet shows these beside the rows.
+    weekdays = "\n".join(str(WEEKDAYS_ABBR[weekday]) for weekday in (0, 2, 4))
     return format_html(
-        '<ol class="pgb-strip" aria-label="By day, from {} to {}">{}</ol><ul class="pgb-legend">{}</ul>',
-        strip.days[0].day, strip.days[-1].day, format_html_join("", "{}", cells), legend,
+        '<ol class="pgb-strip" aria-label="{}" data-weekdays="{}">{}</ol><ul class="pgb-legend">{}</ul>',
+        label, weekdays, format_html_join("", "{}", cells), legend,
     )  # fmt: skip
 
 
 def _draw_day(day: StripDay, most: int, where: str, *, is_dated: bool) -> SafeString:
-    words = f"{day.day:%a} {day.sentence}"
-    date = f"{day.day.day} {day.day:%b}"
+    words = f"{dateformat.format(day.day, 'D')} {day.sentence}"
+    date = dateformat.format(day.day, "j M")
     label = format_html('<span class="pgb-date" aria-hidden="true">{}</span>', date) if is_dated else ""
     if day.worst == "none":
         return format_html(

@@ -1,31 +1,33 @@
 """What the policies of schedules are called in the choices of the form."""
 
+from django.utils.translation import gettext_lazy as _
+
 from django_pgbroker.domain.schedules.cron import DayRule
 from django_pgbroker.domain.schedules.misfire import MisfirePolicy
 from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
 
 MISSING = {
-    MissingTime.NEXT_VALID: "runs when the clock has jumped",
-    MissingTime.SKIP: "does not run",
+    MissingTime.NEXT_VALID: _("Run after the clock change"),
+    MissingTime.SKIP: _("Do not run"),
 }
 REPEATED = {
-    RepeatedTime.FIRST: "runs the first time",
-    RepeatedTime.SECOND: "runs the second time",
-    RepeatedTime.BOTH: "runs both times",
+    RepeatedTime.FIRST: _("Run the first time"),
+    RepeatedTime.SECOND: _("Run the second time"),
+    RepeatedTime.BOTH: _("Run both times"),
 }
 DAY_RULES = {
-    DayRule.EITHER: "a day that fits one of them",
-    DayRule.BOTH: "a day that fits both",
+    DayRule.EITHER: _("Run when either matches"),
+    DayRule.BOTH: _("Run when both match"),
 }
 MISFIRES = {
-    MisfirePolicy.RUN_ONCE: "one run stands for all, and is told which",
-    MisfirePolicy.SKIP: "none of them runs",
-    MisfirePolicy.CATCH_UP: "the latest of them run, each",
+    MisfirePolicy.RUN_ONCE: _("Run once for all missed occurrences"),
+    MisfirePolicy.SKIP: _("Skip missed occurrences"),
+    MisfirePolicy.CATCH_UP: _("Catch up on the latest occurrences"),
 }
 OVERLAPS = {
-    Overlap.ALLOW: "it runs beside it",
-    Overlap.SKIP: "it is skipped",
-    Overlap.QUEUE_BEHIND: "it waits until that has ended",
-    Overlap.CANCEL_PREVIOUS: "that is cancelled, and it waits until it has ended",
+    Overlap.ALLOW: _("Run concurrently"),
+    Overlap.SKIP: _("Skip the new run"),
+    Overlap.QUEUE_BEHIND: _("Wait for the previous run"),
+    Overlap.CANCEL_PREVIOUS: _("Cancel the previous run and wait for it to stop"),
 }

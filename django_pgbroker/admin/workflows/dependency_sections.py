@@ -5,6 +5,7 @@ from typing import Any
 from django.contrib.admin import AdminSite
 from django.http import HttpRequest
 from django.utils.html import format_html
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import NOTHING
 from django_pgbroker.admin.section import Section, Table
@@ -50,8 +51,8 @@ def _waits_for(site: AdminSite, request: HttpRequest, found: JobDependencies, jo
         )
         for edge in found.waits_for
     ]
-    head = ("What", "Its state", "Dependency", "Else", "Deadline", "Reason")
-    return Section("Waits for", table=Table(head, rows), remark=_remark(len(rows)))
+    head = (_("Depends on"), _("State"), _("Dependency status"), _("On failure"), _("Deadline"), _("Reason"))
+    return Section(_("Dependencies"), table=Table(head, rows), remark=_remark(len(rows)))
 
 
 def _describe_parent(
@@ -75,9 +76,9 @@ def _waited_for_by(site: AdminSite, found: JobDependencies) -> Section:
         )
         for edge in found.waited_for_by
     ]
-    head = ("Job", "Job type", "Its state", "Dependency", "Else", "Reason")
-    return Section("Waited for by", table=Table(head, rows), remark=_remark(len(rows)))
+    head = (_("Job"), _("Job type"), _("State"), _("Dependency status"), _("On failure"), _("Reason"))
+    return Section(_("Dependent jobs"), table=Table(head, rows), remark=_remark(len(rows)))
 
 
 def _remark(count: int) -> str:
-    return f"The first {SHOWN_EDGES}." if count == SHOWN_EDGES else ""
+    return _("Showing the first %(count)s.") % {"count": SHOWN_EDGES} if count == SHOWN_EDGES else ""

@@ -8,12 +8,15 @@ from typing import Any
 from django.contrib.admin import AdminSite
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import NOTHING, badge, breakable, link, moment
 from django_pgbroker.admin.progress import draw_bar
+from django_pgbroker.admin.text import job_label, run_group_label
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.edges import Edge, GroupLabel, JobLabel, Standing, describe_wanted
 from django_pgbroker.models import Job, RunGroup
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.workflows.group_overview import GroupOverview
 
 #: What names an unnamed chain or group; eight digits tell most apart.
@@ -47,9 +50,8 @@ def group_title(group: Any) -> SafeString:
     )
     if group.parent is None:
         return named
-    return format_html(
-        '<span class="pgb-quiet" title="within {}">↳</span>\N{NO-BREAK SPACE}{}', group.parent.name, named
-    )
+    within = _("in run group %(name)s") % {"name": group.parent.name}
+    return format_html('<span class="pgb-quiet" title="{}">↳</span>\N{NO-BREAK SPACE}{}', within, named)
 
 
 def group_bar(overview: GroupOverview) -> SafeString | str:
@@ -69,7 +71,9 @@ def job_name(site: AdminSite, job_id: int, labels: Mapping[int, JobLabel]) -> Sa
     """A job by what it is called, as a link."""
     label = labels.get(job_id)
     called = (label.name or label.key) if label else None
-    return link(site, Job, job_id, f"{called} (job {job_id})" if called else f"job {job_id}")
+    return link(
+        site, Job, job_id, _("%(name)s (job %(id)s)") % {"name": called, "id": job_id} if called else job_label(job_id)
+    )
 
 
 def job_state(job_id: int, labels: Mapping[int, JobLabel]) -> SafeString | str:
@@ -92,18 +96,19 @@ def describe_parent(
         return job_name(site, edge.depends_on_job_id, labels), job_state(edge.depends_on_job_id, labels)
     if edge.depends_on_group_id is not None:
         group = groups.get(edge.depends_on_group_id)
-        called = f"group {group.name}" if group else f"group #{edge.depends_on_group_id}"
-        when = f", {edge.callback.name.lower()}" if edge.callback is not None else ""
+        called = run_group_label(group.name if group else f"#{edge.depends_on_group_id}")
+        when = f", {state_label(edge.callback.name.lower())}" if edge.callback is not None else ""
         named = format_html("{}{}", link(site, RunGroup, edge.depends_on_group_id, called), when)
         return named, group_badge(group.state) if group else NOTHING
     if edge.signal is not None:
-        return f"signal {edge.signal}", badge("sent", "completed") if edge.sent_at else badge("not sent", "parked")
-    return f"{describe_wanted(edge.wanted or {})}, still to be enqueued", NOTHING
+        state = badge("sent", "completed") if edge.sent_at else badge("not sent", "parked")
+        return _("signal %(name)s") % {"name": edge.signal}, state
+    return _("%(job)s (not enqueued yet)") % {"job": describe_wanted(edge.wanted or {})}, NOTHING
 
 
 def policy_words(edge: Edge) -> str:
     """What becomes of the job when what it waits for ends otherwise."""
-    return edge.on_failure.label
+    return state_label(edge.on_failure.label)
 
 
 def deadline_of(edge: Edge, read_at: datetime) -> SafeString | str:

@@ -5,8 +5,10 @@ from typing import Any
 from django.contrib.admin import AdminSite
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString, mark_safe
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import badge, breakable, link
+from django_pgbroker.admin.text import job_label, run_group_label
 from django_pgbroker.admin.workflows.edge_words import group_badge
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.graph import Graph, Line, Node, NodeKind, lay_out
@@ -50,16 +52,16 @@ def _write(site: AdminSite, line: Line, home: int | None) -> SafeString:
     if line.link is not None and line.link.remark:
         remark = format_html(' <span class="pgb-quiet">· {}</span>', line.link.remark)
     if line.is_reference:
-        return format_html('{} <span class="pgb-quiet">see above</span>{}', _call(site, node), remark)
+        return format_html('{} <span class="pgb-quiet">{}</span>{}', _call(site, node), _("see above"), remark)
     return format_html("{} {} {}{}", _call(site, node), _state(node), _describe(site, node, home), remark)
 
 
 def _call(site: AdminSite, node: Node) -> SafeString | str:
     if node.kind is NodeKind.JOB:
-        return link(site, Job, node.id, node.name or f"job {node.id}")
+        return link(site, Job, node.id, node.name or job_label(node.id))
     if node.kind is NodeKind.GROUP:
-        return link(site, RunGroup, node.id, f"group {node.name or f'#{node.id}'}")
-    return f"signal {node.name}" if node.kind is NodeKind.SIGNAL else node.name
+        return link(site, RunGroup, node.id, run_group_label(node.name or f"#{node.id}"))
+    return _("signal %(name)s") % {"name": node.name} if node.kind is NodeKind.SIGNAL else node.name
 
 
 def _state(node: Node) -> SafeString:
@@ -74,5 +76,6 @@ def _describe(site: AdminSite, node: Node, home: int | None) -> SafeString | str
         return format_html('<span class="pgb-quiet">{}</span>', node.detail) if is_told else ""
     if node.run_group_id is None or node.run_group_id == home:
         return format_html('<span class="pgb-quiet">{}</span>', breakable(node.detail))
-    elsewhere = link(site, RunGroup, node.run_group_id, f"group #{node.run_group_id}")
-    return format_html('<span class="pgb-quiet">{} in {}</span>', breakable(node.detail), elsewhere)
+    elsewhere = link(site, RunGroup, node.run_group_id, run_group_label(f"#{node.run_group_id}"))
+    where = format_html(_("{job_type} in {run_group}"), job_type=breakable(node.detail), run_group=elsewhere)
+    return format_html('<span class="pgb-quiet">{}</span>', where)

@@ -2,6 +2,8 @@
 
 from typing import Any
 
+from django.utils.translation import gettext_lazy as _
+
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.act_forms import PlainRedriveForm
 from django_pgbroker.domain import verbs
@@ -19,26 +21,30 @@ def _cancel(group_id: int, **asking: Any) -> VerbReport | bool:
 SEAL = Act(
     verbs.SEAL_GROUP,
     group_verbs.seal_group,
-    "Seal {}",
+    _("Seal %(target)s"),
     condition=lambda group: group.sealed_at is None,
-    consequence="Nothing can be added to it any more, so that it can end.",
+    consequence=_("No more jobs can be added to a sealed run group, which allows it to finish."),
 )
 REDRIVE = Act(
     verbs.REDRIVE_GROUP,
     group_verbs.redrive_group,
-    "Redrive {}",
+    _("Redrive %(target)s"),
+    prompt=_("Are you sure you want to redrive %(target)s?"),
     form=PlainRedriveForm,
     condition=lambda group: group.failed_count + group.cancelled_count + group.expired_count > 0,
-    consequence="Its dead, cancelled and expired members go back to their queues; of the groups within it too.",
+    consequence=_("Its dead, cancelled and expired jobs return to their queues, including those in nested groups."),
 )
 CANCEL = Act(
     verbs.CANCEL_GROUP,
     _cancel,
-    "Cancel {}",
+    _("Cancel %(target)s"),
+    prompt=_("Are you sure you want to cancel %(target)s?"),
     condition=lambda group: group.ended_at is None,
     consequence=(
-        "It takes no members any more. Those that wait end at once, those that run are asked to. "
-        "If it is not sealed yet, it can never be completed."
+        _(
+            "Waiting jobs are cancelled immediately, running jobs are asked to stop, and no more jobs can be "
+            "added. If the run group is not sealed yet, it can never complete."
+        )
     ),
     is_destructive=True,
 )

@@ -6,11 +6,14 @@ from django.contrib.admin import AdminSite
 from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
 
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, breakable, exact_moment, link, list_link, moment
 from django_pgbroker.admin.job_sections import shorten_error
 from django_pgbroker.admin.section import Section, Table
+from django_pgbroker.admin.text import format_count, job_label
 from django_pgbroker.admin.workflows.edge_words import (
     deadline_of,
     group_badge,
@@ -26,6 +29,7 @@ from django_pgbroker.admin.workflows.graph_list import draw_graph_list
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.edges import Edge
 from django_pgbroker.models import ArchivedJob, Job, RunGroup
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.workflows.dependency_graph import read_group_graph
 from django_pgbroker.operations.workflows.group_overview import MOST_COUNTED, SHOWN_ROWS, GroupDetail, read_group
@@ -37,10 +41,10 @@ _DRAWN_NODES = 100
 def group_sections(site: AdminSite, request: HttpRequest, group: Any) -> list[Section]:
     """All parts of the page, as far as the user may see them."""
     detail = read_group(group)
-    sections = [Section("Run group", _facts(site, detail)), Section("Times", _times(group))]
+    sections = [Section(_("Run group"), _facts(site, detail)), Section(_("Timing"), _times(group))]
     if request.user.has_perm("django_pgbroker.view_job"):
         sections += _member_sections(site, detail)
-        for title, edges in (("Callbacks", detail.callbacks), ("Jobs that wait for it", detail.waiting)):
+        for title, edges in ((_("Callbacks"), detail.callbacks), (_("Dependent jobs"), detail.waiting)):
             if edges:
                 sections.append(_edges(site, title, edges, detail))
         if detail.overview.counts.members:
@@ -54,50 +58,52 @@ def _facts(site: AdminSite, detail: GroupDetail) -> list[tuple[str, Any]]:
     overview, group = detail.overview, detail.overview.group
     counts = overview.counts
     facts: list[tuple[str, Any]] = [
-        ("State", format_html("{} {}", group_badge(overview.state), mark_badges(overview))),
-        ("Ended", group_bar(overview)),
-        ("Members", overview.sentence),
-        ("Open", _open_words(detail)),
-        ("Tenant", group.tenant.name),
-        ("Within", link(site, RunGroup, group.parent.pk, group.parent.name) if group.parent else NOTHING),
+        (_("State"), format_html("{} {}", group_badge(overview.state), mark_badges(overview))),
+        (_("Progress"), group_bar(overview)),
+        (_("Members"), overview.sentence),
+        (_("Unfinished"), _open_words(detail)),
+        (_("Tenant"), group.tenant.name),
+        (_("Parent group"), link(site, RunGroup, group.parent.pk, group.parent.name) if group.parent else NOTHING),
     ]
     if counts.culprit_id:
-        facts.append(("Culprit", link(site, Job, counts.culprit_id, f"job {counts.culprit_id}")))
+        facts.append((_("Root cause"), link(site, Job, counts.culprit_id, job_label(counts.culprit_id))))
     if group.reason:
-        facts.append(("Reason", group.reason))
+        facts.append((_("Reason"), group.reason))
     return facts
 
 
 def _open_words(detail: GroupDetail) -> SafeString | str:
     if not detail.open_by_state:
         return NOTHING
-    states = [(badge(state.label), f"{count:,}") for state, count in detail.open_by_state.items()]
+    states = [(badge(state.label), format_count(count)) for state, count in detail.open_by_state.items()]
     words = format_html_join(" ", "{1} {0}", states)
-    return words if detail.is_open_exact else format_html("{} <span>of the first {}</span>", words, f"{MOST_COUNTED:,}")
+    if detail.is_open_exact:
+        return words
+    return format_html(_("{counts} (of the first {total})"), counts=words, total=format_count(MOST_COUNTED))
 
 
 def _times(group: Any) -> list[tuple[str, Any]]:
     facts = [
-        ("Created", exact_moment(group.created_at, group.read_at)),
-        ("Created by", group.created_by or NOTHING),
-        ("Sealed", exact_moment(group.sealed_at, group.read_at)),
-        ("Decided", exact_moment(group.finished_at, group.read_at)),
-        ("Ended", exact_moment(group.ended_at, group.read_at)),
+        (_("Created"), exact_moment(group.created_at, group.read_at)),
+        (_("Created by"), group.created_by or NOTHING),
+        (_("Sealed"), exact_moment(group.sealed_at, group.read_at)),
+        (_("Outcome decided"), exact_moment(group.finished_at, group.read_at)),
+        (_("Finished"), exact_moment(group.ended_at, group.read_at)),
     ]
     if group.sealed_at is None and group.seal_by is not None:
-        facts.insert(3, ("To be sealed by", exact_moment(group.seal_by, group.read_at)))
+        facts.insert(3, (_("Seal deadline"), exact_moment(group.seal_by, group.read_at)))
     return facts
 
 
 def _member_sections(site: AdminSite, detail: GroupDetail) -> list[Section]:
     group_id = detail.overview.pk
-    all_open = list_link(site, Job, "all that wait or run", run_group=group_id)
-    all_ended = list_link(site, ArchivedJob, "all that have ended", run_group=group_id)
+    all_open = list_link(site, Job, _("View waiting and running jobs"), run_group=group_id)
+    all_ended = list_link(site, ArchivedJob, _("View finished jobs"), run_group=group_id)
     sections = []
     if detail.dead_members:
         rows: list[tuple[Any, ...]] = [
             (
-                link(site, ArchivedJob, job.pk, f"job {job.pk}"),
+                link(site, ArchivedJob, job.pk, job_label(job.pk)),
                 breakable(job.job_type.name),
                 job.queue.name,
                 moment(job.finished_at, job.read_at),
@@ -105,11 +111,11 @@ def _member_sections(site: AdminSite, detail: GroupDetail) -> list[Section]:
             )
             for job in detail.dead_members
         ]
-        head = ("Job", "Job type", "Queue", "Finished", "Error")
-        sections.append(Section("Dead members", table=Table(head, rows), remark=_remark(rows)))
+        head = (_("Job"), _("Job type"), _("Queue"), _("Finished"), _("Error"))
+        sections.append(Section(_("Dead letters"), table=Table(head, rows), remark=_remark(rows)))
     rows = [
         (
-            link(site, Job, job.pk, f"job {job.pk}"),
+            link(site, Job, job.pk, job_label(job.pk)),
             badge(JobState(job.state).label),
             breakable(job.job_type.name),
             job.queue.name,
@@ -117,9 +123,11 @@ def _member_sections(site: AdminSite, detail: GroupDetail) -> list[Section]:
         )
         for job in detail.open_members
     ]
-    table = Table(("Job", "State", "Job type", "Queue", "Due"), rows) if rows else None
-    remark = format_html("{} See {}, {}.", _remark(rows) if rows else "None.", all_open, all_ended)
-    return [*sections, Section("Open members", table=table, remark=remark)]
+    table = Table((_("Job"), _("State"), _("Job type"), _("Queue"), _("Due")), rows) if rows else None
+    remark = format_html(
+        "{} {} · {}", _remark(rows) if rows else _("There are no unfinished jobs."), all_open, all_ended
+    )
+    return [*sections, Section(_("Unfinished jobs"), table=table, remark=remark)]
 
 
 def _edges(site: AdminSite, title: str, edges: tuple[Edge, ...], detail: GroupDetail) -> Section:
@@ -127,7 +135,7 @@ def _edges(site: AdminSite, title: str, edges: tuple[Edge, ...], detail: GroupDe
         (
             job_name(site, edge.job_id, detail.labels),
             job_kind(edge.job_id, detail.labels),
-            edge.callback.name.lower() if edge.callback is not None else "completed",
+            state_label(edge.callback.name.lower() if edge.callback is not None else "completed"),
             job_state(edge.job_id, detail.labels),
             standing_badge(edge.standing),
             policy_words(edge),
@@ -136,7 +144,16 @@ def _edges(site: AdminSite, title: str, edges: tuple[Edge, ...], detail: GroupDe
         )
         for edge in edges
     ]
-    head = ("Job", "Job type", "When it is", "Its state", "Dependency", "Else", "Deadline", "Reason")
+    head = (
+        _("Job"),
+        _("Job type"),
+        _("Runs when group is"),
+        _("State"),
+        _("Dependency status"),
+        _("On failure"),
+        _("Deadline"),
+        _("Reason"),
+    )
     return Section(title, table=Table(head, rows), remark=_remark(rows))
 
 
@@ -150,7 +167,11 @@ def _nested(site: AdminSite, detail: GroupDetail) -> Section:
         )
         for each in detail.nested
     ]
-    return Section("Groups within it", table=Table(("Group", "State", "Ended", "Members"), rows), remark=_remark(rows))
+    return Section(
+        _("Nested groups"),
+        table=Table((_("Run group"), _("State"), _("Progress"), _("Members")), rows),
+        remark=_remark(rows),
+    )
 
 
 def _drawing(site: AdminSite, group_id: int) -> list[Section]:
@@ -160,9 +181,13 @@ def _drawing(site: AdminSite, group_id: int) -> list[Section]:
         return []
     remark = ""
     if graph.left_out:
-        remark = f"And at least {graph.left_out:,} more: `pgbroker_groups graph '#{group_id}'` draws 200."
-    return [Section("What waits for what", drawing=draw_graph_list(site, graph, group_id), remark=remark)]
+        remark = ngettext(
+            "At least %(count)s more item is not shown. Run “%(command)s” to see up to 200.",
+            "At least %(count)s more items are not shown. Run “%(command)s” to see up to 200.",
+            graph.left_out,
+        ) % {"count": format_count(graph.left_out), "command": f"manage.py pgbroker_groups graph '#{group_id}'"}
+    return [Section(_("Dependencies"), drawing=draw_graph_list(site, graph, group_id), remark=remark)]
 
 
 def _remark(rows: Any) -> str:
-    return f"The first {SHOWN_ROWS}." if len(rows) == SHOWN_ROWS else ""
+    return _("Showing the first %(count)s.") % {"count": SHOWN_ROWS} if len(rows) == SHOWN_ROWS else ""

@@ -8,6 +8,8 @@ from django.db.models import Q
 from django.http import HttpRequest
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.acting import ActingScreen
@@ -17,12 +19,14 @@ from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
+from django_pgbroker.admin.text import format_count, job_label, run_group_label
 from django_pgbroker.admin.workflows import group_acts
 from django_pgbroker.admin.workflows.edge_words import group_badge, group_bar, group_title, mark_badges
 from django_pgbroker.admin.workflows.group_sections import group_sections
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.workflows.group_lookup import find_called
 from django_pgbroker.operations.workflows.group_overview import overview_groups
 
@@ -30,11 +34,12 @@ from django_pgbroker.operations.workflows.group_overview import overview_groups
 class GroupStateFilter(SimpleListFilter):
     """By state."""
 
-    title = parameter_name = "state"
+    title = gettext_lazy("state")
+    parameter_name = "state"
 
     def lookups(self, request: HttpRequest, model_admin: "admin.ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The states there are."""
-        return [(str(state.value), state.label) for state in GroupState]
+        return [(str(state.value), state_label(state.label)) for state in GroupState]
 
     def queryset(self, request: HttpRequest, queryset: Rows) -> Rows:
         """The groups in the chosen state."""
@@ -47,28 +52,28 @@ class GroupStateFilter(SimpleListFilter):
 class UnsealedFilter(SwitchFilter):
     """By whether it still takes members."""
 
-    title = "sealing"
+    title = gettext_lazy("seal status")
     parameter_name = "unsealed"
     condition = Q(sealed_at__isnull=True)
-    words = ("unsealed", "sealed")
+    words = (gettext_lazy("unsealed"), gettext_lazy("sealed"))
 
 
 class OverdueFilter(SwitchFilter):
     """By whether it should have been sealed by now."""
 
-    title = "deadline"
+    title = gettext_lazy("seal deadline")
     parameter_name = "overdue"
     condition = Q(sealed_at__isnull=True, seal_by__lt=Clock())
-    words = ("overdue", "in time")
+    words = (gettext_lazy("overdue"), gettext_lazy("not overdue"))
 
 
 class TopLevelFilter(SwitchFilter):
     """By whether it is within another group."""
 
-    title = "level"
+    title = gettext_lazy("nesting")
     parameter_name = "top"
     condition = Q(parent_id__isnull=True)
-    words = ("top level only", "within others only")
+    words = (gettext_lazy("top-level only"), gettext_lazy("nested only"))
 
 
 class RunGroupChangeList(KeysetChangeList):
@@ -87,11 +92,11 @@ class RunGroupScreen(ActingScreen):
     """Run groups, the newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
-    search_help_text = "Search takes a part of the name of a group, in whatever case, or its number."
+    search_help_text = gettext_lazy("Search by part of a name (case-insensitive), or by ID.")
     list_display = ("title", "state_badge", "progress_bar", "culprit", "counted", "created")
     list_filter = (GroupStateFilter, TopLevelFilter, UnsealedFilter, OverdueFilter)
-    note = "Jobs with a common fate, the newest group first. Counts are those of the latest commit; states follow soon."
-    empty_note = "No run group so far: see `with run_group(…)`."
+    note = gettext_lazy("Newest first. Counts are current, but a group's state may take a moment to update.")
+    empty_note = gettext_lazy("There are no run groups. Create one in your code with run_group().")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With tenant and outer group, read apart as screen.py says."""
@@ -114,18 +119,18 @@ class RunGroupScreen(ActingScreen):
         """A number is found by an index; a part of a name among a bounded number of groups."""
         return is_key(term.strip().removeprefix("#"))
 
-    @admin.display(description="name")
+    @admin.display(description=gettext_lazy("name"))
     def title(self, group: Any) -> SafeString:
         """What it is called, short."""
         return group_title(group)
 
     def phrase_of(self, row: RunGroup) -> str:
         """By its name."""
-        return f"run group {row.name}"
+        return run_group_label(row.name)
 
     def short_phrase_of(self, row: RunGroup) -> str:
         """Names may be long."""
-        return "this group"
+        return _("this run group")
 
     def place_of(self, row: Any) -> dict[str, str]:
         """Its tenant."""
@@ -134,34 +139,37 @@ class RunGroupScreen(ActingScreen):
     def remark_on(self, act: Act, row: Any) -> str:
         """How far it is."""
         [overview] = overview_groups([row])
-        return f"Of its members: {overview.counts.sentence}, {overview.counts.open:,} open."
+        return _("Members: %(summary)s. Unfinished: %(count)s.") % {
+            "summary": overview.counts.sentence,
+            "count": format_count(overview.counts.open),
+        }
 
     def heading_of(self, obj: RunGroup) -> str:
         """Its name."""
-        return f"Run group {obj.name}"
+        return _("Run group %(name)s") % {"name": obj.name}
 
-    @admin.display(description="state")
+    @admin.display(description=gettext_lazy("state"))
     def state_badge(self, group: Any) -> SafeString:
         """Its state as a word, and what is to be noticed."""
         return format_html("{} {}", group_badge(GroupState(group.state)), mark_badges(group.overview))
 
-    @admin.display(description="ended")
+    @admin.display(description=gettext_lazy("progress"))
     def progress_bar(self, group: Any) -> SafeString | str:
         """How much of it has ended."""
         return group_bar(group.overview)
 
-    @admin.display(description="members")
+    @admin.display(description=gettext_lazy("members"))
     def counted(self, group: Any) -> str:
         """What they have come to, and what completes the group."""
         return str(group.overview.sentence)
 
-    @admin.display(description="culprit")
+    @admin.display(description=gettext_lazy("root cause"))
     def culprit(self, group: Any) -> SafeString | str:
         """The job that failed it."""
         job_id = group.overview.counts.culprit_id
-        return link(self.admin_site, Job, job_id, f"job {job_id}") if job_id else NOTHING
+        return link(self.admin_site, Job, job_id, job_label(job_id)) if job_id else NOTHING
 
-    @admin.display(description="created")
+    @admin.display(description=gettext_lazy("created"))
     def created(self, group: Any) -> SafeString | str:
         """How long ago."""
         return moment(group.created_at, group.read_at)

@@ -7,6 +7,8 @@ from django import forms
 from django.contrib import admin
 from django.http import HttpRequest, HttpResponse
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.act_forms import ReasonForm
@@ -35,11 +37,22 @@ from django_pgbroker.operations.workflows.signal_overview import describe_sent, 
 class SignalForm(ReasonForm):
     """Which signal, and what it carries."""
 
-    name = forms.CharField(max_length=LONGEST_TEXT, help_text="It is sent once, and kept for jobs to come.")
-    payload = forms.CharField(
-        required=False, widget=forms.Textarea(attrs={"rows": 4, "class": "pgb-code"}), help_text="JSON. Empty: nothing."
+    name = forms.CharField(
+        max_length=LONGEST_TEXT,
+        label=gettext_lazy("Name"),
+        help_text=gettext_lazy("A signal can be sent only once. It also applies to jobs that are enqueued later."),
     )
-    tenant = forms.CharField(initial=DEFAULT_TENANT, help_text="Whose jobs wait for it.")
+    payload = forms.CharField(
+        required=False,
+        label=gettext_lazy("Payload"),
+        widget=forms.Textarea(attrs={"rows": 4, "class": "pgb-code"}),
+        help_text=gettext_lazy("A JSON value. Leave blank for no payload."),
+    )
+    tenant = forms.CharField(
+        initial=DEFAULT_TENANT,
+        label=gettext_lazy("Tenant"),
+        help_text=gettext_lazy("The tenant whose jobs are waiting for the signal."),
+    )
 
     def fill(self, subject: Any) -> None:
         """With the signal beside whose name the button stood."""
@@ -55,7 +68,7 @@ class SignalForm(ReasonForm):
         try:
             return json.loads(text) if text else None
         except (ValueError, RecursionError) as error:
-            raise forms.ValidationError(f"This is no JSON: {error}") from error
+            raise forms.ValidationError(_("Enter valid JSON (%(error)s).") % {"error": error}) from error
 
     def clean_tenant(self) -> str:
         """One that exists: a typing error would make another.
@@ -65,22 +78,22 @@ class SignalForm(ReasonForm):
         """
         name: str = self.cleaned_data["tenant"]
         if not Tenant.objects.filter(name=name).exists():
-            raise forms.ValidationError("There is no tenant of this name.")
+            raise forms.ValidationError(_("There is no tenant with this name."))
         return name
 
 
 def _send(_target: object, **given: Any) -> bool:
     if not send_signal(**given):
-        raise VerbRefused(f"{describe_sent(given['name'], tenant=given['tenant'])}.")
+        raise VerbRefused(describe_sent(given["name"], tenant=given["tenant"]))
     return True
 
 
 SEND = Act(
     verbs.SEND_SIGNAL,
     _send,
-    "Send {}",
+    gettext_lazy("Send %(target)s"),
     form=SignalForm,
-    consequence="Jobs that wait for it go on. A signal that was sent before stays as it was.",
+    consequence=gettext_lazy("Jobs stop waiting for this signal. A signal that was already sent is not changed."),
 )
 
 
@@ -89,11 +102,14 @@ class SignalScreen(ActingScreen):
     """Signals that were sent, the latest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
-    search_help_text = "Search takes the whole name of a signal."
+    search_help_text = gettext_lazy("Search by exact signal name.")
     list_display = ("name", "sent", "sender")
     list_defer = ("payload",)
-    note = "Signals that jobs wait for, then those that were sent: jobs that come to wait for one of them do not wait."
-    empty_note = "No signal was sent so far."
+    note = gettext_lazy(
+        "Signals that jobs are waiting for, and signals that were sent. Jobs do not wait for a signal "
+        "that was already sent."
+    )
+    empty_note = gettext_lazy("No signals have been sent.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With the tenant joined."""
@@ -129,14 +145,14 @@ class SignalScreen(ActingScreen):
 
     def heading_of(self, obj: Signal) -> str:
         """Its name."""
-        return f"Signal {obj.name}"
+        return _("Signal %(name)s") % {"name": obj.name}
 
-    @admin.display(description="sent")
+    @admin.display(description=gettext_lazy("sent"))
     def sent(self, signal: Any) -> SafeString | str:
         """How long ago."""
         return moment(signal.sent_at, signal.read_at)
 
-    @admin.display(description="by")
+    @admin.display(description=gettext_lazy("sent by"))
     def sender(self, signal: Signal) -> str:
         """Who sent it; code need not say."""
         return signal.sent_by or NOTHING
@@ -144,18 +160,18 @@ class SignalScreen(ActingScreen):
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """When, by whom, for whom, and what it carries."""
         facts = [
-            ("Sent", exact_moment(obj.sent_at, obj.read_at)),
-            ("By", obj.sent_by or NOTHING),
-            ("Tenant", obj.tenant.name),
+            (_("Sent"), exact_moment(obj.sent_at, obj.read_at)),
+            (_("Sent by"), obj.sent_by or NOTHING),
+            (_("Tenant"), obj.tenant.name),
         ]
         acts = audit_sections(self.admin_site, request, AuditQuery(signal=obj.name), obj.read_at)
-        return [Section("Signal", facts), Section("Payload", text=pretty_json(obj.payload)), *acts]
+        return [Section(_("Signal"), facts), Section(_("Payload"), text=pretty_json(obj.payload)), *acts]
 
     def answer_send(self, request: HttpRequest) -> HttpResponse:
         """Ask which, then send it."""
         self.require(request, verbs.SEND_SIGNAL)
         given = {name: request.GET[name] for name in ("name", "tenant") if request.GET.get(name)}
-        choice = Choice(None, "a signal", self.list_url(), short="a signal", subject=given)
+        choice = Choice(None, _("a signal"), self.list_url(), short=_("a signal"), subject=given)
         return confirm_or_carry_out(self, request, SEND, choice)
 
 
@@ -164,6 +180,6 @@ _name, _handler = make_button(
     lambda screen, request: screen.answer_send(request),
     is_offered=lambda screen, request, _: screen.is_permitted(request, verbs.SEND_SIGNAL),
     is_for_one=False,
-    label="Send a signal",
+    label=gettext_lazy("Send a signal"),
 )
 setattr(SignalScreen, _name, _handler)

@@ -7,6 +7,7 @@ from django.http import HttpRequest
 from django.urls import NoReverseMatch, reverse
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.verbs import SEND_SIGNAL
 from django_pgbroker.models import Signal
@@ -33,7 +34,8 @@ def send_button(site: AdminSite, request: HttpRequest, name: str, tenant: str) -
     if not url:
         return SafeString("")
     return format_html(
-        ' <button class="pgb-button" formaction="{}" formmethod="post" aria-label="Send {}">Send…</button>',
+        ' <button class="pgb-button" formaction="{}" formmethod="post" aria-label="{}">{}</button>',
         url,
-        name,
+        _("Send %(name)s") % {"name": name},
+        _("Send…"),
     )

@@ -1,0 +1,51 @@
+"""Translated labels and counts that several admin pages share."""
+
+from typing import TYPE_CHECKING
+
+from django.utils.formats import number_format
+from django.utils.translation import gettext as _
+from django.utils.translation import ngettext_lazy, pgettext
+
+if TYPE_CHECKING:
+    from django_stubs_ext import StrOrPromise
+
+#: A string or a lazy translation.
+type Text = StrOrPromise
+
+_COUNTS = {
+    "job": ngettext_lazy("%(count)s job", "%(count)s jobs", "number"),
+    "archived job": ngettext_lazy("%(count)s archived job", "%(count)s archived jobs", "number"),
+    "dead letter": ngettext_lazy("%(count)s dead letter", "%(count)s dead letters", "number"),
+    "schedule": ngettext_lazy("%(count)s schedule", "%(count)s schedules", "number"),
+}
+
+
+def format_count(count: int) -> str:
+    """Format an integer with the thousands separator of the active language."""
+    return number_format(count, force_grouping=True)
+
+
+def count_words(count: int, kind: str) -> str:
+    """Return ``1 job`` or ``3 jobs``. ``kind`` is the untranslated singular noun."""
+    return _COUNTS[kind] % {"number": count, "count": format_count(count)}
+
+
+def job_label(job_id: object) -> str:
+    """Return ``job 7``."""
+    return _("job %(id)s") % {"id": job_id}
+
+
+def run_group_label(name: object) -> str:
+    """Return ``run group nightly``, given a name or an ID."""
+    return _("run group %(name)s") % {"name": name}
+
+
+def source_label(source: str) -> str:
+    """Return the label for the source of an audit entry. An unknown source is shown as stored."""
+    labels = {
+        "ui": pgettext("audit source", "admin"),
+        "command": pgettext("audit source", "command"),
+        "code": pgettext("audit source", "code"),
+        "duty": pgettext("audit source", "maintenance"),
+    }
+    return labels.get(source, source)
