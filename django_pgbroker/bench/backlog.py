@@ -7,6 +7,7 @@ from time import perf_counter
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.report import Report, conditions, milliseconds
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, SMALL_QUEUE, add_jobs, empty_tables, scratch_database
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
@@ -39,9 +40,9 @@ class BacklogReport(Report):
     def summary(self) -> str:
         """The figures in one line for people."""
         return (
-            f"{self.batch} jobs of {self.pending:,} claimed in p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f}; "
-            f"of {self.small_pending:,} in {self.small_p50_ms:.2f}, {self.small_p99_ms:.2f}; ratio {self.ratio:.2f} "
-            f"({self.claims:,} claims each, in turns)"
+            f"claiming {self.batch} of {self.pending:,} jobs: p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f} ms; "
+            f"of {self.small_pending:,} jobs: p50 {self.small_p50_ms:.2f} ms, p99 {self.small_p99_ms:.2f} ms; "
+            f"p99 ratio {self.ratio:.2f} ({counted(self.claims, 'claim')} per queue, interleaved)"
         )
 
 
@@ -69,7 +70,7 @@ def measure_backlog(
         add_jobs(gateway, pending, tell=tell)
         add_jobs(gateway, small_pending, SMALL_QUEUE)
         gateway.connection.execute("vacuum (analyze) pgbroker.job, pgbroker.job_payload", prepare=False)
-        tell(f"seeded {pending:,} and {small_pending:,} jobs")
+        tell(f"created queues of {pending:,} and {small_pending:,} jobs")
         for number in range(claims + _WARM_UP):
             for queue, seconds in timed.items():
                 seconds.append(_time_claim(gateway, queue))
@@ -103,7 +104,10 @@ def _time_claim(gateway: Gateway, queue: str) -> float:
         )
         seconds = perf_counter() - began
     if len(claimed) != BATCH:
-        raise BenchError(f"a claim of {BATCH} jobs found {len(claimed)}; something else works in this database")
+        raise BenchError(
+            f"Expected to claim {BATCH} jobs, got {len(claimed)}. "
+            "Another process is using the benchmark database. Stop it and try again."
+        )
     _complete(gateway, claimed)
     add_jobs(gateway, BATCH, queue)
     return seconds
@@ -113,4 +117,6 @@ def _complete(gateway: Gateway, claimed: Iterable[ClaimedJob]) -> None:
     verdicts = [Verdict(claim.id, claim.lease_token, Outcome.COMPLETED, JobState.COMPLETED) for claim in claimed]
     report = acknowledge_jobs(gateway, verdicts)
     if report.busy or report.stale:
-        raise BenchError("an acknowledge was refused; something else works in this database")
+        raise BenchError(
+            "Could not acknowledge the jobs. Another process is using the benchmark database. Stop it and try again."
+        )

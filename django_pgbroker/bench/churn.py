@@ -11,6 +11,7 @@ from django_pgbroker.bench.report import Report, conditions, milliseconds
 from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, add_jobs, open_bench_gateway, scratch_database
 from django_pgbroker.bench.table_sizes import read_dead_rows, read_sizes, size_of_job
 from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
@@ -66,11 +67,11 @@ class ChurnReport(Report):
         """The figures in one line for people."""
         snapshot = ""
         if self.snapshot_ratio is not None:
-            snapshot = f" ({self.snapshot_ratio:.2f} times as much beside an old snapshot)"
+            snapshot = f", p99 ratio with an old snapshot {self.snapshot_ratio:.2f}"
         return (
-            f"{self.jobs_per_second:,.0f} jobs/s, job table and indexes {self.growth_ratio:.2f} times what they were "
-            f"after the first minute, claims p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f}{snapshot} "
-            f"({self.jobs:,} jobs in {self.seconds:g} s)"
+            f"{self.jobs_per_second:,.0f} jobs/s, job table and indexes at {self.growth_ratio:.2f} times their size "
+            f"after the first minute, claims p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f} ms{snapshot} "
+            f"({counted(self.jobs, 'job')} in {self.seconds:g} s)"
         )
 
 
@@ -209,8 +210,9 @@ class _Churn:
         self.samples.append(sample)
         megabytes = ", ".join(f"{name} {size / 1_000_000:.1f}" for name, size in sizes.items() if size > 100_000)
         self.tell(
-            f"{now:,.0f} s: {jobs:,} jobs, {sample['jobs_per_second']:,.0f}/s, claims p50 {sample['p50_ms']:.2f} ms, "
-            f"p99 {sample['p99_ms']:.2f}, {sample['dead_rows']:,} dead rows; MB: {megabytes}"
+            f"{now:,.0f} s: {counted(jobs, 'job')}, {sample['jobs_per_second']:,.0f} jobs/s, "
+            f"claims p50 {sample['p50_ms']:.2f} ms, p99 {sample['p99_ms']:.2f} ms, "
+            f"{counted(int(sample['dead_rows']), 'dead row')}; sizes in MB: {megabytes}"
         )
 
 

@@ -11,6 +11,7 @@ from multiprocessing.process import BaseProcess
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.interrupts import interrupts_held_back, no_interrupts
 from django_pgbroker.bench.worker_process import Assignment, run_worker
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.store.gateway import Gateway
 
@@ -64,7 +65,7 @@ class Member:
         """
         if not self.process.is_alive():
             raise BenchError(
-                f"a worker process ended by itself (exit status {self.process.exitcode}); what it said is above"
+                f"A worker process exited unexpectedly with status {self.process.exitcode}. See its output above."
             )
 
 
@@ -119,7 +120,7 @@ def wait_until_completed(
         if now_done > done:
             done, moved_at = now_done, now
         if now - moved_at > _STALL_SECONDS:
-            raise BenchError(f"{jobs - done:,} of {jobs:,} jobs are left, and none was completed for a minute")
+            raise BenchError(f"No job has completed for a minute, with {jobs - done:,} of {jobs:,} remaining.")
         for member in members:
             member.check()
         if now - told_at > _PROGRESS_SECONDS:
@@ -136,7 +137,7 @@ def count_completed(gateway: Gateway, failures: int = 0) -> int:
     """
     [(completed, others)] = gateway.connection.execute(_COUNTS, {"completed": int(Outcome.COMPLETED)}).fetchall()
     if others > failures:
-        raise BenchError(f"{others} executions failed or were lost; the figures would be worth nothing")
+        raise BenchError(f"The result is invalid: {counted(others, 'execution')} did not complete.")
     return int(completed)
 
 
@@ -156,8 +157,9 @@ def _require_room(gateway: Gateway, assignment: Assignment, processes: int) -> N
     [(room,)] = gateway.connection.execute(_ROOM, prepare=False).fetchall()
     if processes * each > room:
         raise BenchError(
-            f"{processes} worker processes need {processes * each} connections, and the server has {room} left; "
-            "take fewer, or raise its max_connections"
+            f"The benchmark needs {processes * each} connections for "
+            f"{counted(processes, 'worker process', 'worker processes')}, but the server has {room} left. "
+            "Use fewer processes or increase max_connections."
         )
 
 
@@ -167,7 +169,10 @@ def _wait_until_ready(gateway: Gateway, assignment: Assignment, members: list[Me
         for member in members:
             member.check()
         if time.monotonic() > deadline:
-            raise BenchError(f"not all of {len(members)} worker processes came up; the machine is too busy")
+            raise BenchError(
+                f"Timed out waiting for {counted(len(members), 'worker process', 'worker processes')} to start. "
+                "The machine may be too busy."
+            )
         time.sleep(0.05)
 
 

@@ -11,6 +11,7 @@ from django_pgbroker.bench.process_figures import resident_mb
 from django_pgbroker.bench.report import Report, conditions, middle, rounded
 from django_pgbroker.bench.scratch import QUEUE, hold_back, scratch_database, seed
 from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.queues import pause_queue, resume_queue
 from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.store.gateway import Gateway
@@ -43,11 +44,11 @@ class DrainReport(Report):
 
     def summary(self) -> str:
         """The figures in one line for people."""
-        memory = "" if self.rss_mb is None else f", {self.rss_mb:,.0f} MB"
+        memory = "" if self.rss_mb is None else f", {self.rss_mb:,.0f} MB RSS"
         return (
-            f"{self.jobs_per_second:,.0f} jobs/s, floor {self.floor_jobs_per_second:,.0f}, ratio {self.ratio:.2f}, "
-            f"{self.wal_bytes_per_job:,.0f} bytes of WAL a job{memory} "
-            f"(median of {len(self.runs)} interleaved pairs of {self.jobs:,} jobs, handler {self.handler})"
+            f"{self.jobs_per_second:,.0f} jobs/s, baseline {self.floor_jobs_per_second:,.0f} jobs/s, "
+            f"ratio {self.ratio:.2f}, {self.wal_bytes_per_job:,.0f} bytes of WAL per job{memory} "
+            f"(median of {counted(len(self.runs), 'run')} of {self.jobs:,} jobs, handler {self.handler})"
         )
 
 
@@ -82,7 +83,7 @@ def measure_drain(
             drained = drain_by_crew(gateway, assignment, 1, jobs, tell)
             ratio = drained["jobs_per_second"] / floor
             pairs.append({**drained, "floor_jobs_per_second": floor, "ratio": ratio})
-            tell(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, floor {floor:,.0f}, ratio {ratio:.2f}")
+            tell(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {floor:,.0f}, ratio {ratio:.2f}")
         about = conditions(gateway)
     return DrainReport(
         **about,
@@ -139,7 +140,7 @@ def drain_by_crew(
 
         def tell_progress(done: int) -> None:
             memory = _memory(process_ids).get("rss_mb")
-            tell(f"{done:,} of {jobs:,} jobs" + ("" if memory is None else f", {memory:,.1f} MB"))
+            tell(f"{done:,} of {jobs:,} jobs" + ("" if memory is None else f", {memory:,.1f} MB RSS"))
 
         failures = math.ceil(min(jobs, LAST_FAILURE) / FAILS_EVERY) if assignment.handler == "failing" else 0
         wait_until_completed(gateway, jobs, members, tell_progress, failures=failures)

@@ -9,6 +9,7 @@ from django.db import connections, transaction
 from django_pgbroker.bench.handlers import ARGUMENTS
 from django_pgbroker.bench.report import Report, conditions, middle, rounded
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.enqueue import enqueue
 
 
@@ -25,8 +26,8 @@ class EnqueueReport(Report):
     def summary(self) -> str:
         """The figures in one line for people."""
         return (
-            f"{self.jobs_per_second:,.0f} jobs/s, floor {self.floor_jobs_per_second:,.0f}, ratio {self.ratio:.2f} "
-            f"(median of {len(self.runs)} interleaved pairs of {self.jobs:,} jobs)"
+            f"{self.jobs_per_second:,.0f} jobs/s, baseline {self.floor_jobs_per_second:,.0f} jobs/s, "
+            f"ratio {self.ratio:.2f} (median of {counted(len(self.runs), 'run')} of {self.jobs:,} jobs)"
         )
 
 
@@ -49,7 +50,7 @@ def measure_enqueue(alias: str, *, jobs: int, runs: int, tell: Callable[[str], N
             bare_seconds, own_seconds = _take_turns(alias, text, jobs)
             floor, rate = jobs / bare_seconds, jobs / own_seconds
             pairs.append({"jobs_per_second": rate, "floor_jobs_per_second": floor, "ratio": rate / floor})
-            tell(f"run {number}: {rate:,.0f} jobs/s, floor {floor:,.0f}, ratio {rate / floor:.2f}")
+            tell(f"run {number}: {rate:,.0f} jobs/s, baseline {floor:,.0f}, ratio {rate / floor:.2f}")
         about = conditions(gateway)
     return EnqueueReport(
         **about,

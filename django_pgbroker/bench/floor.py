@@ -48,7 +48,10 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
             "lapsed": False,
         }
         if gateway.fetch("acknowledge_jobs", acknowledge):
-            raise BenchError("the floor's acknowledge was refused; something else works in its database")
+            raise BenchError(
+                "Could not acknowledge the baseline jobs. "
+                "Another process is using the benchmark database. Stop it and try again."
+            )
     return jobs / seconds_of_drain(gateway, jobs)
 
 
@@ -81,7 +84,7 @@ def seconds_of_drain(gateway: Gateway, jobs: int) -> float:
     """
     [(seconds, completed)] = gateway.connection.execute(query, prepare=False).fetchall()
     if completed != jobs:
-        raise BenchError(f"of {jobs} jobs {completed} are completed; the figure would be worth nothing")
+        raise BenchError(f"The result is invalid: {completed:,} of {jobs:,} jobs completed.")
     return float(seconds)
 
 

@@ -42,7 +42,7 @@ def make_failing_handler() -> Handler:
     def fail_now_and_then(recipient: str, note: str) -> None:
         call = next(number)
         if call % FAILS_EVERY == 0 and call < LAST_FAILURE:
-            raise ValueError("one job in ten fails")
+            raise ValueError("The benchmark fails one job in ten on purpose.")
 
     return fail_now_and_then
 

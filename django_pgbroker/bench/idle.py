@@ -37,8 +37,8 @@ class IdleReport(Report):
     def summary(self) -> str:
         """The figures in one line for people."""
         return (
-            f"{self.rss_mb:,.1f} MB, {self.cpu_percent:.2f} % of a processor, "
-            f"{self.transactions_per_second:.2f} transactions/s (one worker with its duties, {self.seconds:g} s)"
+            f"{self.rss_mb:,.1f} MB RSS, {self.cpu_percent:.2f}% CPU, {self.transactions_per_second:.2f} "
+            f"transactions/s (one worker with maintenance tasks, {self.seconds:g} s)"
         )
 
 
@@ -81,14 +81,14 @@ def _watch(member: Member, seconds: float, tell: Callable[[str], None]) -> None:
         member.check()
         if now - told_at > _PROGRESS_SECONDS:
             told_at = now
-            tell(f"{now - began:.0f} of {seconds:g} s, {resident_mb(member.process_id)} MB")
+            tell(f"{now - began:.0f} of {seconds:g} s, {resident_mb(member.process_id)} MB RSS")
         time.sleep(min(0.5, seconds))
 
 
 def _processor(member: Member) -> float:
     seconds = processor_seconds(member.process_id)
     if seconds is None:
-        raise BenchError("this system has no /proc, from which memory and processor time are read; idle needs Linux")
+        raise BenchError("The idle benchmark requires Linux, because it reads memory and CPU time from /proc.")
     return seconds
 
 

@@ -13,6 +13,7 @@ from django_pgbroker.bench.handlers import ARGUMENTS
 from django_pgbroker.bench.report import Report, conditions, milliseconds
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
 from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.enqueue import enqueue
 from django_pgbroker.store.gateway import Gateway
 
@@ -54,9 +55,10 @@ class LatencyReport(Report):
     def summary(self) -> str:
         """The figures in one line for people."""
         return (
-            f"p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f}, max {self.max_ms:.2f}; enqueued to claimed p50 "
-            f"{self.claim_p50_ms:.2f}, p99 {self.claim_p99_ms:.2f} ({self.jobs:,} jobs, {self.gap_seconds:g} s apart, "
-            f"{'with notifications' if self.listens else 'polling alone'})"
+            f"commit to start: p50 {self.p50_ms:.2f} ms, p99 {self.p99_ms:.2f} ms, max {self.max_ms:.2f} ms; "
+            f"enqueue to claim: p50 {self.claim_p50_ms:.2f} ms, p99 {self.claim_p99_ms:.2f} ms "
+            f"({counted(self.jobs, 'job')}, {self.gap_seconds:g} s apart, "
+            f"{'with notifications' if self.listens else 'polling only'})"
         )
 
 
@@ -110,7 +112,8 @@ def _time_all(
         timed[job_id] = seconds
         if time.monotonic() - told_at > _PROGRESS_SECONDS:
             told_at = time.monotonic()
-            tell(f"{len(timed):,} of {jobs:,} jobs, p50 so far {milliseconds(list(timed.values()), 50):.2f} ms")
+            p50_ms = milliseconds(list(timed.values()), 50)
+            tell(f"{len(timed):,} of {counted(jobs, 'job')}, p50 so far {p50_ms:.2f} ms")
     return timed
 
 
@@ -123,7 +126,7 @@ def _time_one(alias: str, member: Member, gap_seconds: float) -> tuple[int, floa
         transaction.on_commit(lambda: committed_at.append(time.monotonic_ns()), using=alias)
         handle = enqueue(JOB_TYPE, ARGUMENTS, using=alias)
     if not member.pipe.poll(_PATIENCE_SECONDS):
-        raise BenchError(f"a job was not begun within {_PATIENCE_SECONDS:.0f} s of its commit")
+        raise BenchError(f"A job did not start within {_PATIENCE_SECONDS:.0f} seconds of being enqueued.")
     return handle.id, (member.pipe.recv() - committed_at[0]) / 1e9
 
 
@@ -131,5 +134,5 @@ def _read_claims(gateway: Gateway, job_ids: list[int]) -> list[float]:
     """The worker has ended: all it ran is acknowledged."""
     waits = [seconds for (seconds,) in gateway.connection.execute(_CLAIMED_AFTER, [job_ids]).fetchall()]
     if len(waits) != len(job_ids):
-        raise BenchError(f"of {len(job_ids)} jobs {len(waits)} are in the history; the figures would be worth nothing")
+        raise BenchError(f"The result is invalid: expected {counted(len(job_ids), 'execution')}, found {len(waits):,}.")
     return waits

@@ -8,6 +8,7 @@ from django_pgbroker.bench.handlers import make_rows
 from django_pgbroker.bench.report import Report, conditions, middle, rounded
 from django_pgbroker.bench.scratch import scratch_database
 from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.domain.plurals import counted
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -32,10 +33,10 @@ class ProcessesReport(Report):
     def summary(self) -> str:
         """The figures in one line for people."""
         return (
-            f"{self.processes} processes {self.jobs_per_second:,.0f} jobs/s, "
-            f"one {self.one_process_jobs_per_second:,.0f}, ratio {self.ratio:.2f} "
-            f"(median of {len(self.runs)} interleaved pairs of {self.jobs:,} jobs, handler {self.handler}, "
-            f"{self.concurrency} slots each)"
+            f"{self.jobs_per_second:,.0f} jobs/s with {self.processes} processes, "
+            f"{self.one_process_jobs_per_second:,.0f} jobs/s with one, ratio {self.ratio:.2f} "
+            f"(median of {counted(len(self.runs), 'run')} of {self.jobs:,} jobs, handler {self.handler}, "
+            f"{counted(self.concurrency, 'slot')} per process)"
         )
 
 
@@ -74,7 +75,10 @@ def measure_processes(
             together = drain_by_crew(gateway, assignment, processes, jobs, tell)
             rate = together["jobs_per_second"]
             pairs.append({**together, "one_process_jobs_per_second": one, "ratio": rate / one})
-            tell(f"run {number}: {processes} processes {rate:,.0f} jobs/s, one {one:,.0f}, ratio {rate / one:.2f}")
+            tell(
+                f"run {number}: {rate:,.0f} jobs/s with {processes} processes, "
+                f"{one:,.0f} with one, ratio {rate / one:.2f}"
+            )
         about = conditions(gateway)
     return ProcessesReport(
         **about,

@@ -37,7 +37,7 @@ def percentile(samples: Sequence[float], percent: float) -> float:
         BenchError: there is no sample.
     """
     if not samples:
-        raise BenchError("nothing was seen in a part of the run; make it longer")
+        raise BenchError("Part of the benchmark produced no samples. Run it for longer.")
     return sorted(samples)[max(math.ceil(len(samples) * percent / 100) - 1, 0)]
 
 

@@ -12,6 +12,7 @@ from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS
 from django_pgbroker.bench.report import Report, conditions, middle, milliseconds, rounded
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
 from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
@@ -62,10 +63,10 @@ class ScheduleReport(Report):
     def summary(self) -> str:
         """The figures in one line for people."""
         return (
-            f"{self.schedules:,} due schedules made in {self.tick_ms:.0f} ms, their statements alone in "
-            f"{self.floor_ms:.0f}, ratio {self.ratio:.2f} (median of {len(self.runs)} interleaved pairs); next "
-            f"instants of {self.planned:,} in {self.plan_seconds:.2f} s; a tick where nothing is due "
-            f"p50 {self.idle_p50_ms:.2f} ms"
+            f"tick with {counted(self.schedules, 'due schedule')} {self.tick_ms:.0f} ms, "
+            f"baseline {self.floor_ms:.0f} ms, ratio {self.ratio:.2f} (median of {counted(len(self.runs), 'run')}); "
+            f"{counted(self.planned, 'next run time')} calculated in {self.plan_seconds:.2f} s; "
+            f"idle tick p50 {self.idle_p50_ms:.2f} ms"
         )
 
 
@@ -92,9 +93,9 @@ def measure_schedules(
             statements = _record_tick(alias, gateway, schedules)
             own, bare = _tick(alias, gateway, schedules), _send_bare(alias, gateway, schedules, statements)
             pairs.append({"tick_ms": own * 1000, "floor_ms": bare * 1000, "ratio": bare / own})
-            tell(f"run {number}: {own * 1000:,.0f} ms, bare {bare * 1000:,.0f}, ratio {bare / own:.2f}")
+            tell(f"run {number}: {own * 1000:,.0f} ms, baseline {bare * 1000:,.0f} ms, ratio {bare / own:.2f}")
         plan_seconds = _plan(planned, _now(gateway))
-        tell(f"next instants of {planned:,} schedules: {plan_seconds:.2f} s")
+        tell(f"{counted(planned, 'next run time')} calculated in {plan_seconds:.2f} s")
         idle = _time_idle_ticks(gateway)
         about = conditions(gateway)
     return ScheduleReport(
@@ -131,7 +132,10 @@ def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
     tick = make_due_occurrences(alias, MOST_TOGETHER)
     seconds = perf_counter() - began
     if tick is None or tick.failed or tick.made < schedules:
-        raise BenchError(f"a tick over {schedules:,} due schedules made {tick and tick.made} jobs; run it again")
+        raise BenchError(
+            f"The scheduler enqueued {counted(tick.made if tick else 0, 'job')} for "
+            f"{counted(schedules, 'due schedule')}. Run the benchmark again."
+        )
     return seconds
 
 
@@ -188,6 +192,9 @@ def _time_idle_ticks(gateway: Gateway) -> list[float]:
         began = perf_counter()
         is_due, _ = has_due_schedules(gateway, None)
         if is_due:
-            raise BenchError("a schedule is due that the bench has not made due; something else works in this database")
+            raise BenchError(
+                "A schedule is unexpectedly due. "
+                "Another process is using the benchmark database. Stop it and try again."
+            )
         samples.append(perf_counter() - began)
     return samples

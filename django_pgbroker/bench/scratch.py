@@ -139,7 +139,9 @@ def _create(wrapper: BaseDatabaseWrapper) -> None:
         wrapper.creation.create_test_db(verbosity=0, autoclobber=True, serialize=False)
     except SystemExit:
         # Django's way out of a failed CREATE DATABASE, for test runners
-        raise BenchError("the bench makes a database of its own; give its role CREATEDB (the error is above)") from None
+        raise BenchError(
+            "Could not create the temporary database (see the error above). The database role needs CREATEDB."
+        ) from None
 
 
 def _drop(wrapper: BaseDatabaseWrapper, scratch_name: str, name: str) -> None:
@@ -175,7 +177,7 @@ def add_jobs(gateway: Gateway, jobs: int, queue: str = QUEUE, tell: Callable[[st
     for done in range(0, jobs, CHUNK):
         gateway.connection.execute(_SEED, {**params, "jobs": min(CHUNK, jobs - done)}, prepare=False)
         if done and done % 1_000_000 == 0:
-            tell(f"seeded {done:,} of {jobs:,} jobs")
+            tell(f"created {done:,} of {jobs:,} jobs")
 
 
 def hold_back(gateway: Gateway) -> None:

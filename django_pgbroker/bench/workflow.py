@@ -10,6 +10,7 @@ from django_pgbroker.bench.report import Report, conditions, middle, rounded
 from django_pgbroker.bench.scratch import QUEUE, scratch_database, seed
 from django_pgbroker.bench.shapes import forget_workflows, make_shape
 from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.queues import pause_queue, resume_queue
 from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.store.gateway import Gateway
@@ -46,11 +47,11 @@ class WorkflowReport(Report):
 
     def summary(self) -> str:
         """The figures in one line for people."""
-        fire = "" if self.fire_ms is None else f", fires after {self.fire_ms:.1f} ms"
+        fire = "" if self.fire_ms is None else f", dependent job claimed after {self.fire_ms:.1f} ms"
         return (
-            f"{self.shape}: {self.jobs_per_second:,.0f} jobs/s, plain {self.plain_jobs_per_second:,.0f}, ratio "
-            f"{self.ratio:.2f}{fire} (median of {len(self.runs)} interleaved pairs of {self.jobs:,} jobs, "
-            f"{self.processes} processes)"
+            f"{self.shape}: {self.jobs_per_second:,.0f} jobs/s, baseline {self.plain_jobs_per_second:,.0f} jobs/s, "
+            f"ratio {self.ratio:.2f}{fire} (median of {counted(len(self.runs), 'run')} of {self.jobs:,} jobs, "
+            f"{counted(self.processes, 'process', 'processes')})"
         )
 
 
@@ -89,7 +90,7 @@ def measure_workflow(
             drained = _drain(gateway, assignment, processes, jobs, shape)
             ratio = drained["jobs_per_second"] / plain
             pairs.append({**drained, "plain_jobs_per_second": plain, "ratio": ratio})
-            tell(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, plain {plain:,.0f}, ratio {ratio:.2f}")
+            tell(f"run {number}: {drained['jobs_per_second']:,.0f} jobs/s, baseline {plain:,.0f}, ratio {ratio:.2f}")
         about = conditions(gateway)
     return WorkflowReport(
         **about,

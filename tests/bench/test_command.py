@@ -15,7 +15,7 @@ def refuse(*arguments):
 @pytest.mark.parametrize(
     ("arguments", "values"),
     [
-        ((), ["measurement"]),
+        ((), ["BENCHMARK"]),
         (("speed",), ["speed"]),
         (("drain", "--jobs", "99"), ["--jobs", 99]),
         (("drain", "--jobs", "many"), ["--jobs", "many"]),
