@@ -18,21 +18,21 @@ def read_database(env: environ.Env) -> dict[str, Any]:
     """
     scheme, found, _ = env("DATABASE_URL").partition("://")
     if not found:
-        raise _bad_url("it does not begin with a scheme")
+        raise _bad_url("it has no scheme")
     if scheme not in SCHEMES:
         raise _bad_url(f"its scheme is not one of {', '.join(SCHEMES)}")
     try:
         entry: dict[str, Any] = env.db("DATABASE_URL")
     except ValueError as error:
-        raise _bad_url(f"it cannot be read ({error})") from error
+        raise _bad_url(f"it cannot be parsed ({error})") from error
     if not entry["NAME"]:
-        raise _bad_url("it names no database")
+        raise _bad_url("it has no database name")
     return entry
 
 
 def _bad_url(reason: str) -> ImproperlyConfigured:
     return ImproperlyConfigured(
-        f"DATABASE_URL is wrong: {reason}. Next: write it as {EXAMPLE}, or unset it to use the embedded server."
+        f"DATABASE_URL is invalid: {reason}. Use the form {EXAMPLE}, or unset it to use the bundled PostgreSQL."
     )
 
 
@@ -46,7 +46,7 @@ def read_port(env: environ.Env, default: int) -> int:
     # int() takes more than digits, such as 8_000
     if not (given.isascii() and given.isdigit()) or int(given[:10]) > HIGHEST_PORT:
         raise ImproperlyConfigured(
-            f"PORT is {given[:40]!r}, which is no port. Next: set it to a number from 0 (any free one) to "
-            f"{HIGHEST_PORT}, such as 8001, or unset it."
+            f"PORT must be an integer between 0 (any free port) and {HIGHEST_PORT}, got {given[:40]!r}. "
+            "Set it to a port such as 8001, or unset it."
         )
     return int(given)

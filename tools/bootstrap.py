@@ -59,10 +59,14 @@ def main(arguments: Optional[list[str]] = None) -> int:
 
 
 def parse(arguments: Optional[list[str]]) -> argparse.Namespace:
-    parser = argparse.ArgumentParser(description="Build the project's environment.")
-    parser.add_argument("--venv", default=".venv", help="folder of the environment, below the clone")
-    parser.add_argument("--requirements", default="requirements/dev.txt", help="compiled requirements, below the clone")
-    parser.add_argument("--python", default=os.environ.get("PYTHON", ""), help="interpreter to use, not to be searched")
+    parser = argparse.ArgumentParser(description="Create or update the project's virtual environment.")
+    parser.add_argument("--venv", default=".venv", help="Use this directory, relative to the repository root.")
+    parser.add_argument(
+        "--requirements", default="requirements/dev.txt", help="Install this file, relative to the repository root."
+    )
+    parser.add_argument(
+        "--python", default=os.environ.get("PYTHON", ""), help="Use this interpreter instead of searching for one."
+    )
     return parser.parse_args(arguments)
 
 
@@ -89,7 +93,7 @@ def key_of(requirements: Path) -> str:
 def build(venv: Path, requirements: Path, named: str) -> None:
     """Install ``requirements`` into a fresh ``venv``."""
     if venv.exists() and not os.access(venv, os.W_OK):
-        raise PermissionError(errno.EACCES, "not ours to rebuild", str(venv))
+        raise PermissionError(errno.EACCES, "Cannot rebuild a read-only environment", str(venv))
     uv = find_uv() or install_uv()
     interpreter = named_interpreter(named) if named else find_interpreter(uv)
     say("building {} with Python {}.{}.{}".format(venv.relative_to(ROOT), *interpreter.version))
@@ -136,16 +140,16 @@ def install_uv() -> str:
         command = [sys.executable, "-m", "pip", "install", "--target", str(TOOLS / "uv-target"), "--upgrade"]
     else:
         raise BootstrapError(
-            "this Python has neither venv nor pip.\n{}\n"
-            "Next: `apt-get install python3-venv python3-pip` (or your system's packages of that kind), "
+            "Cannot install uv, because this Python has neither venv nor pip.\n{}\n"
+            "Run `apt-get install python3-venv python3-pip` (or the equivalent for your system), "
             "or install uv and put it on PATH.".format(last_lines(made.stdout + made.stderr))
         )
     done = run([*command, "--quiet", "--disable-pip-version-check", "uv>={}.{}".format(*OLDEST_UV)])
     found = find_uv()
     if found is None:
         raise BootstrapError(
-            "uv could not be installed.\n{}\nNext: check the connection to the package registry (pip's settings are "
-            "honoured), or install uv and put it on PATH.".format(last_lines(done.stdout + done.stderr))
+            "Could not install uv.\n{}\nCheck your connection to the package index (pip's settings "
+            "apply), or install uv and put it on PATH.".format(last_lines(done.stdout + done.stderr))
         )
     return found
 
@@ -182,12 +186,13 @@ def named_interpreter(named: str) -> Interpreter:
     """
     found, complaint = probe(named)
     if found is None:
-        raise BootstrapError("PYTHON={} does not run.\n{}\nNext: name another, or none.".format(named, complaint))
+        raise BootstrapError(
+            "Could not run PYTHON={}.\n{}\nChoose another interpreter or unset PYTHON.".format(named, complaint)
+        )
     if found.version < OLDEST_PYTHON:
         raise BootstrapError(
-            "PYTHON={} is Python {}.{}.{}, and 3.12 or newer is needed.\nNext: name another, or none.".format(
-                named, *found.version
-            )
+            "PYTHON={} is Python {}.{}.{}, but 3.12 or newer is required.\n"
+            "Choose another interpreter or unset PYTHON.".format(named, *found.version)
         )
     return found
 
@@ -222,16 +227,16 @@ def candidates() -> Iterator[str]:
 
 
 def downloaded_interpreter(uv: str, seen: list[str]) -> Interpreter:
-    say("no Python 3.12 or newer found; asking uv to fetch one (about ten seconds where that is not possible)")
+    say("Python 3.12 or newer not found; downloading it with uv (fails after about ten seconds if offline)")
     done = run([uv, "python", "install", "3.13"], seconds=600)
     place = run([uv, "python", "find", "3.13"]).stdout.strip()
     found = probe(place)[0] if place else None
     if found is None:
         raise BootstrapError(
-            "no Python 3.12 or newer was found ({}), and uv could not fetch one.\n{}\n"
-            "Next: name one with `make … PYTHON=/path/to/python3.12`, or install one: the system's package "
-            "(`apt-get install python3.13` on Debian 13), or pyenv.".format(
-                "; ".join(seen) or "none at all", last_lines(done.stdout + done.stderr, 3)
+            "Python 3.12 or newer was not found ({}), and uv could not download it.\n{}\n"
+            "Run `make … PYTHON=/path/to/python3.12`, or install Python with your package manager "
+            "(`apt-get install python3.13` on Debian 13) or pyenv.".format(
+                "; ".join(seen) or "no working interpreter", last_lines(done.stdout + done.stderr, 3)
             )
         )
     return found
@@ -281,7 +286,7 @@ def explain(error: Exception) -> str:
     place = Path(path)
     while not place.exists() and place != place.parent:
         place = place.parent
-    return "{}\n{} owns {}.\nNext: remove it as that user (`make clean`), or run as that user.".format(
+    return "{}\n{} owns {}.\nSwitch to that user, then repeat the command or run `make clean`.".format(
         error, owner_of(place), place
     )
 

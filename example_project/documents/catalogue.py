@@ -21,5 +21,5 @@ def ask_catalogue(document_id: int) -> int:
     CatalogueEntry.objects.filter(document_id=document_id).update(contact_count=F("contact_count") + 1)
     contacts = CatalogueEntry.objects.get(document_id=document_id).contact_count
     if contacts == 1:
-        raise CatalogueBusy(f"the catalogue is busy and did not list document {document_id}")
+        raise CatalogueBusy(f"The catalogue is busy and did not list document {document_id}.")
     return contacts

@@ -45,14 +45,14 @@ class Child:
         """Raise ChildEnded when the process has ended."""
         if self.has_ended():
             status = self._process.returncode
-            raise ChildEnded(f"The {self.name} ended by itself with status {status}. It wrote last:\n{self.tail()}")
+            raise ChildEnded(f"The {self.name} exited unexpectedly with status {status}. Last output:\n{self.tail()}")
 
     def tail(self) -> str:
         """Return the end of what the process wrote."""
         # pread: the child shares this file's position.
         size = os.fstat(self._output.fileno()).st_size
         written = os.pread(self._output.fileno(), _TAIL_BYTES, max(0, size - _TAIL_BYTES))
-        return written.decode(errors="replace").strip() or "(nothing)"
+        return written.decode(errors="replace").strip() or "(no output)"
 
     def let_go(self) -> None:
         """Ask the process to stop."""

@@ -101,8 +101,8 @@ def archived_jobs(job_ids: Iterable[int]) -> Iterator[ArchivedJob]:
 def complain_about_files(documents: Iterable[Document], paths: Iterable[Path]) -> Iterator[str]:
     """Every file has a document, and every document is one of the files."""
     known, given = {document.path for document in documents}, {str(path) for path in paths}
-    yield from (f"{path}: there is no document for this file" for path in sorted(given - known))
-    yield from (f"{path}: a document that nobody asked for" for path in sorted(known - given))
+    yield from (f"{path}: the file has no document" for path in sorted(given - known))
+    yield from (f"{path}: unexpected document" for path in sorted(known - given))
 
 
 def complain_about_results(documents: Iterable[Document], plain: Plain) -> Iterator[str]:
@@ -111,9 +111,9 @@ def complain_about_results(documents: Iterable[Document], plain: Plain) -> Itera
         saved = Analysis(document.encoding, document.line_count or 0, document.token_count or 0, document.sha256)
         expected = plain.analyses.get(document.path)
         if expected is None and document.analysed_at:
-            yield f"{document.path}: analysed by the job, yet the plain loop cannot read it"
+            yield f"{document.path}: the job analysed this file, but the plain loop cannot read it"
         elif expected is not None and (document.analysed_at is None or saved != expected):
-            yield f"{document.path}: the document says {saved}, the plain loop {expected}"
+            yield f"{document.path}: the job saved {saved}, but the plain loop found {expected}"
 
 
 def complain_about_ends(documents: Iterable[Document], plain: Plain, archived: dict[int, ArchivedJob]) -> Iterator[str]:
@@ -135,7 +135,7 @@ def complain_about_tracebacks(documents: Iterable[Document], plain: Plain) -> It
         tracebacks = Execution.objects.for_job(document.job_id or 0).values_list("traceback", flat=True)
         error = plain.errors[document.path]
         if not tracebacks or any(error not in (text or "") for text in tracebacks):
-            yield f"{document.path}: job {document.job_id} has no traceback of its {error} for each attempt"
+            yield f"{document.path}: job {document.job_id} is missing a traceback for {error}"
 
 
 def complain_about_entries(entries: Iterable[CatalogueEntry], archived: dict[int, ArchivedJob]) -> Iterator[str]:
@@ -146,6 +146,6 @@ def complain_about_entries(entries: Iterable[CatalogueEntry], archived: dict[int
             yield f"{entry}: job {entry.job_id} is not in the archive"
         elif job.state != JobState.COMPLETED or job.attempt < 2 or entry.contact_count < 2 or entry.listed_at is None:
             yield (
-                f"{entry}: job {job.id} is {JobState(job.state).label} after {job.attempt} attempts "
-                f"and {entry.contact_count} contacts, not listed on a retry"
+                f"{entry}: not listed on a retry. Job {job.id} is {JobState(job.state).label} "
+                f"(attempts: {job.attempt}, catalogue requests: {entry.contact_count})"
             )

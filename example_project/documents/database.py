@@ -14,7 +14,7 @@ class DatabaseStopped(DatabaseUnusable):
     """The database was there and is gone."""
 
     def __init__(self) -> None:
-        super().__init__("the database was stopped, and the demo with it. Next: start the demo again.")
+        super().__init__("The database was stopped. Start the demo again.")
 
 
 def migrate() -> None:
@@ -26,11 +26,11 @@ def migrate() -> None:
     try:
         connection.ensure_connection()
     except Error as error:
-        raise DatabaseUnusable(_explain("cannot be reached", error)) from error
+        raise DatabaseUnusable(_explain("connect to", error)) from error
     try:
         call_command("migrate", verbosity=0, interactive=False)
     except Error as error:
-        raise DatabaseUnusable(_explain("cannot be migrated", error)) from error
+        raise DatabaseUnusable(_explain("migrate", error)) from error
 
 
 def database_answers() -> bool:
@@ -47,8 +47,8 @@ def database_answers() -> bool:
 def _explain(what: str, error: Error) -> str:
     reason = " ".join(str(error).split())
     if not os.environ.get("DATABASE_URL") and not os.environ.get("DATABASE_URL_FILE"):
-        return f"the database {what}: {reason}"
+        return f"Cannot {what} the database: {reason}"
     return (
-        f"the database that DATABASE_URL names {what}: {reason}. Next: correct role, host, port or database in it, "
-        "or unset it to use the embedded server."
+        f"Cannot {what} the database in DATABASE_URL: {reason}. Check its role, host, port and database name, "
+        "or unset it to use the bundled PostgreSQL."
     )

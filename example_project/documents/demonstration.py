@@ -88,7 +88,7 @@ class Demonstration:
         seconds = time.monotonic() - started
         report = compare(batch, self.paths)
         report.complaints.extend(check_summary(summary, report.by_jobs))
-        self.write(f"Summary, by a job that waited for the run groups of all folders: {describe(summary)}")
+        self.write(f"Summary job for all folders: {describe(summary)}")
         result = Result(report, seconds, self.repair())
         after(result)
         return result
@@ -103,7 +103,7 @@ class Demonstration:
     def feed_and_wait(self) -> tuple[Batch, JobHandle]:
         """Enqueue the work, show how it is done, and return when no job of the batch is live, its summary the last."""
         batch = Batch.objects.create(folder=str(self.folder))
-        self.write(f"Reading {len(self.paths)} files of {self.folder}, a hundred in one transaction, as {batch}.")
+        self.write(f"Enqueueing {len(self.paths):,} files from {self.folder} as {batch}, 100 per transaction.")
         job_ids: set[int] = set()
         groups = open_folders(batch, self.paths)
         with display(total=jobs_for(len(self.paths))) as shown:
@@ -129,7 +129,7 @@ class Demonstration:
             if (now.done >= len(job_ids) or quiet_seconds > 2) and not live_jobs(job_ids):
                 return
             if quiet_seconds > STALL_SECONDS:
-                self.write(f"Nothing has moved for {STALL_SECONDS} s.")
+                self.write(f"No progress for {STALL_SECONDS} seconds.")
                 return
             self.pause()
 
@@ -154,12 +154,14 @@ class Demonstration:
 def describe(summary: JobHandle) -> str:
     """What the last job of a batch answered, as words."""
     if summary.status() is not JobState.COMPLETED:
-        return f"none, job {summary.id} is {summary.status()}"
-    return ", ".join(f"{number:,} {name}" for name, number in summary.result().items())
+        return f"no result, because job {summary.id} is {summary.status()}"
+    return ", ".join(
+        f"{number:,} {name.removesuffix('s') if number == 1 else name}" for name, number in summary.result().items()
+    )
 
 
 def describe_account(password: str | None) -> str:
     """Return how to log in, as words."""
     if password is None:
-        return f"user {USERNAME} (it was there before the demo; its password stays as it is)"
+        return f"user {USERNAME} (existing account, password unchanged)"
     return f"user {USERNAME}, password {password}"

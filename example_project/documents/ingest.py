@@ -33,9 +33,9 @@ def find_sources(folder: Path, limit: int | None = None) -> list[Path]:
         UnusableFolder: there is no such folder, or its name is not valid text.
     """
     if not folder.is_dir():
-        raise UnusableFolder(f"{str(folder)!a} is not a folder. Next: name one that holds Python files.")
+        raise UnusableFolder(f"{str(folder)!a} is not a folder. Choose a folder that contains Python files.")
     if not is_text(folder.resolve()):
-        raise UnusableFolder(f"the name of {str(folder)!a} is not valid UTF-8. Next: rename the folder.")
+        raise UnusableFolder(f"The folder name {str(folder)!a} is not valid UTF-8. Rename the folder.")
     found = [path for path in sorted(folder.resolve().rglob("*.py")) if is_source(path, folder.resolve())]
     return found[:limit]
 

@@ -1,4 +1,4 @@
-"""The jobs of the example. Each may run twice: it writes or answers what it finds, whatever was there before."""
+"""The example's jobs. A job may run more than once, so each handler is idempotent."""
 
 from datetime import timedelta
 from pathlib import Path
@@ -17,9 +17,9 @@ SOON = Exponential(base_seconds=0.2, cap_seconds=2)
 
 @job("documents.analyse_document", max_attempts=3, retry=SOON)
 def analyse_document(document_id: int) -> dict[str, Any]:
-    """Analyse a document's file and save what it holds. Fails on a file that is no Python source.
+    """Analyse a document's file and save the result. Fails if the file isn't valid Python source.
 
-    A document that has an encoding already is read in it: so an operator helps a file whose own declaration is wrong.
+    If the document already has an encoding, it overrides the encoding that the file declares.
     """
     document = Document.objects.get(pk=document_id)
     analysis = analyse_file(Path(document.path), document.encoding)
@@ -29,7 +29,7 @@ def analyse_document(document_id: int) -> dict[str, Any]:
 
 @job("documents.list_in_catalogue", max_attempts=5, retry=SOON)
 def list_in_catalogue(document_id: int) -> dict[str, Any]:
-    """Have the catalogue list a document. Its first refusal is an ordinary failure, and the retry succeeds."""
+    """List a document in the catalogue. The first attempt always fails, and the retry succeeds."""
     contacts = ask_catalogue(document_id)
     CatalogueEntry.objects.filter(document_id=document_id).update(listed_at=timezone.now())
     return {"contacts": contacts}
@@ -37,7 +37,7 @@ def list_in_catalogue(document_id: int) -> dict[str, Any]:
 
 @job("documents.summarise_folder")
 def summarise_folder(ctx: JobContext, folder: str) -> dict[str, Any]:
-    """Add up what the analyses of a folder answered; the files that could not be read have no answer."""
+    """Add up the results for one folder. Files that could not be read have no result."""
     return {
         "folder": folder,
         "files": len(ctx.results),
@@ -55,14 +55,14 @@ def summarise_batch(ctx: JobContext) -> dict[str, int]:
 
 @job("documents.compare_with_files", schedule=every(timedelta(minutes=1), misfire="skip", overlap="skip"))
 def compare_with_files() -> dict[str, int]:
-    """Look each minute whether the newest files are as they were: edit one, and it counts as changed.
+    """Check every minute whether the newest files have changed since they were analysed.
 
-    Nobody needs the looks that were missed while no worker ran: the next one sees the same.
+    Missed runs are skipped, because the next run finds the same changes.
     """
     return upkeep.compare_with_files()
 
 
 @job("documents.forget_old_batches", schedule=cron("30 2 * * *", tz="Europe/Berlin"))
 def forget_old_batches() -> dict[str, int]:
-    """Delete all but the newest batches, each night. One night a year has no half past two in Berlin, one has two."""
+    """Delete all but the newest batches every night. Daylight saving time skips or repeats 02:30 in Berlin."""
     return {"batches": upkeep.forget_old_batches()}

@@ -47,4 +47,4 @@ class CatalogueEntry(models.Model):
         verbose_name_plural = "catalogue entries"
 
     def __str__(self) -> str:
-        return f"catalogue entry of {self.document_id}"
+        return f"catalogue entry for document {self.document_id}"

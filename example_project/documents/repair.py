@@ -27,7 +27,7 @@ class Repair(NamedTuple):
 def describe_groups() -> Iterator[str]:
     """The groups with dead letters, one a line, the largest first."""
     groups = ErrorGroup.objects.filter(dead_count__gt=0).order_by("-dead_count", "fingerprint")
-    yield f"{'group':18}{'dead':>6}{'seen':>6}  error"
+    yield f"{'error group':18}{'dead':>6}{'seen':>6}  error"
     for group in groups[:GROUPS_SHOWN]:
         error = f"{group.error_class.removeprefix('builtins.')}: {group.message or ''}".splitlines()[0]
         yield f"{group.fingerprint:016x}  {group.dead_count:>6}{group.seen_count:>6}  {error[:90]}"
@@ -47,7 +47,7 @@ def repair(pause: Callable[[], None]) -> Repair:
         ids = list(dead.values_list("id", flat=True))
         Document.objects.filter(job_id__in=ids).update(encoding=GIVEN_ENCODING)
         chosen = JobFilter(fingerprint=f"{group.fingerprint:016x}")
-        job_ids += redrive_jobs(chosen, actor=ACTOR, reason="their encoding is given").ids
+        job_ids += redrive_jobs(chosen, actor=ACTOR, reason="set the correct encoding").ids
     wait_until(lambda: not live_jobs(job_ids), pause)
     documents = list(Document.objects.filter(job_id__in=job_ids))
     return Repair(len(job_ids), sum(is_done(document) for document in documents), list(complain(documents)))
@@ -75,4 +75,4 @@ def complain(documents: list[Document]) -> Iterator[str]:
     """Name the files that the fix did not help."""
     for document in documents:
         if not is_done(document):
-            yield f"{document.path}: redriven after the fix, and not analysed as the plain loop does"
+            yield f"{document.path}: the result after the redrive differs from the plain loop"

@@ -57,4 +57,4 @@ def check_summary(summary: JobHandle, expected: Totals) -> Iterator[str]:
     """What the last job of a batch answers is what the documents hold."""
     found = summary.result() if summary.status() is JobState.COMPLETED else {}
     if Totals(found.get("files", 0), found.get("lines", 0), found.get("tokens", 0)) != expected:
-        yield f"the summary of all folders says {found}, the documents {expected}"
+        yield f"the summary job returned {found}, but the documents add up to {expected}"

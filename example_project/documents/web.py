@@ -31,7 +31,7 @@ def choose_port(preferred: int) -> int:
     if is_free(preferred):
         return preferred
     if os.environ.get("PORT"):
-        raise PortTaken(f"port {preferred} is in use. Next: set PORT to a free one, or unset it to have one chosen.")
+        raise PortTaken(f"Port {preferred} is in use. Set PORT to another port, or unset it to use any free port.")
     return ANY
 
 
@@ -75,7 +75,7 @@ def start_web_server(children: Children, pause: Callable[[], None]) -> str:
         if address and answers(f"{address}admin/"):
             return f"{address}admin/"
         if time.monotonic() > deadline:
-            raise ChildEnded(f"The web server does not answer on port {port}. It wrote last:\n{server.tail()}")
+            raise ChildEnded(f"The web server is not responding on port {port}. Last output:\n{server.tail()}")
         try:
             pause()
         except ChildEnded:

@@ -122,7 +122,7 @@ def make_private_folder(folder: Path) -> None:
         os.chown(folder, owner, group, follow_symlinks=False)
     found = folder.lstat()
     if not stat.S_ISDIR(found.st_mode) or found.st_uid != owner:
-        raise EmbeddedServerError(f"{folder} belongs to somebody else (uid {found.st_uid}).\nNext: remove it.")
+        raise EmbeddedServerError(f"{folder} belongs to another user (uid {found.st_uid}). Remove it.")
     folder.chmod(0o700)
 
 
@@ -134,7 +134,7 @@ def server_ids() -> tuple[int, int]:
         user = pwd.getpwnam(UNPRIVILEGED_USER)
     except KeyError:
         raise EmbeddedServerError(
-            f"PostgreSQL does not run as root, and this system has no user {UNPRIVILEGED_USER!r}.\n"
-            "Next: run as a normal user, or set DATABASE_URL to a server of yours."
+            f"PostgreSQL cannot run as root, and this system has no user {UNPRIVILEGED_USER!r}.\n"
+            "Run as a normal user, or set DATABASE_URL to use your own server."
         ) from None
     return user.pw_uid, user.pw_gid

@@ -24,7 +24,7 @@ DATABASE = "pgbroker"
 PORT = 5432
 START_SECONDS = 60
 STOP_SECONDS = 20
-AFRESH = "Next: `make clean` starts afresh."
+AFRESH = "Run `make clean` to delete the database and start over."
 
 
 def start(place: Place, binaries: Path | None = None) -> None:
@@ -99,7 +99,9 @@ def check_version(place: Place, binaries: Path) -> None:
     made_by = (place.data / "PG_VERSION").read_text().strip()
     installed = installed_version(binaries)
     if installed.split(".")[0] != made_by:
-        raise EmbeddedServerError(f"the data are of PostgreSQL {made_by}, and {installed} is installed.\n{AFRESH}")
+        raise EmbeddedServerError(
+            f"The data directory is from PostgreSQL {made_by}, but {installed} is installed.\n{AFRESH}"
+        )
 
 
 def read_log(place: Place, offset: int) -> str:
@@ -155,7 +157,7 @@ def stop(place: Place) -> bool:
         while serves(pid, place.data) and time.monotonic() < deadline:
             time.sleep(0.02)
     if postmaster(place) is not None:
-        raise EmbeddedServerError(f"PostgreSQL of {place.home} does not stop.\nNext: look into {place.log}.")
+        raise EmbeddedServerError(f"PostgreSQL in {place.home} did not stop. See {place.log}.")
     return has_run
 
 

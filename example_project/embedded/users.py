@@ -43,7 +43,7 @@ def attach() -> Address:
                 server.start(place)
     except PermissionError as error:
         raise EmbeddedServerError(
-            f"{error}\nNext: another user made it. Remove it as that user (`make clean`), or run as that user."
+            f"{error}\nAnother user created it. Switch to that user, then repeat the command or run `make clean`."
         ) from error
     return Address(str(place.sockets), server.PORT, server.SUPERUSER, server.DATABASE)
 

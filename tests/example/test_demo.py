@@ -65,15 +65,15 @@ def check_comparison_finds_every_falsified_row(folder: Path) -> None:
     entry = CatalogueEntry.objects.order_by("pk")[0]
     falsifications: dict[str, Callable[[], object]] = {
         "the plain loop": lambda: Document.objects.filter(pk=plain.pk).update(line_count=2),
-        "the document says": lambda: Document.objects.filter(pk=plain.pk).update(analysed_at=None),
-        "there is no document": lambda: Document.objects.filter(pk=plain.pk).delete(),
-        "nobody asked for": lambda: Document.objects.create(batch=batch, path="/else.py"),
+        "the job saved": lambda: Document.objects.filter(pk=plain.pk).update(analysed_at=None),
+        "has no document": lambda: Document.objects.filter(pk=plain.pk).delete(),
+        "unexpected document": lambda: Document.objects.create(batch=batch, path="/else.py"),
         "cannot read it": lambda: Document.objects.filter(pk=torn.pk).update(analysed_at=batch.started_at),
         "not in the archive": lambda: ArchivedJob.objects.filter(pk=plain.job_id).delete(),
         "is dead, not completed": lambda: Document.objects.filter(pk=plain.pk).update(job_id=torn.job_id),
-        "no traceback": lambda: Execution.objects.filter(job_id=torn.job_id).update(traceback=""),
-        "has no traceback": lambda: Execution.objects.filter(job_id=torn.job_id).delete(),
-        "after 1 attempts": lambda: ArchivedJob.objects.filter(pk=entry.job_id).update(attempt=1),
+        "missing a traceback": lambda: Execution.objects.filter(job_id=torn.job_id).update(traceback=""),
+        "is missing a traceback": lambda: Execution.objects.filter(job_id=torn.job_id).delete(),
+        "attempts: 1": lambda: ArchivedJob.objects.filter(pk=entry.job_id).update(attempt=1),
         "not listed": lambda: CatalogueEntry.objects.filter(pk=entry.pk).update(listed_at=None),
     }
     for words, falsify in falsifications.items():

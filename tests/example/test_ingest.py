@@ -106,7 +106,7 @@ def test_sources_are_found_in_a_fixed_order_without_installed_packages(folder: P
 
 
 def test_a_missing_folder_is_named(tmp_path: Path) -> None:
-    with pytest.raises(UnusableFolder, match=r"nowhere.*Next:"):
+    with pytest.raises(UnusableFolder, match=r"nowhere.*is not a folder"):
         find_sources(tmp_path / "nowhere")
 
 

@@ -11,6 +11,8 @@ from types import ModuleType
 
 import pytest
 
+from tests.messages import Mentions
+
 pytestmark = pytest.mark.slow
 
 SOURCE = Path(__file__).resolve().parents[2]
@@ -132,7 +134,7 @@ def test_a_named_interpreter_that_is_too_old_is_refused_with_its_version(clone: 
     answer = call(clone, uv, PYTHON=str(old))
 
     assert answer.returncode == 1
-    assert f"PYTHON={old} is Python 3.11.7, and 3.12 or newer is needed" in answer.stderr
+    assert answer.stderr == Mentions(f"PYTHON={old}", "3.11.7", "3.12")
 
 
 def test_make_hands_the_named_interpreter_on_and_fails_with_the_bootstrap(clone: Path, uv: str) -> None:

@@ -16,6 +16,7 @@ from example_project.embedded.place import (
     Place,
     make_private_folder,
 )
+from tests.messages import Mentions
 from tests.shell.clones import Clone, as_root, wait_until
 
 pytestmark = pytest.mark.slow
@@ -154,7 +155,7 @@ def test_a_socket_folder_that_somebody_else_laid_out_is_refused(tmp_path: Path) 
     trap = tmp_path / "trap"
     trap.symlink_to(tmp_path)
 
-    with pytest.raises(EmbeddedServerError, match=f"{trap} belongs to somebody else"):
+    with pytest.raises(EmbeddedServerError, match=f"{trap} belongs to another user"):
         make_private_folder(trap)
 
 
@@ -167,5 +168,6 @@ def test_stop_and_remove_say_what_they_did(new_clone: Clone, capfd: pytest.Captu
     new_clone.command("remove")
     new_clone.command("remove")
 
-    said = [line.removeprefix("The PostgreSQL of this clone: ") for line in capfd.readouterr().out.splitlines()]
-    assert said == ["does not run.", "stopped.", "does not run.", "stopped, and its data deleted.", "has no data."]
+    said = capfd.readouterr().out.splitlines()
+    expected = ["not running", "stopped.", "not running", "data deleted", "no data"]
+    assert said == [Mentions("PostgreSQL", words) for words in expected]

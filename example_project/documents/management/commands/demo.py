@@ -5,6 +5,7 @@ from pathlib import Path
 from typing import Any
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.template.defaultfilters import pluralize
 
 from example_project.documents.children import ChildEnded
 from example_project.documents.comparison import Report
@@ -23,17 +24,27 @@ STOPPED_EARLY = 130
 
 class Command(BaseCommand):
     help = (
-        "Migrate, make an admin account, start a web server and a worker, and have a folder of Python files analysed "
-        "by jobs. Runs until Ctrl-C. With --once it compares the result with a plain loop over the same files and "
-        "ends: status 0 only if nothing is lost and everything is right."
+        "Migrate the database, create an admin account, start a web server and a worker, and analyse a folder of "
+        "Python files with jobs. The results are compared with a plain loop over the same files. Runs until Ctrl-C."
     )
 
     def add_arguments(self, parser: CommandParser) -> None:
-        parser.add_argument("folder", nargs="?", type=Path, default=STANDARD_LIBRARY, help="default: %(default)s")
-        parser.add_argument("--limit", type=at_least_one, help="take this many files of the folder at most")
-        parser.add_argument("--once", action="store_true", help="end when all is done")
         parser.add_argument(
-            "--concurrency", type=at_least_one, default=10, help="threads of the worker (default %(default)s)"
+            "folder",
+            nargs="?",
+            type=Path,
+            default=STANDARD_LIBRARY,
+            help="Analyse this folder. Defaults to %(default)s.",
+        )
+        parser.add_argument("--limit", type=at_least_one, help="Read at most this many files from the folder.")
+        parser.add_argument(
+            "--once", action="store_true", help="Exit when done. The status is 1 if a job is lost or a result differs."
+        )
+        parser.add_argument(
+            "--concurrency",
+            type=at_least_one,
+            default=10,
+            help="Run this many worker threads. Defaults to %(default)s.",
         )
 
     def handle(self, *args: Any, folder: Path, limit: int | None, once: bool, concurrency: int, **options: Any) -> None:
@@ -44,12 +55,12 @@ class Command(BaseCommand):
                 def stay(result: Result) -> None:
                     self.summarise(result.report, result.repair)
                     if not once:
-                        self.say("The worker, the web server and the schedules go on. Ctrl-C stops everything.")
+                        self.say("The worker, web server and schedules are still running. Press Ctrl-C to stop.")
                         demonstration.run_on()
 
                 result = demonstration.run(after=stay)
         except StopAsked:
-            self.say("\nStopped: no process of the demo is left.")
+            self.say("\nStopped all demo processes.")
             sys.exit(STOPPED_EARLY if once else 0)
         except (ChildEnded, DatabaseUnusable, UnusableFolder, PortTaken) as error:
             raise CommandError(str(error)) from error
@@ -64,14 +75,16 @@ class Command(BaseCommand):
         for name, totals in (("jobs", report.by_jobs), ("plain loop", report.by_plain_loop)):
             self.say(f"{name:12}{totals.files:>10,}{totals.lines:>12,}{totals.tokens:>12,}")
         self.say(
-            f"{report.retried} jobs succeeded on a retry; {report.dead} dead letters for {report.broken} broken files"
+            f"{report.retried} job{pluralize(report.retried)} succeeded on a retry. "
+            f"{report.broken} broken file{pluralize(report.broken)} left "
+            f"{report.dead} dead letter{pluralize(report.dead)}."
         )
-        self.say(f"{repair.redriven} of them redriven by group after a fix: {repair.completed} completed")
+        self.say(f"Fixed the encoding errors: {repair.redriven} redriven by error group, {repair.completed} completed.")
         complaints = [*report.complaints, *repair.complaints]
         for complaint in complaints[:COMPLAINTS_SHOWN]:
-            self.say(f"WRONG: {complaint}")
+            self.say(f"MISMATCH: {complaint}")
         if len(complaints) > COMPLAINTS_SHOWN:
-            self.say(f"WRONG: and {len(complaints) - COMPLAINTS_SHOWN} more")
+            self.say(f"... and {len(complaints) - COMPLAINTS_SHOWN} more")
 
     def conclude(self, result: Result) -> None:
         report, repair = result.report, result.repair
