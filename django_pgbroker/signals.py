@@ -1,35 +1,35 @@
-"""Django signals of what happens to jobs; sent by enqueue, the workers and the reclaimer, received by the project.
+"""Django signals for the lifecycle of a job.
 
-Every receiver gets ``sender``, the job type (``JobType``, or None where this process does not know it), and by keyword
-``job_id``, ``job_type`` (its name), ``queue``, ``tenant`` (None for ``job_lost``) and ``attempt``; further ones below.
+`sender` is the job type, or `None` if it isn't registered in this process. Every receiver gets the keyword arguments
+`job_id`, `job_type` (the name), `queue`, `tenant` (`None` for `job_lost`) and `attempt`. Signals about an outcome,
+except `job_lost`, also pass `outcome`, `reason`, `error` (or `None`) and `run_seconds`.
 
-All but the first two come after the outcome is committed, in a thread of their own, and at most once: a process that
-dies, or receivers that are slower than the jobs for long, lose some. What must not be missed is read from the history.
+Signals about an outcome are sent after it is committed, from a separate thread, and at most once. They can be lost
+if the process dies or receivers are too slow. Query the job history when you can't afford to miss an event.
 """
 
 from django.dispatch import Signal
 
-#: In the caller's transaction, right after the insert; ``attempt`` is 0. Also: ``using``, the alias of the database.
+#: Sent after the insert, inside the caller's transaction. `attempt` is 0. Also passes `using`, the database alias.
 job_enqueued = Signal()
 
-#: In the thread or task of the handler, right before it begins.
+#: Sent in the handler's thread or task, just before the handler starts.
 job_started = Signal()
 
-#: The job is completed. Also: ``outcome`` (``domain.states.Outcome``), ``reason``, ``error`` (``ErrorRecord`` or None)
-#: and ``run_seconds``, as for all below but ``job_lost``.
+#: Sent when a job completes.
 job_succeeded = Signal()
 
-#: An attempt has failed or timed out; ``job_retried`` or ``job_dead`` follows.
+#: Sent when an attempt fails or times out, before `job_retried` or `job_dead`.
 job_failed = Signal()
 
-#: A failed attempt is followed by another one. Also: ``delay_seconds``.
+#: Sent when a failed job will be retried. Also passes `delay_seconds`.
 job_retried = Signal()
 
-#: The job is a dead letter: its attempts, or the interruptions it is allowed, are spent.
+#: Sent when a job becomes a dead letter.
 job_dead = Signal()
 
-#: The job is cancelled, by its handler or by somebody else while it ran.
+#: Sent when a running job is cancelled.
 job_cancelled = Signal()
 
-#: The lease of a job lapsed and the job was taken back. Also: ``next_state`` (``JobState``), ``worker_id``.
+#: Sent when a job is reclaimed after its lease expired. Also passes `next_state` and `worker_id`.
 job_lost = Signal()

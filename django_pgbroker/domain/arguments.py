@@ -10,6 +10,7 @@ from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import OPTION_NAMES
+from django_pgbroker.domain.plurals import counted
 
 if sys.version_info >= (3, 14):
     from annotationlib import Format
@@ -17,7 +18,7 @@ if sys.version_info >= (3, 14):
 CONTEXT_ARGUMENT = "ctx"
 
 #: The reason where a required argument was not given.
-MISSING = "is missing and has no default"
+MISSING = "This argument is required."
 
 _JSON_KINDS = (str, int, float, bool, list, dict, type(None))
 
@@ -66,12 +67,14 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
     try:
         signature = inspect_signature(handler)
     except (TypeError, ValueError) as error:
-        raise ConfigurationError(f"{handler!r} has no readable signature ({error}); wrap it in a function") from error
+        raise ConfigurationError(
+            f"Could not read the signature of {handler!r}: {error}. Wrap it in a function."
+        ) from error
     for parameter in signature.parameters.values():
         if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
             raise ConfigurationError(
-                f"{handler.__module__}.{getattr(handler, '__qualname__', handler)}: parameter {parameter} cannot be "
-                "given by name, as the worker does; make it an ordinary or keyword-only parameter"
+                f"Parameter {parameter} of {handler.__module__}.{getattr(handler, '__qualname__', handler)} "
+                "can't be passed by keyword. Handlers can't have positional-only parameters or *args."
             )
     given = [parameter for name, parameter in signature.parameters.items() if name != CONTEXT_ARGUMENT]
     named = [parameter for parameter in given if parameter.kind is not parameter.VAR_KEYWORD]
@@ -104,14 +107,16 @@ def bind_arguments(
     """
     positional = signature.positional
     if len(args) > len(positional):
-        raise InvalidArguments(job_type, "", f"takes {len(positional)} positional arguments, {len(args)} were given")
+        raise InvalidArguments(
+            job_type, "", f"Expected at most {counted(len(positional), 'positional argument')}, got {len(args)}."
+        )
     bound = dict(zip(positional, args, strict=False))
     missing = object()
     for name, value in kwargs.items():
         if name == CONTEXT_ARGUMENT:
-            raise InvalidArguments(job_type, name, "is reserved: the worker gives the job's context under this name")
+            raise InvalidArguments(job_type, name, "This name is reserved for the job context.")
         if name in bound:
-            raise InvalidArguments(job_type, name, "was given twice, by position and by name")
+            raise InvalidArguments(job_type, name, "This argument was passed both by position and by keyword.")
         bound[name] = value
     known = 0
     for parameter in signature.parameters:
@@ -137,16 +142,16 @@ def _check_strangers(job_type: str, signature: HandlerSignature, bound: Mapping[
 def _describe_stranger(name: str, named: Sequence[str]) -> str:
     if name in OPTION_NAMES:
         return (
-            "is unknown to the handler. It is an option of the job: "
-            f"write .using({name}=...).enqueue(...), or enqueue(..., {name}=...) beside the dict of arguments"
+            f"The handler has no such parameter. To set the job option, use .using({name}=...).enqueue(...) "
+            f"or enqueue(job_type, arguments, {name}=...)."
         )
-    return f"is unknown to the handler. {suggest(name, named)}".rstrip()
+    return f"The handler has no such parameter. {suggest(name, named)}".rstrip()
 
 
 def _check_argument(job_type: str, parameter: Parameter, value: object) -> None:
     if type(value) is not parameter.annotation and not _fits(value, parameter.annotation):
         wanted = inspect.formatannotation(parameter.annotation)
-        raise InvalidArguments(job_type, parameter.name, f"is declared as {wanted}, not {type(value).__name__}")
+        raise InvalidArguments(job_type, parameter.name, f"Expected {wanted}, got {type(value).__name__}.")
 
 
 def _fits(value: object, annotation: object) -> bool:

@@ -9,9 +9,9 @@ _SHORTEST_SNOOZE_SECONDS = 1
 
 
 class Directive(Exception):
-    """Base of what a handler raises to decide the fate of its own job.
+    """Base class for exceptions that a handler raises or returns to choose its job's outcome.
 
-    Raised ``from`` an exception, those that are failures keep its traceback in the history.
+    Use `raise Retry(...) from error` or `raise Discard(...) from error` to record the original traceback.
     """
 
     def __init__(self, reason: object = "") -> None:
@@ -20,35 +20,48 @@ class Directive(Exception):
 
 
 class Retry(Directive):
-    """Count this attempt as failed and try again after a delay of the handler's choice.
+    """Fail this attempt and retry the job. The attempt counts toward `max_attempts`.
 
     Args:
-        after: how long to wait, seconds (0 or more) or a timedelta; None leaves it to the retry policy.
-        reason: kept in the history.
+        after: The delay, in seconds or as a `timedelta`. Defaults to the delay of the retry policy.
+        reason: A note for the job's history.
 
     Raises:
-        ValueError: ``after`` is no such wait; raised in the handler, it is an ordinary failure.
+        ValueError: `after` is not a non-negative duration.
+
+    Examples:
+        ```python
+        if response.status_code == 429:
+            raise Retry(after=30, reason="rate limited")
+        ```
     """
 
     def __init__(self, after: float | timedelta | None = None, reason: object = "") -> None:
         super().__init__(reason)
         if after is not None and not _is_wait(after, 0):
             raise ValueError(
-                f"Retry(after={show_value(after)}): give a number of seconds, 0 or more, a timedelta, or None"
+                "Retry(after=...) must be a non-negative number of seconds, a timedelta or None, got "
+                f"{show_value(after)}."
             )
         self.after = after
 
 
 class Snooze(Directive):
-    """Put the job off without counting an attempt; how often is bounded by ``max_snoozes``.
+    """Run the job again later without counting an attempt, up to `max_snoozes` times.
 
     Args:
-        seconds: how long to wait, a second or more, or a timedelta.
-        reason: kept in the history.
-        until: or the moment to wait for, an aware datetime; one that has passed means a second.
+        seconds: The delay, in seconds or as a `timedelta`. At least 1 second.
+        reason: A note for the job's history.
+        until: An aware datetime to use instead of `seconds`. A time in the past means a delay of 1 second.
 
     Raises:
-        ValueError: there is no such wait, or both are given; raised in the handler, it is an ordinary failure.
+        ValueError: The delay is invalid, or both `seconds` and `until` are given.
+
+    Examples:
+        ```python
+        if not export.is_ready():
+            raise Snooze(60)
+        ```
     """
 
     def __init__(
@@ -56,29 +69,31 @@ class Snooze(Directive):
     ) -> None:
         super().__init__(reason)
         if isinstance(seconds, datetime):
-            raise ValueError("Snooze: a datetime is a moment, not a wait; write Snooze(until=...)")
+            raise ValueError("Snooze() takes a duration, not a datetime. Use Snooze(until=...).")
         if until is not None:
             if seconds is not None:
-                raise ValueError("Snooze: give a number of seconds or until, not both")
+                raise ValueError("Snooze() accepts either seconds or until, not both.")
             seconds = _read_until(until)
         if not _is_wait(seconds, _SHORTEST_SNOOZE_SECONDS):
-            raise ValueError(f"Snooze({show_value(seconds)}): give a number of seconds, 1 or more, or a timedelta")
+            raise ValueError(
+                f"Snooze() requires a number of seconds or a timedelta of at least 1 second, got {show_value(seconds)}."
+            )
         self.seconds = seconds
 
 
 class Cancel(Directive):
-    """End the job as cancelled: it is neither done nor worth another attempt.
+    """Cancel the job because it is no longer needed. It is not retried.
 
     Args:
-        reason: kept in the history.
+        reason (object): A note for the job's history.
     """
 
 
 class Discard(Directive):
-    """End the job as failed for good: a dead letter at once, whatever attempts are left; it can be redriven.
+    """Make the job a dead letter immediately, even if it has attempts left. You can redrive it later.
 
     Args:
-        reason: kept in the history.
+        reason (object): A note for the job's history.
     """
 
 
@@ -89,5 +104,5 @@ def _is_wait(value: object, least_seconds: float) -> TypeGuard[float | timedelta
 
 def _read_until(until: object) -> float:
     if not isinstance(until, datetime) or until.utcoffset() is None:
-        raise ValueError(f"Snooze(until={show_value(until)}): give an aware datetime, such as timezone.now() + ...")
+        raise ValueError(f"Snooze(until=...) must be an aware datetime, got {show_value(until)}.")
     return max((until - datetime.now(UTC)).total_seconds(), _SHORTEST_SNOOZE_SECONDS)

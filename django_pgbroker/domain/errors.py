@@ -69,8 +69,8 @@ class InvalidArguments(PgbrokerError):
         self.reason = reason
 
     def __str__(self) -> str:
-        which = f", argument {self.argument!r}" if self.argument else ""
-        return f"job type {self.job_type!r}{which}: {self.reason}"
+        which = f"argument {self.argument!r}" if self.argument else "arguments"
+        return f"Invalid {which} for job type {self.job_type!r}. {self.reason}"
 
 
 class InvalidPayload(PgbrokerError):
@@ -213,7 +213,7 @@ class JobFailed(PgbrokerError):
 
     def __str__(self) -> str:
         cause = ": ".join(part for part in (self.error_class, self.message) if part)
-        return f"job {self.job_id} is {self.state}" + (f" ({cause})" if cause else "")
+        return f"Job {self.job_id} is {self.state}" + (f" ({cause})." if cause else ".")
 
 
 class DependencyRefused(PgbrokerError):

@@ -41,7 +41,7 @@ class JobFilter:
 
     Examples:
         ```python
-        cancel_jobs(JobFilter(states=("pending", "scheduled"), queue="emails"), actor="ada")
+        cancel_jobs(JobFilter(states=("pending", "scheduled"), queue="emails"), actor="ops")
         ```
     """
 

@@ -5,7 +5,14 @@ from typing import NamedTuple
 
 
 class StopKind(Enum):
-    """What happened to the job or to its worker."""
+    """The reason a handler must stop.
+
+    Attributes:
+        CANCELLED: The job was cancelled.
+        TIMED_OUT: The job exceeded its timeout or deadline.
+        DRAINING: The worker is shutting down.
+        LOST: The worker lost the job's lease.
+    """
 
     CANCELLED = "cancelled"
     TIMED_OUT = "timed out"
@@ -21,12 +28,9 @@ class Stop(NamedTuple):
 
 
 class JobStopped(BaseException):
-    """Raised inside a handler that must end: its job was cancelled or timed out, or its worker has to go.
+    """Raised inside a handler that must stop. Don't catch it. Clean up in a `finally` block instead.
 
-    No ``Exception``, so that ``except Exception`` lets it pass; clean up in ``finally`` and let it go on.
-
-    Args:
-        stop: what the worker was told.
+    It derives from `BaseException`, so `except Exception` doesn't catch it.
     """
 
     def __init__(self, stop: Stop) -> None:
@@ -35,5 +39,5 @@ class JobStopped(BaseException):
 
     @property
     def kind(self) -> StopKind:
-        """Why the handler must end."""
+        """The reason the handler must stop."""
         return self.stop.kind

@@ -15,6 +15,7 @@ from django_pgbroker.domain.failures.retry_after import lengthen_to_request
 from django_pgbroker.domain.failures.retry_by_error import wait_after
 from django_pgbroker.domain.failures.tracebacks import format_traceback
 from django_pgbroker.domain.payload import encode_result, sanitise_text
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import ClaimedJob, ErrorRecord, LapsedJob, OverdueJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
@@ -27,7 +28,7 @@ REASON_LIMIT = 500
 _NO_TRACEBACK = "<the traceback of this error raised"
 
 #: The reason of a loss that cost no attempt: the job only waited in the worker that died.
-LOST_WAITING = "worker lost before the job began"
+LOST_WAITING = "worker lost before the job started"
 
 #: Classes of failures that left no exception: of a job whose worker, or child process, died under it, and of one that
 #: did not end in time.
@@ -88,11 +89,11 @@ def judge_error(
             return base._replace(outcome=Outcome.CANCELLED, next_state=JobState.CANCELLED, reason=reason or None)
     failed = base._replace(error=record_error(error))
     if isinstance(error, Discard):
-        return failed._replace(reason=reason or "discarded by its handler")
+        return failed._replace(reason=reason or "discarded by the handler")
     if not isinstance(error, Directive) and (refusal := explain_no_retry(error, rules)):
         return failed._replace(reason=sanitise_text(refusal, REASON_LIMIT))
     if claim.attempt >= claim.max_attempts:
-        return failed._replace(reason=reason or "attempts spent")
+        return failed._replace(reason=reason or "attempts exhausted")
     if isinstance(error, Retry) and error.after is not None:
         return _wait(failed._replace(reason=reason or None), _as_seconds(error.after))
     wait = wait_after(retry_policy, claim.attempt, choose, _meant_error(error))
@@ -103,7 +104,7 @@ def judge_error(
 def _snooze(verdict: Verdict, times: int, seconds: float, most: int | None) -> Verdict:
     if most is None or times <= most:
         return _wait(verdict, seconds)
-    return verdict._replace(reason=_join_reasons(f"snoozed {times:,} times, {most:,} allowed", verdict.reason))
+    return verdict._replace(reason=_join_reasons(f"snoozed {counted(times, 'time')} (limit: {most:,})", verdict.reason))
 
 
 def _meant_error(error: BaseException) -> BaseException:
@@ -183,7 +184,7 @@ def judge_loss(job: LapsedJob, delay_seconds: float, quarantine_after: int | Non
 
 def judge_overdue(job: OverdueJob, retry_policy: RetryPolicy, choose: Callable[[], float] = random.random) -> Verdict:
     """The verdict of a running job whose worker keeps its lease and does not stop it."""
-    reason = "its time-out had long passed, and its worker did not stop it"
+    reason = "timeout exceeded and the worker did not stop the job"
     timed_out = Verdict(
         job.id, job.lease_token, Outcome.TIMED_OUT, JobState.DEAD,
         error=record_absence(TIMED_OUT, job.job_type, reason), reason=reason,
@@ -207,14 +208,14 @@ def judge_child_death(
 
     Args:
         claim: the job that ran.
-        cause: how the child ended, as ``by signal 9 (SIGKILL)``.
+        cause: how the child ended, as ``on signal 9 (SIGKILL)``.
         run_microseconds: how long it ran.
         retry_policy: the delays of this job type.
         choose: draws the jitter, between 0 and 1.
         job_type: its name.
         quarantine_after: as for ``judge_loss``.
     """
-    reason = sanitise_text(f"its child process ended {cause}", REASON_LIMIT)
+    reason = sanitise_text(f"child process exited {cause}", REASON_LIMIT)
     lost = Verdict(
         claim.id, claim.lease_token, Outcome.LOST, JobState.DEAD, 0.0, run_microseconds,
         error=record_absence(WORKER_LOST, job_type, reason), reason=reason,
@@ -243,7 +244,9 @@ def interrupt(claim: ClaimedJob, reason: str, most: int | None = None) -> Verdic
     if most is None or claim.interruptions < most:
         return interrupted
     times = claim.interruptions + 1
-    return interrupted._replace(next_state=JobState.DEAD, reason=f"interrupted {times} times, {most} allowed: {reason}")
+    return interrupted._replace(
+        next_state=JobState.DEAD, reason=f"interrupted {counted(times, 'time')} (limit: {most}): {reason}"
+    )
 
 
 def record_error(error: BaseException) -> ErrorRecord:
@@ -272,7 +275,7 @@ def _quarantine(lost: Verdict, deaths: int, most: int | None) -> Verdict | None:
     """Where a job has killed so many workers, the verdict that has it wait until somebody has looked."""
     if most is None or deaths < most:
         return None
-    reason = sanitise_text(f"{lost.reason}; quarantined after {deaths} deaths", REASON_LIMIT)
+    reason = sanitise_text(f"{lost.reason}; quarantined after {counted(deaths, 'crash', 'crashes')}", REASON_LIMIT)
     return lost._replace(next_state=JobState.PARKED, reason=reason)
 
 

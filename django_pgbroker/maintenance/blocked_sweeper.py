@@ -41,7 +41,7 @@ class BlockedSweeper(Duty):
 def _report(mended: int, noted: int, decided: int) -> None:
     telemetry.warning(
         "workflow.mended",
-        "jobs waited, or groups were open, for what had happened already",
+        "Repaired jobs or run groups that were waiting for finished dependencies.",
         recounted=mended,
         endings=noted,
         groups=decided,

@@ -64,6 +64,6 @@ def _resolve(gateway: Gateway, edge: ResolvableEdge, parent: FoundParent) -> boo
     closing = find_cycle(gateway, [edge.target], job_id=edge.job_id, group_id=edge.group_id)
     if closing is not None:
         _, is_own = closing
-        what = "is the job itself, or a run group that it is in" if is_own else "waits for this job, or its run group"
+        what = "is this job or one of its run groups" if is_own else "depends on this job or its run group"
         return False if refuse_edge(gateway, edge.id, f"cyclic: {parent.shown} {what}") else None
     return resolve_edge(gateway, edge.id, edge.target, has_ended=parent.has_ended)

@@ -6,6 +6,7 @@ from functools import partial
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.maintenance.duty import Duty, Swept
 from django_pgbroker.runtime.declared_breakers import list_declared_breakers
 from django_pgbroker.store.failures.barred_jobs import find_open_keys, park_barred_jobs, wake_barred_jobs
@@ -90,23 +91,23 @@ class _Round:
     def decide(self) -> None:
         """Close it, let probes through, or judge those that are under way."""
         if self._breaker.is_forgotten:
-            self._change(BreakerState.CLOSED, "no code declares it any more")
+            self._change(BreakerState.CLOSED, "no longer defined in code")
         elif self._breaker.state is BreakerState.HALF_OPEN:
             self._judge()
         elif self._breaker.is_due:
-            self._change(BreakerState.HALF_OPEN, "its time was over", self._choose(self._breaker.probe_count))
+            self._change(BreakerState.HALF_OPEN, "open period elapsed", self._choose(self._breaker.probe_count))
 
     def _judge(self) -> None:
         standings = judge_probes(self._gateway, self._breaker)
         failed = [job_id for job_id, standing in standings.items() if standing is ProbeStanding.FAILED]
         if failed:
             set_probes(self._gateway, self._breaker.id, failed)
-            self._change(BreakerState.OPEN, f"job {failed[0]}, which was let through on trial, failed")
+            self._change(BreakerState.OPEN, f"probe job {failed[0]} failed")
             return
         kept = [job_id for job_id, standing in standings.items() if standing is not ProbeStanding.GONE]
         fresh = self._choose(self._breaker.probe_count - len(kept))
         if kept and not fresh and all(standings[job_id] is ProbeStanding.PASSED for job_id in kept):
-            self._change(BreakerState.CLOSED, f"on trial {len(kept)} of {len(kept)} jobs completed")
+            self._change(BreakerState.CLOSED, f"{counted(len(kept), 'probe job')} completed")
         elif fresh or len(kept) < len(standings):
             set_probes(self._gateway, self._breaker.id, [*kept, *fresh])
             self.is_changed = True
@@ -128,8 +129,8 @@ class _Round:
 def _tell(breaker: TrippedBreaker, target: BreakerState, reason: str) -> None:
     match target:
         case BreakerState.OPEN:
-            telemetry.warning("breaker.opened", reason, breaker=breaker.name)
+            telemetry.warning("breaker.opened", f"Circuit breaker opened: {reason}.", breaker=breaker.name)
         case BreakerState.HALF_OPEN:
-            telemetry.info("breaker.half_opened", reason, breaker=breaker.name)
+            telemetry.info("breaker.half_opened", f"Circuit breaker half-opened: {reason}.", breaker=breaker.name)
         case BreakerState.CLOSED:
-            telemetry.info("breaker.closed", reason, breaker=breaker.name)
+            telemetry.info("breaker.closed", f"Circuit breaker closed: {reason}.", breaker=breaker.name)

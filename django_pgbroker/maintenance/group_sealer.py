@@ -67,9 +67,9 @@ def _cancel_within(gateway: Gateway, group: OverdueGroup, reason: str, batch: in
 
 def _seal(gateway: Gateway, group: OverdueGroup) -> Callable[[], None]:
     if group.at_deadline is AtDeadline.SEAL:
-        reason = f"sealed by pgbroker: nobody had sealed it by {group.seal_by:%Y-%m-%d %H:%M:%S %Z}"
+        reason = f"sealed by pgbroker: still open at {group.seal_by:%Y-%m-%d %H:%M:%S %Z}"
         seal_run_groups(gateway, [group.id], reason=reason)
     else:
-        reason = f"cancelled by pgbroker: nobody had sealed it by {group.seal_by:%Y-%m-%d %H:%M:%S %Z}"
+        reason = f"cancelled by pgbroker: still open at {group.seal_by:%Y-%m-%d %H:%M:%S %Z}"
         seal_run_groups(gateway, [group.id], reason=reason, is_cancel=True)
-    return partial(telemetry.warning, "group.overdue", reason, run_group=group.name)
+    return partial(telemetry.warning, "group.overdue", f"Run group {reason}.", run_group=group.name)

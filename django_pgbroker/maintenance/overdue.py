@@ -35,19 +35,19 @@ class Overdue(Duty):
         if self._takes_back:
             taken = take_back_overdue_jobs(gateway, overdue)
             told = [job for job in overdue if job.id in taken]
-            reports = [_report(job, "its worker did not stop it; taken back") for job in told]
+            reports = [_report(job, "Its worker did not stop it, so it was reclaimed.") for job in told]
             ends = [end for job in told for end in report_taken_back(_as_taken_back(job, taken[job.id]))]
             return Swept(len(taken), has_more=len(taken) >= batch, reports=(*reports, *ends))
         fresh = [job for job in overdue if job.lease_token not in self._told]
         self._told = {job.lease_token for job in overdue}
-        return Swept(0, reports=tuple(_report(job, "its worker does not stop it") for job in fresh))
+        return Swept(0, reports=tuple(_report(job, "Its worker has not stopped it.") for job in fresh))
 
 
 def _report(job: OverdueJob, message: str) -> partial[None]:
     return partial(
         telemetry.error,
         "job.overdue",
-        f"runs {job.seconds_over:.0f} s beyond its time-out: {message}",
+        f"The job is {job.seconds_over:.0f}s past its timeout. {message}",
         job=job.id,
         job_type=job.job_type,
         queue=job.queue,

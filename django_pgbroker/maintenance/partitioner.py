@@ -21,5 +21,5 @@ class Partitioner(Duty):
         """Create what is missing; all of it, whatever the batch."""
         settings = get_settings()
         created = ensure_partitions(gateway, settings.partition_period, settings.partition_days_ahead)
-        report = partial(telemetry.info, "partition.created", "new partitions for the history", names=",".join(created))
+        report = partial(telemetry.info, "partition.created", "Created history partitions.", names=",".join(created))
         return Swept(len(created), reports=(report,) if created else ())

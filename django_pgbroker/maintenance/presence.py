@@ -22,7 +22,7 @@ class Presence(Duty):
             partial(
                 telemetry.warning,
                 "worker.lost",
-                "a worker is silent; its jobs go to others when their leases lapse",
+                "A worker stopped sending heartbeats. Its jobs will be reclaimed when their leases expire.",
                 worker=worker.name,
                 id=worker.id,
                 silent_seconds=round(worker.silent_seconds, 1),

@@ -5,6 +5,7 @@ from functools import partial
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import ReclaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.duty import Duty, Swept
@@ -55,7 +56,7 @@ def _report(job: ReclaimedJob) -> list[Callable[[], None]]:
     lapsed = partial(
         telemetry.warning,
         "lease.lapsed",
-        "the worker of a job went silent; the job was taken back",
+        "Reclaimed a job whose lease expired.",
         job=job.id,
         job_type=job.job_type,
         worker=job.worker_id,
@@ -75,6 +76,9 @@ def _report_type(deadly: DeadlyType) -> partial[None]:
     return partial(
         telemetry.error,
         "job_type.quarantined",
-        f"its handlers died with their process {deadly.deaths} times: quarantined until somebody releases it",
+        (
+            f"Quarantined the job type after {counted(deadly.deaths, 'worker crash', 'worker crashes')}. Run "
+            f"`manage.py pgbroker_types release {deadly.name}` to resume it."
+        ),
         job_type=deadly.name,
     )

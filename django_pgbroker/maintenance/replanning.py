@@ -47,7 +47,7 @@ def _plan(schedule: PlannedSchedule) -> datetime | None:
 def _tell(replanned: Replanned) -> None:
     telemetry.warning(
         "schedule.replanned",
-        "the rules of a time zone are others than before, and a schedule has another next instant",
+        "Updated the schedule's next run because the rules of its time zone changed.",
         schedule=replanned.name,
         former=str(replanned.former),
         next_run_at=str(replanned.next_run_at),

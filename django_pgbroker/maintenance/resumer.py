@@ -17,6 +17,9 @@ class Resumer(Duty):
 
     def tick(self, gateway: Gateway, batch: int) -> Swept:
         """Resume all that are due; there are few queues."""
-        names = resume_due_queues(gateway, actor="pgbroker", source="duty", reason="the pause was to end by now")
-        reports = tuple(partial(telemetry.info, "queue.resumed", "its pause was to end by now", queue=n) for n in names)
+        names = resume_due_queues(gateway, actor="pgbroker", source="duty", reason="pause expired")
+        reports = tuple(
+            partial(telemetry.info, "queue.resumed", "Resumed the queue because its pause expired.", queue=n)
+            for n in names
+        )
         return Swept(len(names), woken_queues=frozenset(names), reports=reports)

@@ -62,7 +62,7 @@ def _drop(gateway: Gateway, partitions: list[OldPartition], days: int) -> tuple[
 def _tell(partition: OldPartition, days: int) -> None:
     telemetry.info(
         "retention.dropped",
-        "a partition of the history was dropped",
+        "Dropped an expired history partition.",
         partition=partition.name,
         until=partition.upper,
         rows=partition.rows,

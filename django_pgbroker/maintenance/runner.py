@@ -82,11 +82,9 @@ class MaintenanceRunner:
         while self._thread.is_alive() and not self._stopping.is_set():
             self._thread.join(_GLANCE_SECONDS)
         if not self._stopping.is_set():
-            raise RuntimeError("the maintenance loop ended by itself; its traceback is above, restart the process")
+            raise RuntimeError("The maintenance loop crashed. See the traceback above and restart the process.")
         if not self.join():
-            raise RuntimeError(
-                "the maintenance loop does not end; the server answers neither its statement nor a cancel"
-            )
+            raise RuntimeError("The maintenance loop did not stop because the database is not responding.")
 
     def join(self, timeout_seconds: float = 10.0) -> bool:
         """Wait for the thread after ``stopping`` was set, and cancel what holds it up; whether it has ended."""
@@ -165,7 +163,7 @@ class MaintenanceRunner:
         """Announce and log what is committed by now; before that workers would look in vain."""
         duty = pace.duty
         if pace.record_success():
-            telemetry.info("maintenance.recovered", "a duty works again", duty=duty.name)
+            telemetry.info("maintenance.recovered", "Maintenance task recovered.", duty=duty.name)
         for queue in sorted(swept.woken_queues):
             announce(self._alias, queue)
         if swept.has_gate_news:
@@ -176,7 +174,7 @@ class MaintenanceRunner:
             tell = telemetry.debug if duty.is_routine else telemetry.info
             tell(
                 "maintenance.swept",
-                "a duty did its work",
+                "Maintenance task finished.",
                 duty=duty.name,
                 moved=swept.moved,
                 milliseconds=round(seconds * 1000, 1),
@@ -188,7 +186,7 @@ class MaintenanceRunner:
             telemetry.emit(
                 logging.WARNING if isinstance(error, psycopg.OperationalError) else logging.ERROR,
                 "maintenance.failed",
-                f"a duty failed and comes again later: {_first_line(error)}",
+                f"Maintenance task failed and will be retried: {_first_line(error)}",
                 exc_info=None if isinstance(error, psycopg.Error) else error,
                 duty=pace.duty.name,
                 failures=pace.failures,
@@ -208,14 +206,17 @@ class MaintenanceRunner:
     def _wait_for_database(self, error: Exception) -> None:
         self._disconnect()
         if not self._is_away:
-            telemetry.warning("maintenance.database_lost", f"the duties wait for the database: {_first_line(error)}")
+            telemetry.warning(
+                "maintenance.database_lost",
+                f"Maintenance is paused until the database is available: {_first_line(error)}",
+            )
         self._is_away = True
         self._stopping.wait(self._reconnect.next_seconds())
 
     def _note_database_is_there(self) -> None:
         """Only a transaction that went well counts: a server may take connections and drop them again."""
         if self._is_away:
-            telemetry.info("maintenance.database_back", "the duties go on")
+            telemetry.info("maintenance.database_back", "Database connection restored. Resuming maintenance.")
         self._is_away = False
         self._reconnect.reset()
 

@@ -55,4 +55,6 @@ def leave_samples(alias: str, label: str) -> None:
     try:
         MaintenanceRunner(alias, [LastSampler], threading.Event(), label=label).run_once()
     except psycopg.Error as error:
-        telemetry.debug("maintenance.failed", f"no last sample: {error}".strip(), duty=Sampler.name)
+        telemetry.debug(
+            "maintenance.failed", f"Could not record final queue statistics: {error}".strip(), duty=Sampler.name
+        )

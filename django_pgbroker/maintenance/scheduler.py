@@ -90,7 +90,7 @@ class Scheduler(Duty):
         for name, counted_from in rewound:
             telemetry.warning(
                 "schedule.rewound",
-                "the clock of the database has gone back, and a schedule counts from now again",
+                "The database clock moved backward. Recalculated the schedule's next run.",
                 schedule=name,
                 counted_from=str(counted_from),
             )
@@ -100,7 +100,7 @@ class Scheduler(Duty):
 def _tell_failure(failed: FailedSchedule) -> None:
     telemetry.warning(
         "schedule.failed",
-        f"an occurrence of a schedule could not be made, and is tried again: {failed.reason}",
+        f"Could not enqueue a scheduled run. Retrying. Error: {failed.reason}",
         schedule=failed.name,
         tenant=failed.tenant,
         failures=failed.failures,
@@ -110,7 +110,10 @@ def _tell_failure(failed: FailedSchedule) -> None:
 def _tell_missed(missed: MissedOccurrences) -> None:
     telemetry.info(
         "schedule.missed",
-        f"{missed.missed}; {'a run stands for them' if missed.is_made_up_for else 'the policy runs none of them'}",
+        (
+            f"{missed.missed}. "
+            f"{'Enqueued a catch-up run' if missed.is_made_up_for else 'Skipped by the misfire policy'}."
+        ),
         schedule=missed.name,
         tenant=missed.tenant,
         count=missed.missed.count,

@@ -34,7 +34,7 @@ def report_taken_back(job: TakenBack) -> list[Callable[[], None]]:
     reports: list[Callable[[], None]] = [partial(_tell, job)]
     fields: dict[str, Any] = {"job": job.job_id, "job_type": job.job_type, "queue": job.queue, "attempt": job.attempt}
     if job.next_state is JobState.DEAD:
-        message = f"{job.reason}; it is a dead letter"
+        message = f"{job.job_type} is now a dead letter: {job.reason}."
         reports.append(partial(telemetry.error, "job.dead", message, worker=job.worker_id, **fields))
     elif job.next_state is JobState.PARKED:
         reports.append(partial(tell_quarantined, job.reason, worker=job.worker_id, **fields))

@@ -33,7 +33,7 @@ def _report(parked: Moved) -> partial[None]:
     return partial(
         telemetry.warning,
         "job_type.unknown",
-        "no live worker knows this job type; its jobs wait until one does: deploy or start a worker that has it",
+        "No running worker has this job type. Its jobs are parked until you start a worker that does.",
         job_type=parked.name,
         jobs=parked.jobs,
     )

@@ -14,11 +14,7 @@ NOTHING: AbstractContextManager[None] = nullcontext()
 
 
 class AroundMiddleware(ABC):
-    """Runs every handler inside ``around(ctx)``, which subclasses define.
-
-    Args:
-        call_next: the next middleware, or the handler.
-    """
+    """Base class for middleware that wraps sync and async handlers in the context manager from `around()`."""
 
     sync_capable = True
     async_capable = True
@@ -31,7 +27,7 @@ class AroundMiddleware(ABC):
 
     @abstractmethod
     def around(self, ctx: JobContext) -> AbstractContextManager[Any]:
-        """The context manager that the handler of this job runs in; it may swallow what is raised inside."""
+        """Return the context manager that the handler runs in. It may suppress exceptions."""
 
     def __call__(self, ctx: JobContext) -> Any:
         """Called for every job."""

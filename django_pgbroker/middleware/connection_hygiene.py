@@ -15,13 +15,10 @@ from django_pgbroker.worker.handlers.context import JobContext
 
 
 class ConnectionHygieneMiddleware:
-    """After each handler: ``RESET ALL`` on Django's connections that it used, and what the project sets on new ones.
+    """Run `RESET ALL` on the handler's database connections after each job and reapply Django's session settings.
 
-    Costs a round trip or two for each connection that the slot holds, none for slots without one. Roles, advisory
-    locks, temporary tables and LISTEN stay; a connection that cannot be reset is closed.
-
-    Args:
-        call_next: the next middleware, or the handler.
+    This costs one or two round trips per open connection. Roles, advisory locks, temporary tables and `LISTEN` are not
+    reset. A connection that can't be reset is closed.
     """
 
     sync_capable = True

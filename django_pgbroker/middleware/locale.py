@@ -16,7 +16,10 @@ _LANGUAGE, _TIME_ZONE = "language", "time_zone"
 
 
 class LocaleMiddleware(AroundMiddleware):
-    """Takes both along in the headers of a job, only where they differ from the project's defaults."""
+    """Run the handler with the language and time zone that were active when the job was enqueued.
+
+    They are stored in the job's headers if they differ from the project's defaults.
+    """
 
     @staticmethod
     def capture_headers() -> dict[str, Any]:

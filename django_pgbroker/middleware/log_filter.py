@@ -14,10 +14,9 @@ _NAMES = {
 
 
 class ContextLogFilter(logging.Filter):
-    """For the ``filters`` of a log handler: adds ``job_id``, ``job_type``, ``attempt``, ``tenant``, ``correlation_id``.
+    """A logging filter that adds `job_id`, `job_type`, `attempt`, `tenant` and `correlation_id` to log records.
 
-    Outside of a job they are ``"-"``, so that a format can always name them. What a record has already is left alone;
-    ``record.fields`` gets the ids too, for formatters that write data.
+    Outside a job the values are `"-"`. Existing attributes are kept. The values are also added to `record.fields`.
     """
 
     def filter(self, record: logging.LogRecord) -> bool:

@@ -12,7 +12,7 @@ from django_pgbroker.worker.handlers.job_logging import LOGGER_PREFIX
 
 
 class LoggingMiddleware(AroundMiddleware):
-    """Logs at INFO to ``django_pgbroker.jobs.<job type>``; where that is off it costs next to nothing."""
+    """Log the start and end of every handler to `django_pgbroker.jobs.<job type>` at `INFO` level."""
 
     def around(self, ctx: JobContext) -> AbstractContextManager[None]:
         """Log before and after."""
@@ -28,7 +28,7 @@ def _find_logger(job_type: str) -> logging.Logger:
 @contextmanager
 def _told(ctx: JobContext) -> Iterator[None]:
     began = perf_counter()
-    ctx.logger.info("started (job=%s attempt=%s)", ctx.id, ctx.attempt, extra={"event": "handler.started"})
+    ctx.logger.info("Handler started (job=%s attempt=%s)", ctx.id, ctx.attempt, extra={"event": "handler.started"})
     how = "finished"
     try:
         yield
@@ -38,7 +38,7 @@ def _told(ctx: JobContext) -> Iterator[None]:
     finally:
         seconds = perf_counter() - began
         ctx.logger.info(
-            "%s after %.3f s (job=%s attempt=%s)",
+            "Handler %s after %.3fs (job=%s attempt=%s)",
             how,
             seconds,
             ctx.id,

@@ -153,7 +153,7 @@ def redrive_jobs(
 
     Examples:
         ```python
-        redrive_jobs(JobFilter(job_type="shop.charge", error_class="GatewayTimeout"), per_second=50, actor="ada")
+        redrive_jobs(JobFilter(job_type="shop.charge", error_class="GatewayTimeout"), per_second=50, actor="ops")
         ```
     """
     options: dict[str, Any] = {"keep_attempts": bool(keep_attempts)}

@@ -74,7 +74,7 @@ def pause_queue(
 
     Examples:
         ```python
-        pause_queue("emails", actor="ada", reason="Mail server maintenance", until=timedelta(hours=1))
+        pause_queue("emails", actor="ops", reason="Mail server maintenance", until=timedelta(hours=1))
         ```
     """
     end = _read_end(until)

@@ -90,7 +90,10 @@ class Announcer:
             try:
                 _send(due, gateways)
             except Exception as error:
-                telemetry.debug("announcer.failed", f"workers find the jobs by polling: {error}".strip())
+                telemetry.debug(
+                    "announcer.failed",
+                    f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
+                )
                 _close(gateways)
                 time.sleep(_PAUSE_AFTER_ERROR_SECONDS)
             if not due:
@@ -136,7 +139,11 @@ def announce(alias: str, queue: str) -> None:
     try:
         _announcer.announce(Wake(_identify(alias), queue))
     except Exception as error:
-        telemetry.debug("announcer.failed", f"workers find the jobs by polling: {error}".strip(), queue=queue)
+        telemetry.debug(
+            "announcer.failed",
+            f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
+            queue=queue,
+        )
 
 
 def announce_on_commit(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:

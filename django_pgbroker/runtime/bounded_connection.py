@@ -54,4 +54,4 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
     def _check_silence(self, seconds: float) -> None:
         if self.silence_seconds is not None and seconds > self.silence_seconds:
             self.pgconn.finish()
-            raise psycopg.OperationalError(f"the server has said nothing for {seconds:.0f} s; disconnected")
+            raise psycopg.OperationalError(f"Disconnected because the server did not respond for {seconds:.0f}s.")

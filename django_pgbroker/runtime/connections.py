@@ -133,7 +133,7 @@ def describe_error(error: Exception) -> str:
     text = str(error).strip()
     if getattr(error, "sqlstate", None) in _STRANGE_PREPARED:
         text += (
-            " (it looks as if a pooler in transaction mode stood before the server: set PGBROKER['TRANSACTION_POOLER'] "
-            "to True, or connect directly)"
+            " (The database appears to be behind a pooler in transaction mode. Set PGBROKER['TRANSACTION_POOLER'] "
+            "to True, or connect directly.)"
         )
     return text

@@ -78,7 +78,9 @@ class Listener(threading.Thread):
             self._listen()
         except Exception as error:
             if not self._is_lost:
-                telemetry.warning("listener.lost", f"polling alone until it is back: {error}".strip())
+                telemetry.warning(
+                    "listener.lost", f"Lost the LISTEN connection. Polling until it is restored. Error: {error}".strip()
+                )
             self._is_lost = True
             self._stopped.wait(self._backoff.next_seconds())
 
@@ -87,7 +89,7 @@ class Listener(threading.Thread):
             connection.execute(f"listen {CHANNEL}", prepare=False)
             self._backoff.reset()
             if self._is_lost:
-                telemetry.info("listener.back", "new jobs are heard of again")
+                telemetry.info("listener.back", "LISTEN connection restored.")
             self._is_lost = False
             self._wake(None)
             while not self._stopped.is_set():
@@ -120,7 +122,10 @@ def make_listener(settings: Settings, alias: str, name: str, wake: Callable[[str
     if listening_alias is None:
         telemetry.info(
             "listener.none",
-            "polling alone: nobody can LISTEN through a pooler; name a direct alias in PGBROKER['LISTEN_DATABASE']",
+            (
+                "LISTEN is not available through a pooler, so this worker only polls. Set "
+                "PGBROKER['LISTEN_DATABASE'] to a direct connection for lower latency."
+            ),
         )
         return None
     return Listener(listening_alias, name, wake)

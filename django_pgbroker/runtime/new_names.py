@@ -126,9 +126,7 @@ def _add_in_thread(alias: str, names: Names, patience_milliseconds: int) -> None
     helper.start()
     helper.join(LIMIT_SECONDS)
     if helper.is_alive():
-        raise BrokerUnavailable(
-            _explain(names, f"no second connection was to be had within {LIMIT_SECONDS:.0f} seconds")
-        )
+        raise BrokerUnavailable(_explain(names, f"timed out after {LIMIT_SECONDS:.0f} seconds"))
     if failures:
         [failure] = failures
         if not isinstance(failure, DatabaseError | InterfaceError):
@@ -141,6 +139,6 @@ def _explain(names: Names, cause: str) -> str:
     given = [("queue", names.queues), ("job type", names.job_types), ("tenant", names.tenants)]
     listed = ", ".join(f"{kind} {name!r}" for kind, group in given for name in group)
     return (
-        f"used for the first time: {listed}, and the rows could not be made on a second connection: {cause}. "
-        "Declared names never need one: list the queue in PGBROKER['QUEUES'], the handler in jobs.py, and run migrate"
+        f"Could not register {listed} on a second database connection: {cause}. To register names in advance, "
+        "list the queue in PGBROKER['QUEUES'], define the handler in jobs.py, and run migrate."
     )

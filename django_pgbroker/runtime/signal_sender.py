@@ -33,7 +33,7 @@ class Sending(NamedTuple):
     @property
     def name(self) -> str:
         """What is delivered, for the log."""
-        return "a signal"
+        return "A signal receiver"
 
     def deliver(self) -> None:
         """Send it; what receivers raise is logged by Django."""
@@ -50,7 +50,7 @@ class HookCall(NamedTuple):
     @property
     def name(self) -> str:
         """What is delivered, for the log."""
-        return f"{self.option} of {self.failure.job_type}"
+        return f"The {self.option} hook of {self.failure.job_type}"
 
     def deliver(self) -> None:
         """Call it; what it raises is logged."""
@@ -58,7 +58,7 @@ class HookCall(NamedTuple):
             self.hook(self.failure)
         except BaseException as error:
             telemetry.error(
-                "hook.failed", f"{self.name}: {type(error).__name__}", exc_info=error, job=self.failure.job_id
+                "hook.failed", f"{self.name} raised {type(error).__name__}.", exc_info=error, job=self.failure.job_id
             )
 
 
@@ -94,7 +94,10 @@ class SignalSender:
             is_news = len(sendings) > room and not self._has_told
             self._has_told = self._has_told or is_news
         if is_news:
-            message = "receivers of signals are too slow: what finds the queue full is dropped, from now on in silence"
+            message = (
+                "Signal receivers are too slow. Signals are dropped while the backlog is full. This is logged "
+                "only once."
+            )
             telemetry.warning("signals.dropped", message, waiting=self._most)
 
     def flush(self, limit_seconds: float) -> bool:
@@ -113,7 +116,7 @@ class SignalSender:
             if name in self._told_slow:
                 return
             self._told_slow.add(name)
-        message = f"{name} takes longer than {self._slow_seconds:g} s; signals and hooks of other jobs wait behind it"
+        message = f"{name} has been running for over {self._slow_seconds:g}s and is delaying other signals and hooks."
         telemetry.warning("hook.slow", message)
 
     def _run(self) -> None:

@@ -14,7 +14,7 @@ def tell_held(holds: Sequence[Change]) -> None:
     job_id, reason = holds[0].edge.child_id, holds[0].reason
     telemetry.warning(
         "job.held",
-        f"{reason}; what waits for it is held until somebody decides: manage.py pgbroker_jobs show {job_id}",
+        f"A job is on hold: {reason}. Run `manage.py pgbroker_jobs show {job_id}` for details.",
         job=job_id,
         jobs=len({change.edge.child_id for change in holds}),
     )
@@ -22,5 +22,5 @@ def tell_held(holds: Sequence[Change]) -> None:
 
 def tell_quarantined(reason: str, *, job: int, **fields: Any) -> None:
     """One line for a job that was put in quarantine, with the command that releases it."""
-    message = f"{reason}; it waits until somebody releases it: manage.py pgbroker_jobs release {job}"
+    message = f"Job quarantined: {reason}. Run `manage.py pgbroker_jobs release {job}` to retry it."
     telemetry.warning("job.quarantined", message, job=job, **fields)

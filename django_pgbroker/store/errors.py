@@ -18,9 +18,10 @@ _ABORTED = "25P02"
 
 
 class BrokerDatabaseError(PgbrokerError, DatabaseError):
-    """The database refused a statement of the broker; the caller's own writes are untouched.
+    """A query failed. Other writes in your transaction are not affected.
 
-    ``sqlstate`` is the server's code, or ``None`` when it never answered.
+    Attributes:
+        sqlstate (str | None): PostgreSQL's error code, or `None` if the server did not respond.
     """
 
     code = "database_error"
@@ -28,7 +29,7 @@ class BrokerDatabaseError(PgbrokerError, DatabaseError):
 
     @classmethod
     def of(cls, error: Exception, text: str) -> Self:
-        """This error for what the database said."""
+        """Wrap a database error, keeping its SQLSTATE."""
         wrapped = cls(text)
         wrapped.sqlstate = find_sqlstate(error)
         return wrapped
@@ -47,7 +48,7 @@ class BrokerUnavailable(BrokerDatabaseError, OperationalError):
 
 
 class EnqueueConflict(BrokerDatabaseError, OperationalError):
-    """Nothing was stored because of a concurrent transaction; roll back and run the whole transaction again."""
+    """The job was not enqueued because of a concurrent transaction. Roll back and retry the whole transaction."""
 
     code = "enqueue_conflict"
 
@@ -91,17 +92,19 @@ def wrap_database_error(error: DatabaseError | InterfaceError, purpose: str) -> 
     sqlstate = find_sqlstate(error)
     if sqlstate == _LOCKED:
         return EnqueueConflict.of(
-            error, f"{text}\nAnother transaction holds what this needs. Roll back and run the transaction again."
+            error, f"{text}\nAnother transaction holds a required lock. Roll back and retry the transaction."
         )
     if sqlstate in _CONFLICTS:
-        return EnqueueConflict.of(error, f"{text}\nRoll back and run the transaction again.")
+        return EnqueueConflict.of(error, f"{text}\nRoll back and retry the transaction.")
     if sqlstate in _NOT_MIGRATED:
-        return BrokerDatabaseError.of(error, f"{text}\nRun manage.py migrate on this database.")
+        return BrokerDatabaseError.of(error, f"{text}\nRun `manage.py migrate` on this database.")
     if sqlstate == _ABORTED or isinstance(error, TransactionManagementError):
         return BrokerDatabaseError.of(
             error,
-            f"{text}\nAn earlier statement of this transaction failed. Leave its atomic block (or roll back) and run "
-            "it again; to go on after an error that you expect, put that statement into an atomic block of its own.",
+            (
+                f"{text}\nAn earlier query in this transaction failed. Roll back and retry the transaction. To "
+                "continue after an expected error, wrap that query in its own atomic block."
+            ),
         )
     if isinstance(error, DataError):
         return BrokerDataError.of(error, text)

@@ -58,7 +58,7 @@ class Gateway:
         """Run a statement that always answers one row, and return it."""
         row = self.send(name, params).fetchone()
         if row is None:
-            raise LookupError(f"the statement {name} answered no row")
+            raise LookupError(f"Statement {name} returned no rows.")
         return row
 
     def execute(self, name: str, params: Params | None = None) -> int:

@@ -22,7 +22,7 @@ DUTY_PROCESSES = 2
 _POOL_SIZE = 4
 
 _WAY_UP = {
-    "server": "raise max_connections of the server",
+    "server": "raise the server's max_connections",
     "role": "raise the connection limit of the role {name!r}",
     "database": "raise the connection limit of the database {name!r}",
 }
@@ -49,10 +49,10 @@ class Budget:
         if not self.limits or self.needed <= (least := min(self.limits, key=lambda limit: limit.allowed)).allowed:
             return
         raise ConfigurationError(
-            f"this needs up to {self.needed:,} connections, and {_describe(least)} allows {least.allowed:,}: "
-            "lower --processes or --concurrency (or --child-processes), "
-            f"{_WAY_UP[least.kind].format(name=least.name)}, or "
-            "let the slots share a few by OPTIONS['pool'] in DATABASES"
+            f"The workers need up to {self.needed:,} connections, but {_describe(least)} allows "
+            f"{least.allowed:,}. Lower --processes, --concurrency or --child-processes, "
+            f"{_WAY_UP[least.kind].format(name=least.name)}, or share connections with OPTIONS['pool'] in "
+            "DATABASES."
         )
 
     def warning(self) -> str:
@@ -64,12 +64,12 @@ class Budget:
         if self.needed <= free:
             return ""
         return (
-            f"only {free:,} of the {least.allowed:,} connections that {_describe(least)} allows are free now, and up "
-            f"to {self.needed:,} may be needed: jobs may fail for want of one."
+            f"The workers need up to {self.needed:,} connections, but {_describe(least)} has only {free:,} of "
+            f"{least.allowed:,} free. Jobs may fail to connect."
         )
 
     def __str__(self) -> str:
-        text = f"At most {self.needed:,} connections"
+        text = f"Uses up to {self.needed:,} connections"
         if not self.limits:
             return text
         least = min(self.limits, key=lambda limit: limit.allowed - limit.used)

@@ -34,7 +34,12 @@ def settle_doubt(session: Session, claims: Sequence[ClaimedJob], verdicts: Seque
     recorded = find_recorded_claims(session.gateway, [(each.job_id, each.lease_token) for each in verdicts])
     released = _release_strays(session, claims)
     if recorded or released:
-        telemetry.info("turn.settled", "the last turn before the loss", recorded=len(recorded), released=released)
+        telemetry.info(
+            "turn.settled",
+            "Recovered the transaction that was in progress when the connection was lost.",
+            recorded=len(recorded),
+            released=released,
+        )
     return {job_id for job_id, _ in recorded}
 
 
@@ -72,7 +77,12 @@ class LateTurns:
             return
         del self._due_at[0]
         if released := _release_strays(session, claims):
-            telemetry.info("turn.settled", "a turn from before the loss that came late", recorded=0, released=released)
+            telemetry.info(
+                "turn.settled",
+                "Released jobs whose claim committed after the connection was lost.",
+                recorded=0,
+                released=released,
+            )
 
 
 def _release_strays(session: Session, claims: Sequence[ClaimedJob]) -> int:

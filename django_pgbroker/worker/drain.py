@@ -77,30 +77,35 @@ class Drain:
         ends = [self._until, until, now if self._stopping.abort.is_set() else None]
         self._until = min(end for end in ends if end is not None)
         if self._stopping.abort.is_set():
-            self._interrupt_running("the worker was stopped at once")
+            self._interrupt_running("worker stopped immediately")
         elif now >= self._until:
-            self._interrupt_running("the worker had to stop before the job was done")
+            self._interrupt_running("worker stopped before the job finished")
         if is_busy and self.is_long_over:
-            self.leave_behind("its row is locked; the lease brings it back")
+            self.leave_behind("its row is locked")
 
     def _begin(self, until: float | None) -> None:
         now = time.monotonic()
         self._until = now + self._seconds if until is None else min(now + self._seconds, until)
         seconds = max(self._until - now, 0.0)
-        telemetry.info("worker.draining", f"what runs may finish within {seconds:.3g} s", held=len(self._holdings))
+        telemetry.info(
+            "worker.draining",
+            f"Shutting down. Waiting up to {seconds:.3g}s for running jobs.",
+            held=len(self._holdings),
+        )
         self._keeper.beat_now()
 
     def _interrupt_running(self, reason: str) -> None:
         running = self._holdings.unjudged()
         for claim in running:
-            telemetry.warning("job.interrupted", reason, job=claim.id, token=claim.lease_token)
+            telemetry.warning("job.interrupted", f"Job interrupted: {reason}.", job=claim.id, token=claim.lease_token)
         self._holdings.interrupt([interrupt(claim, reason, self._most_interruptions(claim)) for claim in running])
 
     def leave_behind(self, reason: str) -> None:
         """Let go of everything; the leases bring the jobs back."""
         self.has_left_something = self.has_left_something or bool(self._holdings.claims)
         for claim in self._holdings.claims:
-            telemetry.warning("job.left_behind", reason, job=claim.id, token=claim.lease_token)
+            message = f"Could not release the job because {reason}. It will be reclaimed when its lease expires."
+            telemetry.warning("job.left_behind", message, job=claim.id, token=claim.lease_token)
         self._holdings.clear()
 
 

@@ -6,6 +6,7 @@ from collections.abc import Callable, Iterable
 import psycopg
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.runtime.declared_breakers import list_declared_breakers
@@ -116,7 +117,7 @@ class GateMinder:
         if opened:
             self._gates.shut(self._counts[each.id] for each in opened)
             for each in opened:
-                telemetry.warning("breaker.opened", each.reason, breaker=each.name)
+                telemetry.warning("breaker.opened", f"Circuit breaker opened: {each.reason}.", breaker=each.name)
             self._spread()
 
     def _tell_deaths(self) -> None:
@@ -127,13 +128,17 @@ class GateMinder:
         most, window = self._settings.quarantine_type_after_deaths, self._settings.quarantine_window_seconds
         assert most is not None, "else none is noted"
         for job_type in tuple(self._deaths):
-            counted = count_deaths(self._session.gateway, [job_type], most, window)
-            if job_type in counted.skipped:
+            deaths = count_deaths(self._session.gateway, [job_type], most, window)
+            if job_type in deaths.skipped:
                 self._deaths_due_at = time.monotonic() + _AGAIN_SECONDS
                 continue
             self._deaths.remove(job_type)
-            for each in counted.deadly:
-                message = f"its child processes died {each.deaths} times: quarantined until somebody releases it"
+            for each in deaths.deadly:
+                message = (
+                    "Quarantined the job type after "
+                    f"{counted(each.deaths, 'child process crash', 'child process crashes')}. Run `manage.py "
+                    f"pgbroker_types release {each.name}` to resume it."
+                )
                 telemetry.error("job_type.quarantined", message, job_type=each.name)
                 self._spread()
 

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 
-from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.breakers import StoredBreaker
 from django_pgbroker.domain.failures.quarantined import park_quarantined
 from django_pgbroker.domain.records import ClaimedJob, Gates, Verdict
+from django_pgbroker.runtime.waiting_log import tell_quarantined
 
 
 class KnownGates:
@@ -69,5 +69,5 @@ class KnownGates:
 def _park(verdict: Verdict, quarantined: frozenset[int]) -> Verdict:
     parked = park_quarantined(verdict, quarantined)
     if parked is not verdict:
-        telemetry.warning("job.quarantined", parked.reason or "", job=verdict.job_id, token=verdict.lease_token)
+        tell_quarantined(parked.reason or "", job=verdict.job_id, token=verdict.lease_token)
     return parked

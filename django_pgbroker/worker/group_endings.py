@@ -91,7 +91,11 @@ class GroupEndings:
             self._tries = 0
             if gateway.connection.closed:
                 raise
-            telemetry.warning("group.not_settled", f"the duties will do it: {str(error).strip()}", groups=len(groups))
+            telemetry.warning(
+                "group.not_settled",
+                f"Could not update run groups. A maintenance task will update them. Error: {str(error).strip()}",
+                groups=len(groups),
+            )
             return frozenset()
         self._looked_at = time.monotonic()
         self._jobs |= cancelled

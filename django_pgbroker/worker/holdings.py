@@ -201,7 +201,11 @@ class Holdings:
         if is_current and lease_token not in self._lost:
             self._lost.add(lease_token)
             if is_certain:
-                _tell_lost(job_id, lease_token, "if its handler runs here, its verdict will change nothing")
+                _tell_lost(
+                    job_id,
+                    lease_token,
+                    "Lost the job's lease. If the handler is still running, its outcome will be ignored.",
+                )
 
     def is_lost(self, lease_token: int) -> bool:
         """Whether the lease of this claim is known to be lost."""
@@ -211,7 +215,11 @@ class Holdings:
 def _tell_refused(verdicts: Iterable[Verdict]) -> None:
     for verdict in verdicts:
         if verdict.outcome is not Outcome.RELEASED:
-            _tell_lost(verdict.job_id, verdict.lease_token, f"the verdict {verdict.outcome.label} was refused")
+            _tell_lost(
+                verdict.job_id,
+                verdict.lease_token,
+                f"Lost the job's lease. Its outcome ({verdict.outcome.label}) was not recorded.",
+            )
 
 
 def _tell_lost(job_id: int, token: int, message: str) -> None:

@@ -186,14 +186,14 @@ class LeaseKeeper(threading.Thread):
         self._renewed_at = started
         self._tried_since = None
         if self._failures:
-            telemetry.info("lease.renewal_resumed", "leases are renewed again", failures=self._failures)
+            telemetry.info("lease.renewal_resumed", "Lease renewal recovered.", failures=self._failures)
         self._failures = 0
         self._backoff.reset()
 
     def _fail(self, error: Exception) -> None:
         self._failures += 1
         if self._failures == 1:
-            telemetry.warning("lease.renewal_failed", f"tried again soon: {error}".strip())
+            telemetry.warning("lease.renewal_failed", f"Could not renew leases. Retrying. Error: {error}".strip())
         if isinstance(error, psycopg.Error):
             self._disconnect()
 

@@ -42,7 +42,7 @@ class LeaseTrust:
         if not is_running and not self._is_refused(ping):
             return False
         self.is_given_up = True
-        telemetry.error("worker.gave_up", "its leases cannot be renewed: jobs are stopped, the process ends")
+        telemetry.error("worker.gave_up", "Could not renew leases. Stopping all jobs and exiting.")
         return True
 
     def _is_refused(self, ping: Callable[[], None]) -> bool:
@@ -82,6 +82,8 @@ class LeaseWatchdog(threading.Thread):
         while not self._stopped.wait(max(self._keeper.lapses_at - time.monotonic(), 0.05)):
             is_over = time.monotonic() >= self._keeper.lapses_at and self._keeper.has_failed_for_too_long
             if is_over and self._running_ids():
-                telemetry.error("worker.cut_off", "the leases lapse while handlers run: the process ends at once")
+                telemetry.error(
+                    "worker.cut_off", "Leases are expiring while handlers are still running. Exiting immediately."
+                )
                 self._on_lapse()
                 return

@@ -58,9 +58,9 @@ class LocalOrders:
     def _resize(self, size: int) -> None:
         capacity = self._stations.resize(size)
         if capacity == size:
-            telemetry.info("worker.ordered", "an operator asked this worker to change its size", concurrency=size)
+            telemetry.info("worker.ordered", "Concurrency changed by an operator.", concurrency=size)
         else:
-            message = f"an operator asked this worker to run {size:,} handlers at once, which is more than it can"
+            message = f"An operator requested a concurrency of {size:,}, which is above this worker's maximum."
             telemetry.warning("worker.ordered", message, concurrency=capacity)
         self._tell()
 
@@ -76,6 +76,6 @@ class LocalOrders:
                 lane.resume(time.monotonic())
         if left:
             hand_back(self._pools, self._holdings, lambda claim: not self.may_begin(claim))
-        for verb, names in (("leave", left), ("take up", taken_up)):
+        for verb, names in (("paused", left), ("resumed", taken_up)):
             for name in sorted(names):
-                telemetry.info("worker.ordered", f"an operator asked this worker to {verb} a queue", queue=name)
+                telemetry.info("worker.ordered", f"An operator {verb} a queue on this worker.", queue=name)

@@ -69,17 +69,17 @@ class News:
 
     def note_cancelled(self, lease_token: int) -> None:
         """Somebody wants this job cancelled."""
-        if self._stops.add(lease_token, Stop(StopKind.CANCELLED, "cancelled while it ran")):
+        if self._stops.add(lease_token, Stop(StopKind.CANCELLED, "cancelled while running")):
             self._look_now()
 
     def obey(self, orders: Orders) -> None:
         """Do what an operator asks of the worker."""
         if orders.stop and not self._stopping.abort.is_set():
-            telemetry.info("worker.ordered", "an operator asked this worker to stop at once")
+            telemetry.info("worker.ordered", "Immediate stop requested by an operator.")
             self.is_ordered_away = True
             self._stopping.request_abort()
         elif orders.drain and not self._stopping.drain.is_set():
-            telemetry.info("worker.ordered", "an operator asked this worker to drain")
+            telemetry.info("worker.ordered", "Drain requested by an operator.")
             self.is_ordered_away = True
             self._stopping.request_drain()
         if self._note_orders(orders):

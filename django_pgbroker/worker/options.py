@@ -81,26 +81,26 @@ class WorkerOptions:
 
     def __post_init__(self) -> None:
         if not 1 <= self.concurrency <= MOST_SLOTS:
-            raise InvalidOption(f"concurrency must be from 1 to {MOST_SLOTS:,}, not {self.concurrency}")
+            raise InvalidOption(f"--concurrency must be between 1 and {MOST_SLOTS:,}, got {self.concurrency}.")
         if not 1 <= self.async_concurrency <= MOST_COROUTINES:
             raise InvalidOption(
-                f"async concurrency must be from 1 to {MOST_COROUTINES:,}, not {self.async_concurrency}"
+                f"--async-concurrency must be between 1 and {MOST_COROUTINES:,}, got {self.async_concurrency}."
             )
         if not 1 <= self.child_processes <= MOST_CHILDREN:
-            raise InvalidOption(f"child processes must be from 1 to {MOST_CHILDREN}, not {self.child_processes}")
+            raise InvalidOption(f"--child-processes must be between 1 and {MOST_CHILDREN}, got {self.child_processes}.")
         for limit, name in (
-            (self.max_jobs, "max jobs"),
-            (self.max_memory_mb, "max memory"),
-            (self.max_hung, "max hung"),
+            (self.max_jobs, "--max-jobs"),
+            (self.max_memory_mb, "--max-memory"),
+            (self.max_hung, "max_hung"),
         ):
             if limit is not None and limit < 1:
-                raise InvalidOption(f"{name} must be 1 or more, not {limit}; leave it out for no limit")
+                raise InvalidOption(f"{name} must be at least 1, got {limit}. Omit it for no limit.")
         if not self.queues:
-            raise InvalidOption("a worker needs at least one queue, as in --queues default")
+            raise InvalidOption("A worker needs at least one queue, for example --queues default.")
         if weighty := [share for share in self.queues if self.is_strict and share.weight != 1]:
             raise InvalidOption(
-                f"strict order knows no weights: write {weighty[0].name} without :{weighty[0].weight}, or leave out "
-                "--strict"
+                f"Queue weights can't be used with --strict. Remove ':{weighty[0].weight}' from "
+                f"{weighty[0].name!r}, or remove --strict."
             )
         self.job_type_names()
 
@@ -164,13 +164,13 @@ def parse_queues(text: str) -> tuple[QueueShare, ...]:
             name, weight = part, "1"
         if not (weight.isascii() and weight.isdigit() and 1 <= int(weight) <= MOST_WEIGHT):
             raise InvalidOption(
-                f"{part!r}: the weight after the colon must be a whole number from 1 to {MOST_WEIGHT:,}, as in {name}:5"
+                f"Invalid queue weight in {part!r}. Use an integer between 1 and {MOST_WEIGHT:,}, for example {name}:5."
             )
         check_queue_name(name)
         shares.append(QueueShare(name, int(weight)))
     names = [share.name for share in shares]
     if not names:
-        raise InvalidOption("no queue is named; write --queues default or --queues default,critical:5")
+        raise InvalidOption("No queue was given. Use, for example, --queues default,critical:5.")
     if repeated := {name for name in names if names.count(name) > 1}:
-        raise InvalidOption(f"a queue is named twice: {', '.join(sorted(repeated))}")
+        raise InvalidOption(f"Each queue can be listed only once. Duplicates: {', '.join(sorted(repeated))}.")
     return tuple(shares)

@@ -35,12 +35,12 @@ class Outage:
     def end(self) -> None:
         """A turn has gone well."""
         if self.is_on:
-            telemetry.info("worker.database_back", "work goes on")
+            telemetry.info("worker.database_back", "Database connection restored.")
             self.is_on = False
         self._backoff.reset()
 
 
 def _tell(error: Exception) -> None:
     sqlstate = error.sqlstate if isinstance(error, psycopg.Error) else None
-    said = f"no turn can be taken, trying again: {describe_error(error)}"
+    said = f"Could not poll the database. Retrying. Error: {describe_error(error)}"
     telemetry.warning("worker.database_lost", said, **({"sqlstate": sqlstate} if sqlstate else {}))

@@ -75,7 +75,9 @@ class Overseer(threading.Thread):
             try:
                 self._look(time.monotonic())
             except Exception as error:
-                telemetry.error("overseer.failed", "handlers are not stopped in time", exc_info=error)
+                telemetry.error(
+                    "overseer.failed", "The timeout monitor failed. Handlers may be stopped late.", exc_info=error
+                )
 
     def _look(self, now: float) -> None:
         running = self._pools.running()
@@ -100,11 +102,11 @@ class Overseer(threading.Thread):
         claim, begun_at = running
         limit = math.inf if claim.timeout_seconds is None else claim.timeout_seconds
         if now - begun_at >= limit:
-            return Stop(StopKind.TIMED_OUT, f"longer than its time-out of {limit:,} s")
+            return Stop(StopKind.TIMED_OUT, f"timeout of {limit:,}s exceeded")
         if claim.deadline_at is not None:
             left = self._clock.seconds_until(claim.deadline_at)
             if left is not None and left <= 0:
-                return Stop(StopKind.TIMED_OUT, "its deadline has passed")
+                return Stop(StopKind.TIMED_OUT, "deadline passed")
         return None
 
     def _pursue(self, running: Running, stop: Stop, now: float) -> None:
@@ -125,6 +127,6 @@ class Overseer(threading.Thread):
         claim = running.claim
         if not self._pools.abandon(claim.lease_token):
             return
-        message = f"its handler did not end within {self._grace:g} s after it was {stop.kind.value}: given up"
+        message = f"Abandoned a handler that did not stop within {self._grace:g}s ({stop.kind.value})."
         telemetry.error("handler.abandoned", message, job=claim.id, token=claim.lease_token)
         self._deliver(self._judge(claim, stop, int((now - running.begun_at) * 1_000_000)))

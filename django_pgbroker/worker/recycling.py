@@ -9,6 +9,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.plurals import counted
 
 #: The exit status of a worker process that asks for a fresh one in its place, at once.
 RECYCLED = 4
@@ -85,16 +86,16 @@ class Recycling:
         if self.reason is not None:
             return False
         if self._are_too_many(hung_count):
-            message = "too many handlers that were given up go on: a fresh process is needed"
+            message = "Too many abandoned handlers are still running. The worker must be restarted."
             telemetry.error("worker.too_many_hung", message, hung=hung_count)
-            self.reason = f"{hung_count} handlers hang"
+            self.reason = counted(hung_count, "hung handler")
         elif self.is_spent and holds_nothing:
-            self.reason = f"{self._begun} jobs done"
+            self.reason = f"{counted(self._begun, 'job')} run"
         elif self._max_memory is not None and self._ended:
             self.reason = self._check_memory()
         if self.reason is None:
             return False
-        telemetry.info("worker.recycled", f"{self.reason}: this process ends, for a fresh one", jobs=self._ended)
+        telemetry.info("worker.recycled", f"Exiting so that a new process can start: {self.reason}.", jobs=self._ended)
         return True
 
     def _are_too_many(self, hung_count: int) -> bool:

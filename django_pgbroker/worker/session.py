@@ -120,7 +120,10 @@ class Session:
         """Log what stays in the queues although nothing in them is for this worker."""
         for queue_id, name in self.directory.queues.items():
             if job_types := find_left_types(self.gateway, queue_id):
-                message = "jobs stay: the queue is paused or its breaker open, or this worker takes none of their type"
+                message = (
+                    "Jobs remain in the queue. It is paused, its circuit breaker is open, or this worker doesn't "
+                    "run their job types."
+                )
                 telemetry.warning("worker.left_jobs", message, queue=name, job_types=", ".join(job_types))
 
     def end(self, reason: str) -> None:
@@ -171,9 +174,9 @@ def open_session(options: WorkerOptions) -> Session:
     )
     clock.learn(epoch_seconds)
     if not type_ids:
-        message = "no job type is known: is each app with a jobs.py in INSTALLED_APPS? Nothing will be run"
+        message = "No job types are registered. Check that each app with a jobs.py is in INSTALLED_APPS."
         telemetry.warning("worker.no_job_types", message, worker=worker_id)
-    telemetry.info("worker.started", "ready for jobs", worker=worker_id, name=options.name, job_types=len(type_ids))
+    telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=len(type_ids))
     return Session(options, gateway, worker_id, directory, lanes, clock, breakers)
 
 
@@ -217,9 +220,9 @@ def _check_limits(options: WorkerOptions) -> None:
     limited = [name for name in options.job_type_names() if registry.get(name).session_limits]
     if limited and options.settings.is_pooled(options.database):
         raise ConfigurationError(
-            f"job type {limited[0]!r} has a statement_timeout or lock_timeout, and the database is behind a pooler in "
-            "transaction mode, where a setting of the session reaches other clients: use SET LOCAL in the handler's "
-            "own transactions instead"
+            f"Job type {limited[0]!r} sets statement_timeout or lock_timeout, which would leak to other "
+            "clients through a pooler in transaction mode. Use SET LOCAL in the handler's transactions "
+            "instead."
         )
 
 
@@ -228,6 +231,6 @@ def _check_queues(options: WorkerOptions) -> None:
     unknown = [share.name for share in options.queues if declared is not None and share.name not in declared]
     if unknown:
         raise ConfigurationError(
-            f"the settings declare no queue {unknown[0]!r}; add it to PGBROKER['QUEUES'] or serve one of: "
-            f"{', '.join(sorted(declared or ()))}"
+            f"Unknown queue {unknown[0]!r}. Add it to PGBROKER['QUEUES'] or use one of: "
+            f"{', '.join(sorted(declared or ()))}."
         )

@@ -41,7 +41,7 @@ from django_pgbroker.worker.turn import take_safe_turn
 _RECORD_SECONDS = 30.0
 _PAUSE_SECONDS = 0.5
 
-_ABORTED = Stop(StopKind.DRAINING, "the run by hand was aborted")
+_ABORTED = Stop(StopKind.DRAINING, "pgbroker_run was aborted")
 
 
 class CannotClaim(PgbrokerError):
@@ -107,23 +107,23 @@ class SingleRun:
     def _look(self) -> JobStanding:
         """Refuse what can be refused before a worker is registered."""
         if not 0 < self._job_id <= LARGEST_ID:
-            raise CannotClaim(f"there is no job {self._job_id}: ids go from 1 to {LARGEST_ID:,}")
+            raise CannotClaim(f"Job {self._job_id} does not exist. IDs are between 1 and {LARGEST_ID:,}.")
         gateway = open_gateway(self._options.database, f"run {self._job_id}")
         try:
             standing = find_job_standing(gateway, self._job_id)
         finally:
             gateway.connection.close()
         if standing is None:
-            raise CannotClaim(f"there is no job {self._job_id}; finished ones are forgotten with their history")
+            raise CannotClaim(
+                f"Job {self._job_id} does not exist. It may have been deleted after the retention period."
+            )
         is_early = standing.state is JobState.SCHEDULED and not self._ignores_due_time
         if is_early or standing.state not in (JobState.PENDING, JobState.SCHEDULED) or _is_barred(standing):
             raise CannotClaim(_explain(self._job_id, standing))
         if not registry.knows(standing.job_type):
-            raise CannotClaim(
-                f"job {self._job_id} is of the type {standing.job_type!r}, and this code has no handler of that name"
-            )
+            raise CannotClaim(f"Job {self._job_id} has job type {standing.job_type!r}, which is not registered.")
         if standing.is_paused:
-            self._tell(f"The queue {standing.queue!r} is paused; that is no obstacle here.")
+            self._tell(f"Queue {standing.queue!r} is paused. Running the job anyway.")
         return standing
 
     def _claim(self, session: Session) -> ClaimedJob:
@@ -134,9 +134,7 @@ class SingleRun:
             claim = claim_one_job(gateway, self._job_id, session.worker_id, self._options.settings.lease_seconds)
         if claim is None:
             standing = find_job_standing(gateway, self._job_id)
-            raise CannotClaim(
-                _explain(self._job_id, standing) if standing else f"job {self._job_id} has just been deleted"
-            )
+            raise CannotClaim(_explain(self._job_id, standing) if standing else f"Job {self._job_id} was just deleted.")
         session.name_tenants([claim])
         self._holdings.add([claim])
         return claim
@@ -156,7 +154,9 @@ class SingleRun:
         )
         executor = Executor(session.directory, self._options.settings.result_limit_bytes, link, heartbeats)
         job_type = session.directory.job_types[claim.job_type_id].name
-        self._tell(f"Job {claim.id}: {job_type}, attempt {claim.attempt} of {claim.max_attempts}. No time-out here.")
+        self._tell(
+            f"Job {claim.id}: {job_type}, attempt {claim.attempt} of {claim.max_attempts}. Timeouts are not enforced."
+        )
         keeper.start()
         try:
             with self._on_signals():
@@ -180,7 +180,7 @@ class SingleRun:
             capacity=lambda: 1,
             running_ids=lambda: {claim.id},
             on_lost=self._holdings.note_lost,
-            on_cancelled=lambda token: self._stop_gently(token, Stop(StopKind.CANCELLED, "cancelled while it ran")),
+            on_cancelled=lambda token: self._stop_gently(token, Stop(StopKind.CANCELLED, "cancelled while running")),
             on_orders=self._obey,
             clock=session.clock,
             is_draining=self._stopping.drain.is_set,
@@ -190,11 +190,11 @@ class SingleRun:
 
     def _stop_gently(self, token: int, stop: Stop) -> None:
         if self._stops.add(token, stop):
-            self._tell(f"The job is {stop.kind.value}; its handler learns of it by ctx.should_stop().")
+            self._tell(f"Stopping the job ({stop.kind.value}). ctx.should_stop() now returns True.")
 
     def _obey(self, orders: Orders) -> None:
         if (orders.stop or orders.drain) and not self._stopping.drain.is_set():
-            self._tell("An operator asked this worker to stop; its handler learns of it by ctx.should_stop().")
+            self._tell("Stop requested by an operator. ctx.should_stop() now returns True.")
             self._stopping.request_drain()
 
     @contextmanager
@@ -211,7 +211,7 @@ class SingleRun:
         """The first signal asks, every further one ends the handler where it is."""
         if not self._stopping.drain.is_set():
             self._stopping.drain.set()
-            self._tell("Asked the handler to stop (ctx.should_stop()); Ctrl-C again aborts it, and the job goes back.")
+            self._tell("ctx.should_stop() now returns True. Press Ctrl-C again to abort and requeue the job.")
         elif self._region.is_entered:
             raise JobStopped(_ABORTED)
 
@@ -241,7 +241,7 @@ class SingleRun:
                     break
             except (psycopg.OperationalError, psycopg.InterfaceError) as error:
                 is_lost_connection = True
-                self._tell(f"The database does not answer, trying again: {error}".strip())
+                self._tell(f"Could not reach the database. Retrying. Error: {error}".strip())
             if time.monotonic() > until:
                 return False
             time.sleep(_PAUSE_SECONDS)
@@ -268,18 +268,18 @@ def _explain(job_id: int, standing: JobStanding) -> str:
     """Why a job cannot be claimed."""
     match standing.state:
         case JobState.RUNNING:
-            return f"job {job_id} runs elsewhere: on worker {standing.worker} since {_show(standing.leased_at)}"
+            return f"Job {job_id} has been running on worker {standing.worker} since {_show(standing.leased_at)}."
         case JobState.SCHEDULED if not _is_barred(standing):
-            return f"job {job_id} is due at {_show(standing.available_at)}; give --now to run it before that"
+            return f"Job {job_id} is scheduled for {_show(standing.available_at)}. Use --now to run it early."
         case state if state.is_finished:
-            return f"job {job_id} has finished as {state.label}, at {_show(standing.finished_at)}"
+            return f"Job {job_id} already finished ({state.label}) at {_show(standing.finished_at)}."
     if standing.is_expired:
-        return f"job {job_id} has expired before it began; it will be archived as such"
+        return f"Job {job_id} expired before it started."
     if standing.is_limited:
-        return f"job {job_id} waits for a limit or for its turn in a sequence, which only the workers mind"
+        return f"Job {job_id} is subject to a limit or a sequence, so only a worker can run it."
     if standing.state is JobState.PENDING:
-        return f"job {job_id} is being claimed by somebody else at this moment; try again"
-    return f"job {job_id} is {standing.state.label}, not pending"
+        return f"Job {job_id} is being claimed by another process. Try again."
+    return f"Job {job_id} is {standing.state.label}, not pending."
 
 
 def _show(epoch_seconds: float | None) -> str:

@@ -79,14 +79,14 @@ class Supervisor:
             ValueError: not called in the main thread.
         """
         with self.stopping.on_signals(), _woken_by_signals() as woken:
-            telemetry.info("supervisor.started", "worker processes are started", processes=len(self._posts))
+            telemetry.info("supervisor.started", "Starting worker processes.", processes=len(self._posts))
             while self._is_busy():
                 self._fill_posts()
                 _wait(woken, self._seconds_to_next_start())
                 self._pass_on_orders()
                 self._reap()
         status = max(post.status for post in self._posts)
-        telemetry.info("supervisor.stopped", "all worker processes have ended", status=status)
+        telemetry.info("supervisor.stopped", "All worker processes have exited.", status=status)
         return status
 
     def _is_busy(self) -> bool:
@@ -114,7 +114,7 @@ class Supervisor:
         try:
             reader, writer = os.pipe()
         except OSError as error:
-            self._start_again(post, f"a worker process could not be started: {error}", status=1)
+            self._start_again(post, f"Could not start a worker process: {error}", status=1)
             return
         try:
             # a group of its own: Ctrl-C at a terminal is for the supervisor alone
@@ -124,7 +124,7 @@ class Supervisor:
             post.leash = writer
         except OSError as error:
             os.close(writer)
-            self._start_again(post, f"a worker process could not be started: {error}", status=1)
+            self._start_again(post, f"Could not start a worker process: {error}", status=1)
         finally:
             os.close(reader)
 
@@ -135,9 +135,7 @@ class Supervisor:
         wait = post.backoff.next_seconds()
         post.status, post.due_at = status, now + wait
         level = logging.WARNING if status else logging.INFO
-        telemetry.emit(
-            level, "supervisor.worker_restarted", f"{what}; another one is started in {wait:.1f} s", process=post.number
-        )
+        telemetry.emit(level, "supervisor.worker_restarted", f"{what}. Restarting in {wait:.1f}s.", process=post.number)
 
     # -------------------------------------------------------------------------------------------- orders and ends
 
@@ -163,7 +161,7 @@ class Supervisor:
         elif code == RECYCLED:
             # it did its work; where all are to stop, no other one follows
             post.status, post.due_at, post.is_over = 0, 0.0, self.stopping.drain.is_set()
-            what = "a worker process has done its part" if post.is_over else "a fresh process takes its place"
+            what = "A worker process reached its limit and exited." if post.is_over else "Replacing a worker process."
             telemetry.info("supervisor.worker_recycled", what, process=post.number)
         elif self.stopping.drain.is_set():
             # a signal to all processes may come before this one was ready to handle it: it held nothing
@@ -171,7 +169,7 @@ class Supervisor:
         elif code == 0 and self._until_empty:
             post.status, post.is_over = 0, True
         else:
-            self._start_again(post, f"a worker process ended with status {code}", _exit_status(code))
+            self._start_again(post, f"A worker process exited with status {code}", _exit_status(code))
 
 
 def _exit_status(code: int) -> int:

@@ -160,7 +160,11 @@ def acknowledge_apart(session: Session, verdicts: Sequence[Verdict]) -> TurnRepo
         if len(verdicts) > 1:
             middle = len(verdicts) // 2
             return _join(acknowledge_apart(session, verdicts[:middle]), acknowledge_apart(session, verdicts[middle:]))
-        telemetry.error("verdict.not_stored", f"recorded without its texts: {error}".strip(), job=verdicts[0].job_id)
+        telemetry.error(
+            "verdict.not_stored",
+            f"Recorded the job's outcome without its result or error details. Error: {error}".strip(),
+            job=verdicts[0].job_id,
+        )
         reason = f"result or error not stored: SQLSTATE {error.sqlstate}"
         return take_turn(session, [verdicts[0]._replace(result=None, error=None, reason=reason)], ())
 

@@ -16,7 +16,7 @@ def parse_patterns(text: str) -> tuple[str, ...]:
     """
     patterns = tuple(filter(None, (part.strip() for part in text.split(","))))
     if not patterns:
-        raise InvalidOption("no job type is named; write names or patterns, as in 'mail.*,shop.charge'")
+        raise InvalidOption("No job type was given. Use names or patterns, for example 'mail.*,shop.charge'.")
     return patterns
 
 
@@ -34,12 +34,12 @@ def choose_names(types: Sequence[str], exclude_types: Sequence[str]) -> list[str
     known = registry.all()
     for pattern in (*types, *exclude_types):
         if not any(_fits(job_type, pattern) for job_type in known):
-            raise InvalidOption(f"no job type fits {pattern!r}. {suggest(pattern, registry.names())}".rstrip())
+            raise InvalidOption(f"No job type matches {pattern!r}. {suggest(pattern, registry.names())}".rstrip())
     chosen = {
         job_type for job_type in known if (not types or _fits(job_type, *types)) and not _fits(job_type, *exclude_types)
     }
     if exclude_types and not chosen:
-        raise InvalidOption(f"no job type is left: {', '.join(exclude_types)} exclude all that would be taken")
+        raise InvalidOption(f"No job types are left after excluding {', '.join(exclude_types)}.")
     return [name for name in registry.names() if registry.get(name) in chosen]
 
 

@@ -48,7 +48,7 @@ class Vitals:
         """Why this process should be killed and started anew; None while it lives."""
         silence = time.monotonic() - self._moved_at
         if silence > self.loop_limit_seconds:
-            return f"the main loop has not moved for {silence:.0f} s"
+            return f"the main loop has been stalled for {silence:.0f}s"
         # an idle worker that waits for its database is as good as a fresh one would be
         if self._keeper and self._keeper.is_trust_over and self._running_ids():
             return "the leases of running jobs cannot be renewed"
@@ -61,7 +61,7 @@ class Vitals:
         if self.is_draining():
             return "draining"
         if self.is_database_away() or self._keeper.is_trust_over:
-            return "the database does not answer"
+            return "the database is unavailable"
         return self.find_deadly()
 
     def describe(self) -> dict[str, Any]:

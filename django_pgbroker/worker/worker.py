@@ -141,7 +141,7 @@ class Worker:
         if parts.listener:
             parts.listener.join(patience)
         flush_signals(patience)
-        telemetry.info("worker.stopped", "good-bye", worker=session.worker_id)
+        telemetry.info("worker.stopped", "Worker stopped.", worker=session.worker_id)
 
     def _is_done(self, session: Session) -> bool:
         if self._found or not self._holdings.is_empty:
@@ -351,7 +351,7 @@ class Worker:
         self._found = []  # strays, for the settlement
         self._wait_for_database(error)
         if self._drain.is_long_over:
-            self._drain.leave_behind("no turn can be taken; the lease brings it back")
+            self._drain.leave_behind("database queries are failing")
             return
         try:
             session.reconnect()
@@ -362,7 +362,7 @@ class Worker:
         except psycopg.Error as again:
             self._outage.note(again)
             if self._drain.is_over:
-                self._drain.leave_behind("the database is away; the lease brings it back")
+                self._drain.leave_behind("the database is unavailable")
 
     def _wait_for_database(self, error: Exception) -> None:
         """Wait before the next try, but go on taking in verdicts and be woken by a signal."""

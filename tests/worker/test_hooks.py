@@ -13,7 +13,7 @@ from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.runtime.signal_sender import HookCall, SignalSender, flush_signals
 from django_pgbroker.store.reclaim import reclaim_jobs
 from tests.maintenance.waiting import wait_until
-from tests.messages import mentioning, mentions
+from tests.messages import mentioning, mentions, numbers_in
 
 HOOKS = ("on_failure", "on_dead", "on_lost")
 
@@ -93,7 +93,7 @@ def test_a_job_that_is_dead_for_too_many_snoozes_has_not_failed(declare, run_unt
     wait_for_ever.enqueue()
     run_until_empty()
     assert told.names == ["on_dead"]
-    assert told[0][1].reason == "snoozed 2 times, 1 allowed"
+    assert numbers_in(told[0][1].reason) == [2, 1]
 
 
 def test_a_job_that_runs_on_an_event_loop(declare, run_until_empty, told):

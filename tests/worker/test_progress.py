@@ -15,6 +15,7 @@ from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.progress_board import INTERVAL_SECONDS, ProgressBoard
 from django_pgbroker.worker.handlers.steps import JobMemory
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink
 
@@ -137,7 +138,7 @@ def test_an_impossible_amount_fails_the_job_with_a_clear_error_and_the_worker_go
     assert (failed.status(), after.status()) == (JobState.DEAD, JobState.COMPLETED)
     dead = ArchivedJob.objects.get(pk=failed.id)
     assert dead.error_class.endswith("InvalidOption")
-    assert "progress(done=" in dead.error_message
+    assert mentions(dead.error_message, "progress", "done")
 
 
 def test_a_stage_that_cannot_be_stored_is_shown_as_escapes(declare, run_until_empty):

@@ -7,6 +7,7 @@ from types import CodeType, TracebackType
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.message_shape import shape_message
+from django_pgbroker.domain.failures.reworded import original_text
 from django_pgbroker.domain.failures.stack_memory import StackMemory
 
 #: The innermost functions tell faults apart; further out is the frame of whoever called them.
@@ -64,7 +65,7 @@ def read_fingerprint(value: object) -> int:
     if isinstance(value, str) and len(value) == 16 and set(value) <= set("0123456789abcdefABCDEF"):
         number = int(value, 16)
     if not 0 < number <= _LARGEST:
-        raise InvalidOption(f"a fingerprint is 16 hexadecimal digits, as lists of errors show, not {show_value(value)}")
+        raise InvalidOption(f"A fingerprint must be 16 hexadecimal digits, got {show_value(value)}.")
     return number
 
 
@@ -118,7 +119,7 @@ def _name_class(error: BaseException) -> str:
 
 def _text_of(error: BaseException) -> str:
     try:
-        return str(error)
+        return original_text(error, str(error))
     except BaseException:
         return ""
 

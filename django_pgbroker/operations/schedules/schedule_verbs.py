@@ -67,7 +67,7 @@ def create_schedule(
         create_schedule(
             "weekly-report",
             {"job": "shop.report", "arguments": {"days": 7}, "cron": "0 7 * * mon", "tz": "Europe/Berlin"},
-            actor="ada",
+            actor="ops",
         )
         ```
     """

@@ -58,16 +58,16 @@ def _find_obstacle(  # noqa: PLR0917
 ) -> Obstacle | None:
     if parent_id is not None:
         if state is None:
-            return Obstacle(job_id, parent_id, f"it waits for job {parent_id}, which exists nowhere")
+            return Obstacle(job_id, parent_id, f"depends on job {parent_id}, which does not exist")
         known = JobState(state)
         if known.is_finished and known is not JobState.COMPLETED:
-            return Obstacle(job_id, parent_id, f"it waits for job {parent_id} ({job_type}), which is {known.label}")
+            return Obstacle(job_id, parent_id, f"depends on job {parent_id} ({job_type}), which is {known.label}")
         return None
     if group_state is None:
-        return Obstacle(job_id, None, f"it waits for run group {group_id}, which exists nowhere")
+        return Obstacle(job_id, None, f"depends on run group {group_id}, which does not exist")
     unwelcome = GroupState.COMPLETED if callback == Callback.FAILED else GroupState.FAILED
     if callback != Callback.ENDED and group_state == unwelcome:
-        return Obstacle(job_id, None, f"it waits for run group {group_id} ({group_name}), which is {unwelcome.label}")
+        return Obstacle(job_id, None, f"depends on run group {group_id} ({group_name}), which has {unwelcome.label}")
     return None
 
 

@@ -4,6 +4,7 @@ Nothing here waits for a lock: what others hold stays to be told, as the notice 
 processes may settle at once, beside acknowledges, producers and verbs. Called in the caller's transaction.
 """
 
+import json
 from collections.abc import Collection, Iterable, Sequence
 from typing import NamedTuple
 
@@ -19,7 +20,7 @@ from django_pgbroker.domain.workflows.edge_fates import (
     describe_missing_group,
     fail_edge,
 )
-from django_pgbroker.domain.workflows.edges import LATE_AFTER_END
+from django_pgbroker.domain.workflows.edges import LATE_AFTER_END, describe_wanted
 from django_pgbroker.store.arrays import array_of_booleans, array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params, Row
 from django_pgbroker.store.workflows.edge_changes import Changed, apply_changes
@@ -134,12 +135,10 @@ def _fail_late(row: Row) -> Change:
     edge_id, child_id, on_failure, reason, signal, wanted, job_id, group_id = row
     edge = Edge(edge_id, child_id, None, OnFailure(on_failure), False, False, True, reason)
     if signal is not None:
-        return fail_edge(edge, f"no signal {signal!r} by its deadline")
+        return fail_edge(edge, f"signal {signal!r} did not arrive by the deadline")
     if wanted is not None:
-        return fail_edge(edge, f"nothing was found by its deadline that is {wanted}")
-    return fail_edge(
-        edge, f"{f'job {job_id}' if job_id else f'run group {group_id}'} was not completed by the deadline"
-    )
+        return fail_edge(edge, f"{describe_wanted(json.loads(wanted))} was not enqueued by the deadline")
+    return fail_edge(edge, f"{f'job {job_id}' if job_id else f'run group {group_id}'} did not complete by the deadline")
 
 
 def _settle(gateway: Gateway | CallerGateway, notices: Sequence[_Notice], batch: int) -> Settled:

@@ -153,7 +153,9 @@ class Child:
         self._page.begin(token)
         if claim.job_type_id not in self._directory.job_types:
             name = self._names.get(claim.job_type_id, claim.job_type_id)
-            error = UnknownJobType(f"child processes know no job type {name!r}: register it in a jobs.py of an app")
+            error = UnknownJobType(
+                f"Job type {name!r} is not registered in child processes. Define it in the jobs.py of an installed app."
+            )
             return judge_error(claim, error, 0, Exponential())
         try:
             return self._executor.execute(claim, self._region)
@@ -230,8 +232,8 @@ def _require_room(limit_mb: int) -> None:
         bytearray(_LEAST_ROOM_BYTES)
     except MemoryError:
         raise ConfigurationError(
-            f"PGBROKER['CHILD_MEMORY_LIMIT_MB'] is {limit_mb}, which a child process fills before its first job: "
-            "raise it"
+            f"PGBROKER['CHILD_MEMORY_LIMIT_MB'] is {limit_mb}, which is too low for a child process to start. "
+            "Raise the limit."
         ) from None
 
 

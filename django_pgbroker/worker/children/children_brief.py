@@ -24,7 +24,8 @@ def write_brief(directory: Directory, settings: Settings) -> ChildBrief:
     settings_module = os.environ.get(ENVIRONMENT_VARIABLE)
     if not settings_module:
         raise ConfigurationError(
-            f"executor='process' starts fresh processes, which need {ENVIRONMENT_VARIABLE}: set it, or use threads"
+            f"executor='process' requires the {ENVIRONMENT_VARIABLE} environment variable. Set it, or use "
+            "executor='thread'."
         )
     return ChildBrief(
         settings_module=settings_module,

@@ -14,10 +14,10 @@ from django_pgbroker.worker.handlers.stops import Stops
 from django_pgbroker.worker.holdings import Holdings
 from django_pgbroker.worker.lease_keeper import LeaseKeeper
 
-_LEASE_LOST = Stop(StopKind.LOST, "the lease is lost")
-_STALLED = Stop(StopKind.TIMED_OUT, "no heartbeat() came in time")
-_DRAINING = Stop(StopKind.DRAINING, "the worker had to stop before the job was done")
-_UNSURE = Stop(StopKind.LOST, "the lease could not be renewed")
+_LEASE_LOST = Stop(StopKind.LOST, "lease lost")
+_STALLED = Stop(StopKind.TIMED_OUT, "heartbeat timeout exceeded")
+_DRAINING = Stop(StopKind.DRAINING, "worker stopped before the job finished")
+_UNSURE = Stop(StopKind.LOST, "lease could not be renewed")
 
 
 class WorkerLink:

@@ -13,8 +13,8 @@ from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
 
 _STOPS = {
-    STALE: Stop(StopKind.LOST, "the claim was over before the commit; all was rolled back"),
-    CANCELLED: Stop(StopKind.CANCELLED, "cancelled before the commit; all was rolled back"),
+    STALE: Stop(StopKind.LOST, "lease lost before commit; transaction rolled back"),
+    CANCELLED: Stop(StopKind.CANCELLED, "cancelled before commit; transaction rolled back"),
 }
 
 
@@ -48,8 +48,9 @@ def run_atomic(claim: ClaimedJob, alias: str, call: Callable[[], Any], judge: Ca
             if stop := _STOPS.get(find_sqlstate(error) or ""):
                 raise JobStopped(stop) from error
             raise
+        message = f"The job completed, but {type(error).__name__} was raised after its commit."
         telemetry.error(
-            "job.raised_after_commit", f"completed; then {type(error).__name__}", exc_info=error, job=claim.id,
+            "job.raised_after_commit", message, exc_info=error, job=claim.id,
             token=claim.lease_token,
         )  # fmt: skip
     return verdict._replace(is_recorded=True)

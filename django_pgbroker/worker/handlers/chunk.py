@@ -9,23 +9,23 @@ from django_pgbroker.worker.handlers.context import JobContext
 
 
 class ChunkJob:
-    """One job of a chunk.
+    """One job in the list that a chunked handler receives.
 
-    What the handler leaves undecided is completed when it returns, and fails with what it raises.
+    Call `complete()` or `fail()` to set the outcome of this job. A job without an outcome completes when the handler
+    returns, and fails when the handler raises.
 
-    Args:
-        claim: of the job.
-        arguments: what the job type's ``arguments`` made of the stored ones.
-        make_context: makes the job's context, if it is asked for.
+    Attributes:
+        id (int): The job's ID.
+        arguments (Any): The job's arguments, built by the `arguments` option of `@job`.
+        attempt (int): The current attempt, starting at 1.
+        max_attempts (int): The maximum number of attempts.
+        correlation_id (str | None): The correlation ID that the job was enqueued with.
     """
 
     def __init__(self, claim: ClaimedJob, arguments: Any, make_context: Callable[[], JobContext]) -> None:
-        #: The same over all attempts.
         self.id = claim.id
-        #: Counts from 1.
         self.attempt = claim.attempt
         self.max_attempts = claim.max_attempts
-        #: As the producer gave it.
         self.correlation_id = claim.correlation_id
         self.arguments = arguments
         self.claim = claim
@@ -36,39 +36,39 @@ class ChunkJob:
 
     @cached_property
     def ctx(self) -> JobContext:
-        """The context of this job alone, as an ordinary handler gets it."""
+        """The `JobContext` of this job."""
         return self._make_context()
 
     def complete(self, result: object = None) -> None:
-        """Decide that the job is done; whatever happens to the others later, it stays done.
+        """Mark the job as completed, even if the handler raises later.
 
         Args:
-            result: strict JSON, kept as the answer of an ordinary handler is.
+            result: The job's result. Must be JSON-serializable.
 
         Raises:
-            RuntimeError: the job is decided already.
+            RuntimeError: The job already has an outcome.
         """
         self._decide()
         self.result = result
 
     def fail(self, error: BaseException) -> None:
-        """Decide that the job fails with this error, as if an ordinary handler had raised it.
+        """Fail the job as if its handler had raised `error`.
 
         Args:
-            error: an exception, or ``Retry``, ``Snooze``, ``Cancel`` or ``Discard``.
+            error: An exception instance, including `Retry`, `Snooze`, `Cancel` and `Discard`.
 
         Raises:
-            TypeError: ``error`` is no exception.
-            RuntimeError: the job is decided already.
+            TypeError: `error` is not an exception instance.
+            RuntimeError: The job already has an outcome.
         """
         if not isinstance(error, BaseException):
-            raise TypeError(f"fail() takes an exception, such as ValueError('no such order'), not {error!r}")
+            raise TypeError(f"fail() requires an exception instance, got {error!r}.")
         self._decide()
         self.error = error
 
     def _decide(self) -> None:
         if self.is_decided:
-            raise RuntimeError(f"job {self.id} is decided already; call complete() or fail() once")
+            raise RuntimeError(f"Job {self.id} already has an outcome. Call complete() or fail() only once.")
         self.is_decided = True
 
     def __repr__(self) -> str:

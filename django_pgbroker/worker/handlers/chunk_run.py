@@ -54,6 +54,6 @@ class ChunkJudge:
             return self.judge_value(job.claim, job.result)
         if stops and self.find_stop(job.claim.lease_token) is None:
             # a stop is for one job; the others of its chunk come again, as if their worker had gone
-            reason = f"its chunk was stopped for another job: {stops[0].reason}"
+            reason = f"another job in the chunk was stopped: {stops[0].reason}"
             return interrupt(job.claim, reason, self.most_interruptions)
         return self.judge_error(job.claim, raised)

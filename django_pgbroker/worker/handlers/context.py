@@ -25,16 +25,25 @@ from django_pgbroker.worker.handlers.steps import JobMemory, Step
 
 
 class JobContext:
-    """The job that is running, as its handler sees it.
+    """The running job. A handler receives it by declaring a `ctx` parameter.
 
-    Args:
-        claim: of the job, which is about to begin.
-        job_type: its registered name.
-        queue: where it was claimed.
-        tenant: whose job it is.
-        link: to the worker.
-        make_memory: makes what the job remembers, if it is asked for.
-        database: alias that holds the jobs.
+    Attributes:
+        id (int): The job's ID. It is the same for every attempt.
+        job_type (str): The name of the job type.
+        queue (str): The queue that the job was claimed from.
+        tenant (str): The job's tenant.
+        attempt (int): The current attempt, starting at 1.
+        max_attempts (int): The maximum number of attempts.
+        lease_token (int): The fencing token of this claim. A later claim has a larger token.
+        correlation_id (str | None): The correlation ID that the job was enqueued with.
+
+    Examples:
+        ```python
+        @job("shop.charge")
+        def charge(order_id: int, ctx: JobContext) -> None:
+            ctx.logger.info("Attempt %s of %s", ctx.attempt, ctx.max_attempts)
+            gateway.charge(order_id, idempotency_key=ctx.idempotency_key)
+        ```
     """
 
     def __init__(
@@ -48,17 +57,13 @@ class JobContext:
         make_memory: Callable[[ClaimedJob], JobMemory],
         database: str,
     ) -> None:
-        #: The same over all attempts.
         self.id = claim.id
         self.job_type = job_type
         self.queue = queue
         self.tenant = tenant
-        #: Counts from 1.
         self.attempt = claim.attempt
         self.max_attempts = claim.max_attempts
-        #: Of this claim; a later claim has a larger one.
         self.lease_token = claim.lease_token
-        #: As the producer gave it.
         self.correlation_id = claim.correlation_id
         self._claim = claim
         self._link = link
@@ -68,22 +73,22 @@ class JobContext:
 
     @property
     def deadline_at(self) -> datetime | None:
-        """The latest finish of the job, if it was given one."""
+        """The `deadline` that the job was enqueued with, or `None`."""
         return None if self._claim.deadline_at is None else datetime.fromtimestamp(self._claim.deadline_at, UTC)
 
     @cached_property
     def deadline(self) -> datetime | None:
-        """When this attempt must be over, by its time-out or by ``deadline_at``; by the clock of the database."""
+        """The time at which this attempt reaches its timeout or `deadline_at`, by the database's clock."""
         return self._link.deadline_of(self._claim, time.monotonic() - self._begun_at)
 
     @cached_property
     def headers(self) -> dict[str, Any]:
-        """What travels beside the arguments."""
+        """The headers that the job was enqueued with."""
         return hide_own(json.loads(self._claim.headers)) if self._claim.headers else {}
 
     @cached_property
     def occurrence(self) -> JobOccurrence | None:
-        """The occurrence of a schedule that the job was made for; None for a job that no schedule has made."""
+        """The schedule occurrence that created this job, or `None` if no schedule created it."""
         return read_occurrence(self._claim.headers)
 
     @cached_property
@@ -92,32 +97,27 @@ class JobContext:
 
     @cached_property
     def results(self) -> ParentResults:
-        """What the jobs that this one waited for answered, in the order of ``depends_on``; read at the first use.
+        """The results of the job's dependencies, in the order of `depends_on`. Loaded on first access.
 
         Raises:
-            TooManyResults: there are more than 10,000.
-            ResultNotStored: one completed, but its result could not be stored.
-            django.db.DatabaseError: they cannot be read.
+            TooManyResults: There are more than 10,000 results.
+            ResultNotStored: A dependency completed, but its result could not be stored.
         """
         return self._read(read_parent_results, "aresults")
 
     async def aresults(self) -> ParentResults:
-        """The same in async handlers."""
+        """Return `results` in an async handler."""
         if "results" not in self.__dict__:
             self.__dict__["results"] = await sync_to_async(read_parent_results)(self._database, self.id)
         return self.results
 
     @cached_property
     def signals(self) -> Mapping[str, Any]:
-        """The payloads of the signals that this job waited for, by their names; read at the first use.
-
-        Raises:
-            django.db.DatabaseError: they cannot be read.
-        """
+        """The payloads of the signals that the job waited for, by signal name. Loaded on first access."""
         return self._read(read_signals, "asignals")
 
     async def asignals(self) -> Mapping[str, Any]:
-        """The same in async handlers."""
+        """Return `signals` in an async handler."""
         if "signals" not in self.__dict__:
             self.__dict__["signals"] = await sync_to_async(read_signals)(self._database, self.id)
         return self.signals
@@ -126,21 +126,21 @@ class JobContext:
         try:
             return read(self._database, self.id)
         except SynchronousOnlyOperation as error:
-            raise SynchronousOnlyOperation(f"{error} In an async handler write: await ctx.{twin}()") from error
+            raise SynchronousOnlyOperation(f"{error} In an async handler, use `await ctx.{twin}()`.") from error
 
     @property
     def idempotency_key(self) -> str:
-        """A text that is the same for every attempt of this job, for services that drop repeated requests."""
+        """A string that is the same for every attempt of this job. Pass it to APIs that deduplicate requests."""
         return f"pgbroker-job-{self.id}"
 
     @cached_property
     def logger(self) -> logging.LoggerAdapter[logging.Logger]:
-        """A logger named ``django_pgbroker.jobs.<job type>`` whose records carry the ids of this job as fields."""
+        """A logger named `django_pgbroker.jobs.<job type>` that adds `log_fields` to its records."""
         return JobLogger(self.job_type, self.log_fields)
 
     @property
     def log_fields(self) -> dict[str, Any]:
-        """What log records of this job carry: its ids, named as in the events of the broker."""
+        """The job's ID, job type, attempt, tenant and correlation ID, as fields for log records."""
         return {
             "job": self.id,
             "job_type": self.job_type,
@@ -150,42 +150,41 @@ class JobContext:
         }
 
     def should_stop(self) -> bool:
-        """Whether the handler should end soon.
+        """Return whether the handler should stop. Runs no query.
 
-        It was cancelled or has timed out, the worker drains, or the lease is lost or about to be. No SQL.
+        This is true when the job is cancelled or has timed out, the worker is shutting down, or the lease is lost or
+        about to expire.
         """
         return self._link.find_stop(self.lease_token) is not None
 
     def raise_if_stopped(self) -> None:
-        """End the handler here if it should stop.
+        """Raise `JobStopped` if the handler should stop.
 
-        A drained job is pending again and costs no attempt; a cancelled or timed out one ends as such.
-
-        Raises:
-            JobStopped: it should; let it pass.
+        If the worker is shutting down, the job returns to its queue and the attempt is not counted. Otherwise the job
+        is recorded as cancelled or timed out.
         """
         if stop := self._link.find_stop(self.lease_token):
             raise JobStopped(stop)
 
     def heartbeat(self) -> None:
-        """Say that the handler gets on; only of consequence where its job type has a ``heartbeat_timeout``. No SQL."""
+        """Report that the handler is still working. Only needed with `heartbeat_timeout`. Runs no query."""
         self._link.beat(self.lease_token)
 
     # -------------------------------------------------------------------------------------------- long jobs
 
     def progress(self, done: float, total: float | None = None, stage: str | None = None) -> None:
-        """Tell how far the job is; no SQL, so as often as you like. It is written at most once a second.
+        """Report the job's progress. This also counts as a heartbeat.
 
-        It is a heartbeat too.
+        Call it as often as you like. The worker saves progress at most once per second.
 
         Args:
-            done: units done so far, 0 or more.
-            total: units in all, above 0, where that is known.
-            stage: what the job is at, up to 200 characters.
+            done: The number of units finished, 0 or more.
+            total: The total number of units, if known. Must be greater than 0.
+            stage: A description of the current stage, up to 200 characters.
 
         Raises:
-            InvalidOption: a value is none of these.
-            JobStopped: the job was cancelled or has timed out; let it pass. A draining worker lets the handler go on.
+            InvalidOption: A value is out of range.
+            JobStopped: The job is cancelled or has timed out. Not raised when the worker is shutting down.
         """
         self._link.report_progress(self.id, self.lease_token, make_progress(done, total, stage))
         self._link.beat(self.lease_token)
@@ -194,30 +193,34 @@ class JobContext:
             raise JobStopped(stop)
 
     def step(self, name: str) -> Step:
-        """A part of the job that runs once and is remembered, with its result, over retries and deploys.
+        """Return a context manager for a step whose result is saved across retries and restarts.
 
-        ``with ctx.step("download") as step:`` (or ``async with``), then ``if step.is_new: step.result = fetch(url)``.
-        After the block ``step.result`` is the result of now or of the earlier attempt. A block that raises remembers
-        nothing. Inside ``transaction.atomic()`` the step is remembered if the transaction commits. Entering it ends
-        the handler if the job should stop.
+        A step that raises is not saved. Inside `transaction.atomic()`, the step is saved only if the transaction
+        commits. In an async handler, use `async with`.
 
         Args:
-            name: 1 to 200 printable characters; once in an attempt.
+            name: 1 to 200 printable characters. Each name can be used once per attempt.
 
         Raises:
-            InvalidName: no step can have this name.
-            InvalidOption: on entering: the step was entered before in this attempt.
-            InvalidPayload: on leaving: the result is no strict JSON.
-            JobStopped: on entering, the job should stop; on leaving, its lease is lost. Let it pass.
-            django.db.DatabaseError: the memory cannot be read or written.
+            InvalidName: The name is invalid.
+            InvalidOption: The step was already entered in this attempt.
+            InvalidPayload: The result is not JSON-serializable.
+            JobStopped: The handler should stop (on entry) or has lost its lease (on exit).
+
+        Examples:
+            ```python
+            with ctx.step("download") as step:
+                if step.is_new:
+                    step.result = download(url)
+            convert(step.result)
+            ```
         """
         return Step(self._memory, name)
 
     def run_step[**P, T](self, name: str, function: Callable[P, T], *args: P.args, **kwargs: P.kwargs) -> T:
-        """The result of ``function(*args, **kwargs)``, which is called only if no attempt has finished this step.
+        """Call `function(*args, **kwargs)` as a `step()` and return its result.
 
-        Raises:
-            Exception: as ``step``, and what the function raises.
+        If an earlier attempt finished the step, return the saved result without calling the function.
         """
         with self.step(name) as step:
             if step.is_new:
@@ -227,7 +230,7 @@ class JobContext:
     async def arun_step[**P, T](
         self, name: str, function: Callable[P, Awaitable[T]], *args: P.args, **kwargs: P.kwargs
     ) -> T:
-        """The same for a coroutine function, in an async handler."""
+        """Asynchronous version of `run_step()`, for a coroutine function."""
         async with self.step(name) as step:
             if step.is_new:
                 step.result = await function(*args, **kwargs)
@@ -235,37 +238,32 @@ class JobContext:
 
     @property
     def cursor(self) -> Any:
-        """What ``save_cursor`` saved last, in this attempt or an earlier one; None at the start.
-
-        Raises:
-            django.db.DatabaseError: the memory cannot be read.
-        """
+        """The last value passed to `save_cursor()` in any attempt, or `None`."""
         self._memory.read()
         return self._memory.cursor
 
     async def acursor(self) -> Any:
-        """The same in async handlers."""
+        """Return `cursor` in an async handler."""
         await self._memory.aread()
         return self._memory.cursor
 
     def save_cursor(self, value: Any) -> None:
-        """Remember how far a long loop is, so that another attempt goes on from there.
+        """Save the position of a long loop so that the next attempt can resume from it.
 
-        Inside ``transaction.atomic()`` it is saved if the transaction commits; then a drain does not end the handler
-        here, which would undo the save: call ``raise_if_stopped()`` after the block.
+        Inside `transaction.atomic()`, the cursor is saved only if the transaction commits. A worker shutdown doesn't
+        raise `JobStopped` there, because that would roll back the save. Call `raise_if_stopped()` after the block.
 
         Args:
-            value: strict JSON.
+            value: The position. Must be JSON-serializable.
 
         Raises:
-            InvalidPayload: it is no strict JSON.
-            JobStopped: after the save, if the handler should end; let it pass.
-            django.db.DatabaseError: it cannot be written.
+            InvalidPayload: The value is not JSON-serializable.
+            JobStopped: The handler should stop. Raised after the cursor is saved.
         """
         self._memory.save_cursor(value)
 
     async def asave_cursor(self, value: Any) -> None:
-        """The same in async handlers."""
+        """Asynchronous version of `save_cursor()`."""
         await sync_to_async(self._memory.save_cursor)(value)
 
 
@@ -274,6 +272,6 @@ running_job: ContextVar[Callable[[], JobContext] | None] = ContextVar("pgbroker_
 
 
 def current_job() -> JobContext | None:
-    """The context of the job that runs here, sync or async; None outside of one."""
+    """Return the `JobContext` of the running job, or `None` outside a handler."""
     get = running_job.get()
     return get() if get else None

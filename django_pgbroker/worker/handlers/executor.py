@@ -222,7 +222,10 @@ class Executor:
         finally:
             region.leave()
         if aliases := settle_connections(closes_all=self._is_forced(claim)):
-            message = f"completed; a transaction was left open on {', '.join(aliases)} and is rolled back"
+            message = (
+                f"The job completed but left a transaction open on {', '.join(aliases)}. The transaction was "
+                "rolled back."
+            )
             telemetry.error("job.raised_after_commit", message, job=claim.id, token=claim.lease_token)
         return verdict
 
@@ -231,7 +234,9 @@ class Executor:
             value = None
         verdict = judge_result(claim, value, microseconds_since(started), self._result_limit)
         if verdict.reason:
-            telemetry.warning("result.not_stored", verdict.reason, job=claim.id, job_type=job_type.name)
+            telemetry.warning(
+                "result.not_stored", f"Job completed, {verdict.reason}", job=claim.id, job_type=job_type.name
+            )
         return verdict
 
     def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
@@ -282,7 +287,7 @@ class Executor:
                 JobState.DEAD if claim.attempt >= claim.max_attempts else JobState.SCHEDULED,
                 delay_seconds=60.0,
                 run_microseconds=run_microseconds,
-                reason=f"the failure could not be judged: {type(broken).__name__}",
+                reason=f"could not process the error: {type(broken).__name__}",
             )
             with suppress(BaseException):  # its traceback shows what the handler raised, too
                 verdict = verdict._replace(error=record_error(broken))
@@ -303,7 +308,7 @@ class Executor:
         if stop is not None and stop.kind in _FORCED:
             return judge_stop(claim, stop, ran, policy, error=error)
         if limit := find_exceeded(job_type.session_limits, error):
-            exceeded = Stop(StopKind.TIMED_OUT, f"longer than its {limit} of {job_type.session_limits[limit]:g} s")
+            exceeded = Stop(StopKind.TIMED_OUT, f"{limit} of {job_type.session_limits[limit]:g}s exceeded")
             return judge_stop(claim, exceeded, ran, policy, error=error)
         settings = get_settings()
         return judge_error(
@@ -318,7 +323,7 @@ class Executor:
     def judge_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> Verdict:
         """The verdict of a handler that is given up: it was asked to end and did not."""
         job_type = self._directory.job_types[claim.job_type_id]
-        given_up = stop._replace(reason=f"{stop.reason}; its handler did not end and was given up")
+        given_up = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
         verdict = judge_stop(claim, given_up, run_microseconds, policy, job_type=job_type.name)
         self._tell(job_type, claim, verdict)
@@ -332,14 +337,14 @@ class Executor:
 
 def _load_arguments(claim: ClaimedJob) -> dict[str, Any]:
     if claim.arguments is None:
-        raise PayloadMissing(f"job {claim.id} has no row in pgbroker.job_payload")
+        raise PayloadMissing(f"Job {claim.id} has no row in pgbroker.job_payload.")
     return dict(json.loads(claim.arguments))
 
 
 def _describe_open(aliases: Sequence[str]) -> str:
     return (
-        f"the handler returned with an open transaction on {', '.join(aliases)}; it was rolled back. "
-        "Use transaction.atomic(), or commit"
+        f"The handler left a transaction open on {', '.join(aliases)}, so it was rolled back. Use "
+        "transaction.atomic(), or commit before returning."
     )
 
 
@@ -356,8 +361,8 @@ def take_value(value: Any) -> Any:
         if isinstance(value, CoroutineType):
             value.close()
         raise NothingRan(
-            f"the handler returned a {type(value).__name__}, whose body has not run: declare it async def, "
-            "or run it inside and return what comes of it"
+            f"The handler returned a {type(value).__name__} object without running it. Declare the handler "
+            "with `async def`, or consume the object before returning."
         )
     return value
 

@@ -61,6 +61,7 @@ class HandlerHeartbeats:
         if watch := self._watched.get(token):
             self._told.add(token)
             message = (
-                f"no heartbeat() for {watch.timeout_seconds:g} s: the lease is not renewed, others will run the job"
+                f"The handler has not called heartbeat() for {watch.timeout_seconds:g}s. Its lease will "
+                "expire and another worker will retry the job."
             )
             telemetry.warning("lease.stalled", message, job=watch.claim.id, token=token)

@@ -114,8 +114,9 @@ def _call_settled(function: Callable[..., Any], *args: Any, **kwargs: Any) -> An
         raise
     if aliases := settle_connections():
         raise OpenTransaction(
-            f"sync code under asyncio.run returned with an open transaction on {', '.join(aliases)}; it was rolled "
-            "back. Other jobs use this connection too: open and end a transaction within one sync function"
+            f"Synchronous code called from asyncio.run() left a transaction open on {', '.join(aliases)}, so "
+            "it was rolled back. Other jobs share this connection. Finish each transaction in the function "
+            "that starts it."
         )
     return value
 

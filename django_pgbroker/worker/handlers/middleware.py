@@ -69,7 +69,7 @@ class Chain:
                 continue
             except Exception as error:
                 raise ConfigurationError(
-                    f"PGBROKER['MIDDLEWARE']: {path!r} cannot be built: {type(error).__name__}: {error}"
+                    f"Could not initialize {path!r} in PGBROKER['MIDDLEWARE']: {type(error).__name__}: {error}"
                 ) from error
             _check_ability(path, factory, job_type)
             _check_made(path, made, is_async=job_type.is_async)
@@ -86,19 +86,24 @@ def _check_ability(path: str, factory: object, job_type: JobType) -> None:
     if not is_able(factory, is_async=job_type.is_async):
         kind, mark = ("async", "async_capable") if job_type.is_async else ("sync", "sync_capable")
         raise ConfigurationError(
-            f"PGBROKER['MIDDLEWARE']: {path!r} is not made for {kind} handlers ({mark} is False), and that of the job "
-            f"type {job_type.name!r} is one. Make it so, leave it out, or start this worker with --exclude-types"
+            f"{path!r} in PGBROKER['MIDDLEWARE'] has {mark} = False, but job type {job_type.name!r} has "
+            f"{'an' if job_type.is_async else 'a'} {kind} handler. Add {kind} support, remove the middleware, "
+            "or start this worker with --exclude-types."
         )
 
 
 def _check_made(path: str, made: object, *, is_async: bool) -> None:
     if not callable(made):
-        raise ConfigurationError(f"PGBROKER['MIDDLEWARE']: {path!r} must return a callable, not {made!r}")
+        raise ConfigurationError(f"{path!r} in PGBROKER['MIDDLEWARE'] must return a callable, got {made!r}.")
     answers_async = iscoroutinefunction(made) or iscoroutinefunction(getattr(made, "__call__", None))  # noqa: B004
     if answers_async != is_async:
-        was, asked = ("async", "sync") if answers_async else ("sync", "async")
-        hint = "mark it by markcoroutinefunction of asgiref" if is_async else "look at iscoroutinefunction(call_next)"
-        raise ConfigurationError(f"PGBROKER['MIDDLEWARE']: {path!r} gave something {was} for {asked} handlers; {hint}")
+        was, asked = ("an async", "sync") if answers_async else ("a sync", "async")
+        hint = (
+            "Mark it with asgiref's markcoroutinefunction()." if is_async else "Check iscoroutinefunction(call_next)."
+        )
+        raise ConfigurationError(
+            f"{path!r} in PGBROKER['MIDDLEWARE'] returned {was} callable for {asked} handlers. {hint}"
+        )
 
 
 def _call_handler(ctx: JobContext) -> Any:

@@ -73,7 +73,7 @@ class ProgressBoard:
         with self._lock:
             self._refused.add(report.lease_token)
             self._reports.pop(report.lease_token, None)
-        message = "its progress was refused: the claim is over"
+        message = "Ignored a progress update because the job's lease is no longer held."
         telemetry.info("progress.refused", message, job=report.job_id, token=report.lease_token)
 
     def put_back(self) -> None:

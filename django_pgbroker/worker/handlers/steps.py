@@ -15,7 +15,7 @@ from django_pgbroker.worker.handlers.link import JobLink
 
 NAME_LIMIT = 200
 
-_LOST = Stop(StopKind.LOST, "the lease is lost: nothing more is remembered for this job")
+_LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 
 
 class JobMemory:
@@ -91,7 +91,7 @@ class JobMemory:
         if stop := self._link.find_stop(self._lease_token):
             raise JobStopped(stop)
         if name in self._entered:
-            raise InvalidOption(f"step({name!r}) was entered before in this attempt: give each step a name of its own")
+            raise InvalidOption(f"Step {name!r} was already entered in this attempt. Give each step a unique name.")
         self._entered.add(name)
         return name not in self._known
 
@@ -124,28 +124,33 @@ class JobMemory:
 
 
 class Step:
-    """One step of a job, as a ``with`` or an ``async with`` block; see ``JobContext.step``."""
+    """The context manager that `JobContext.step()` returns.
+
+    Attributes:
+        name (str): The step's name.
+        is_new (bool): Whether the step still has to run. False if an earlier attempt finished it.
+    """
 
     def __init__(self, memory: JobMemory, name: str) -> None:
         if not (isinstance(name, str) and 0 < len(name) <= NAME_LIMIT and name.isprintable()):
-            raise InvalidName(f"step({show_value(name)}): give a text of 1 to {NAME_LIMIT} printable characters")
+            raise InvalidName(
+                f"A step name must be a string of 1 to {NAME_LIMIT} printable characters, got {show_value(name)}."
+            )
         self._memory = memory
         self.name = name
-        #: Whether no attempt has finished it yet, so that it has to be done now.
         self.is_new = True
         self._result: Any = None
 
     @property
     def result(self) -> Any:
-        """What the step came to, now or in an earlier attempt; JSON, None if it was never set."""
+        """The step's result, from this attempt or an earlier one. Defaults to `None`."""
         return self._result
 
     @result.setter
     def result(self, value: Any) -> None:
         if not self.is_new:
             raise InvalidOption(
-                f"step({self.name!r}) is done and its result remembered: do its work, and set its result, under "
-                "`if step.is_new:`"
+                f"Step {self.name!r} already has a saved result. Set step.result only inside `if step.is_new:`."
             )
         self._result = value
 
@@ -155,7 +160,7 @@ class Step:
             self._memory.read()
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(
-                f"{error} In an async handler write: async with ctx.step({self.name!r})"
+                f"{error} In an async handler, use `async with ctx.step({self.name!r})`."
             ) from error
         return self._enter()
 

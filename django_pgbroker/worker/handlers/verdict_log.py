@@ -13,6 +13,14 @@ from django_pgbroker.domain.verdicts import is_readable
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.waiting_log import tell_quarantined
 
+_PHRASES = {
+    Outcome.TIMED_OUT: "timed out",
+    Outcome.SNOOZED: "was snoozed",
+    Outcome.CANCELLED: "was cancelled",
+    Outcome.LOST: "was lost",
+    Outcome.INTERRUPTED: "was interrupted",
+}
+
 
 def tell_verdict(
     job_type: JobType,
@@ -58,20 +66,31 @@ def _tell(
     has_failed = error is not None and (not is_asked or issubclass(kind, Retry | Discard))
     name = None if is_asked or error is None else name_class(kind).rpartition(".")[2]
     words = ": ".join(each for each in (name, verdict.reason) if each)
-    again = f"{words or 'as the handler asked'}: again in {verdict.delay_seconds:.1f} s"
+    message = _describe(job_type.name, claim, verdict, words)
     if verdict.next_state is JobState.DEAD:
         tell = telemetry.info if is_muted else telemetry.error
         is_shown = has_failed and shows_traceback and is_readable(verdict.error)
-        tell("job.dead", f"{words}; it is a dead letter", exc_info=error if is_shown else None, **fields)
+        tell("job.dead", message, exc_info=error if is_shown else None, **fields)
     elif verdict.next_state is JobState.PARKED:
         tell_quarantined(words, **fields)
     elif verdict.outcome is Outcome.TIMED_OUT:
-        telemetry.warning("job.timed_out", again, **fields)
+        telemetry.warning("job.timed_out", message, **fields)
     elif is_asked or error is None or verdict.outcome is Outcome.CANCELLED:
-        telemetry.info(f"job.{verdict.outcome.label}", words or "as the handler asked", **fields)
+        telemetry.info(f"job.{verdict.outcome.label}", message, **fields)
     else:
         # its traceback is in the history; the log has one for the job, when it is given up
-        telemetry.warning("job.failed", again, **fields)
+        telemetry.warning("job.failed", message, **fields)
+
+
+def _describe(job_type: str, claim: ClaimedJob, verdict: Verdict, cause: str) -> str:
+    what = _PHRASES.get(verdict.outcome, verdict.outcome.label)
+    text = f"{job_type} {what} (attempt {claim.attempt} of {claim.max_attempts})"
+    text += f": {cause.rstrip('.')}." if cause else "."
+    if verdict.next_state is JobState.DEAD:
+        return f"{text} The job is now a dead letter."
+    if verdict.next_state is JobState.CANCELLED:
+        return text
+    return f"{text} Retrying in {verdict.delay_seconds:.1f}s."
 
 
 def _list_fields(job_type: JobType, claim: ClaimedJob, verdict: Verdict, queue: str | None) -> dict[str, Any]:

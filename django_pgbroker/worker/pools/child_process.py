@@ -143,11 +143,11 @@ class ChildProcess:
         """How the process ended, once it has: ``by signal 9 (SIGKILL)`` or ``with status 1``."""
         status = self.process.returncode
         if status is None:
-            return "in an unknown way"
+            return "for an unknown reason"
         if status >= 0:
             return f"with status {status}"
         try:
             name = f" ({signal.Signals(-status).name})"
         except ValueError:
             name = ""
-        return f"by signal {-status}{name}"
+        return f"on signal {-status}{name}"

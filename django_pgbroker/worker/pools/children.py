@@ -184,7 +184,9 @@ class ChildPool:
                 self._listen(glance_at - now)
                 self._send_claims()
             except Exception as error:
-                telemetry.error("children.failed", "child processes are not served for a moment", exc_info=error)
+                telemetry.error(
+                    "children.failed", "Unexpected error while managing child processes. Retrying.", exc_info=error
+                )
                 time.sleep(_GLANCE_SECONDS)
         self._nursery.dismiss(self._until)
         for end in (self._bell, self._bell_end):
@@ -357,7 +359,7 @@ class ChildPool:
         self._forget_heartbeat(token)
         if child.doomed_for is not None:
             # it had begun when its child was killed for the job before it
-            self._deliver(interrupt(claim, "its child process was killed because of another job"))
+            self._deliver(interrupt(claim, "child process killed because of another job"))
             return
         ran = int((time.monotonic() - begun_at) * 1_000_000)
         job_type = self._directory.job_types[claim.job_type_id]

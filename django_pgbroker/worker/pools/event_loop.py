@@ -169,7 +169,10 @@ class EventLoopPool:
             return
         if not self._is_told:
             self._is_told = True
-            message = f"a handler has not awaited for {seconds:.1f} s and holds up all others: use another executor"
+            message = (
+                f"A handler has blocked the event loop for {seconds:.1f}s. Run it with executor='thread' or "
+                "executor='process'."
+            )
             telemetry.warning("async.blocked", message, job=entry.claim.id, token=entry.claim.lease_token)
         if entry.claim.lease_token in self._hung:
             self._home = self._make_loop()

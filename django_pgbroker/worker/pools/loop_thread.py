@@ -75,7 +75,11 @@ class LoopThread:
             try:
                 self.loop.run_forever()
             except BaseException as error:  # a task that a handler left behind raised SystemExit or the like
-                telemetry.error("async.loop_failed", "the loop goes on", exc_info=error)
+                telemetry.error(
+                    "async.loop_failed",
+                    "A background task stopped the event loop. Restarting the loop.",
+                    exc_info=error,
+                )
             if self._is_closing:
                 return
 

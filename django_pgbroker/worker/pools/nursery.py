@@ -46,7 +46,7 @@ class Nursery:
                 self._note_failure(str(error))
                 return
             self.children.append(child)
-            telemetry.debug("child.started", "it gets ready", pid=child.process.pid)
+            telemetry.debug("child.started", "Starting a child process.", pid=child.process.pid)
             self._on_start(child)
 
     def note_ready(self, child: ChildProcess) -> None:
@@ -79,18 +79,21 @@ class Nursery:
             claim: of the job that ran in it.
         """
         if not child.is_ready:
-            self._note_failure(child.failure or f"a child process ended {child.describe_end()} before it was ready")
+            self._note_failure(child.failure or f"It exited {child.describe_end()} during startup.")
         elif not child.is_retired and child.doomed_for is None:
             if claim is None and not child.has_run:
                 self._start_at = time.monotonic() + self._pause.next_seconds()
             job = {"job": claim.id} if claim else {}
-            message = f"it ended {child.describe_end()}; another one takes its place"
+            message = f"A child process exited {child.describe_end()}. Starting a replacement."
             telemetry.warning("child.died", message, pid=child.process.pid, **job)
 
     def _note_failure(self, reason: str) -> None:
         seconds = self._pause.next_seconds()
         self._start_at = time.monotonic() + seconds
-        message = f"{reason}; again in {seconds:.1f} s, and what waits goes back meanwhile"
+        message = (
+            f"Could not start a child process. Returning its jobs to the queue and retrying in {seconds:.1f}s. "
+            f"Error: {reason}"
+        )
         telemetry.error("child.failed_to_start", message)
         self.is_first_over.set()
 

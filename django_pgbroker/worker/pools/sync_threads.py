@@ -24,7 +24,7 @@ from django_pgbroker.worker.pools.statements import StatementCanceller
 #: The lease token of the job that this code belongs to; 0 is none.
 job_token: ContextVar[int] = ContextVar("pgbroker_job_token", default=0)
 
-_ENDED = Stop(StopKind.CANCELLED, "its job has ended")
+_ENDED = Stop(StopKind.CANCELLED, "job already finished")
 
 
 class _Call(NamedTuple):
@@ -129,8 +129,9 @@ class _SyncThread:
             raise
         if aliases := self._settle(seat):
             raise OpenTransaction(
-                f"sync code of an async handler returned with an open transaction on {', '.join(aliases)}; it was "
-                "rolled back. Other jobs use this connection too: open and end a transaction within one sync function"
+                "Synchronous code called from an async handler left a transaction open on "
+                f"{', '.join(aliases)}, so it was rolled back. Other jobs share this connection. Finish each "
+                "transaction in the function that starts it."
             )
         return value
 

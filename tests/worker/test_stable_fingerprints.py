@@ -1,0 +1,56 @@
+"""Failures that the worker reports keep the fingerprints of release 0.1.0, whatever their messages say."""
+
+import asyncio
+
+import pytest
+from asgiref.sync import sync_to_async
+from django.db import connection
+
+from django_pgbroker import JobFailed
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.models import DeadLetter
+
+
+def open_transaction():
+    connection.cursor().execute("begin")
+
+
+async def open_transaction_in_async_handler():
+    await sync_to_async(open_transaction)()
+
+
+def open_transaction_under_asyncio_run():
+    asyncio.run(open_transaction_in_async_handler())
+
+
+def return_generator():
+    return (number for number in range(3))
+
+
+def read_failed_result():
+    raise JobFailed(7, "dead", "ValueError", "No such order.")
+
+
+def lose_payload():
+    pass
+
+
+@pytest.mark.parametrize(
+    ("handler", "fingerprint"),
+    [
+        (open_transaction, "5e2958914a2ce95c"),
+        (open_transaction_in_async_handler, "44ea1bc32c658bc6"),
+        (open_transaction_under_asyncio_run, "002ab84c2e0b1624"),
+        (return_generator, "6a6101bd5de41461"),
+        (read_failed_result, "2e558c1c9d51a277"),
+        (lose_payload, "74e3f97eb7d6f720"),
+    ],
+)
+def test_fingerprint_is_unchanged(declare, run_until_empty, handler, fingerprint):
+    handle = declare(max_attempts=1)(handler).enqueue()
+    if handler is lose_payload:
+        connection.cursor().execute("delete from pgbroker.job_payload")
+
+    run_until_empty()
+
+    assert write_fingerprint(DeadLetter.objects.get(pk=handle.id).fingerprint) == fingerprint
