@@ -6,7 +6,7 @@ from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 from django_pgbroker.management.listing import write_moment
 from django_pgbroker.operations.workflows.group_overview import GroupOverview
 
-GROUP_HEAD = ("id", "group", "tenant", "state", "done", "members", "created", "flags", "root cause")
+GROUP_HEAD = ("id", "group", "tenant", "state", "done", "members", "created", "marks", "culprit")
 
 
 def group_row(each: GroupOverview) -> tuple[str, ...]:

@@ -11,6 +11,17 @@ from django.core.management.base import OutputWrapper
 from django_pgbroker.management.columns import align_columns, make_printable
 from django_pgbroker.management.fitting import fit
 
+#: Scripts read the header line of piped output, so column names never change. A terminal shows these labels instead.
+_TERMINAL_LABELS = {
+    "culprit": "root cause",
+    "deaths": "crashes",
+    "leaves": "paused",
+    "marks": "flags",
+    "ordered": "resize to",
+    "standing": "status",
+    "up": "uptime",
+}
+
 
 def write_rows(
     out: OutputWrapper,
@@ -34,6 +45,7 @@ def write_rows(
     if not out.isatty():
         lines = ["\t".join(map(make_printable, row)) for row in [head, *rows]]
     elif rows:
+        head = [_TERMINAL_LABELS.get(name, name) for name in head]
         lines = align_columns(*((head, rows) if is_whole else fit(head, rows, get_terminal_size().columns, spare)))
     else:
         lines = [empty] if empty else []

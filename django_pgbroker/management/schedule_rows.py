@@ -11,8 +11,8 @@ from django_pgbroker.operations.schedules.schedule_history import HeatStrip, Run
 from django_pgbroker.operations.schedules.schedule_overview import ScheduleOverview
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
 
-SCHEDULE_HEAD = ("id", "schedule", "tenant", "runs", "when", "next", "status", "last", "owner")
-UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "status")
+SCHEDULE_HEAD = ("id", "schedule", "tenant", "runs", "when", "next", "standing", "last", "owner")
+UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "standing")
 RUN_HEAD = ("due", "delay", "cause", "outcome", "created", "missed")
 INSTANT_HEAD = ("local", "UTC", "note")
 

@@ -15,7 +15,7 @@ from django_pgbroker.management.verb_command import VerbCommand
 from django_pgbroker.operations.failures.quarantine import quarantine_job_type, release_job_type
 from django_pgbroker.operations.type_overview import TypeOverview, find_type, list_types
 
-_HEAD = ("job type", "quarantined", "by", "reason", "crashes", "breakers", "declared")
+_HEAD = ("job type", "quarantined", "by", "reason", "deaths", "breakers", "declared")
 
 
 class Command(VerbCommand):

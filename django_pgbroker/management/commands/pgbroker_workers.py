@@ -26,20 +26,7 @@ from django_pgbroker.operations.workers import (
     stop_worker,
 )
 
-_HEAD = (
-    "id",
-    "name",
-    "state",
-    "heartbeat",
-    "running",
-    "queues",
-    "paused",
-    "resize to",
-    "host",
-    "pid",
-    "version",
-    "uptime",
-)
+_HEAD = ("id", "name", "state", "heartbeat", "running", "queues", "leaves", "ordered", "host", "pid", "version", "up")
 
 
 class Command(VerbCommand):
