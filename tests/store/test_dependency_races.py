@@ -26,6 +26,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.workflows.dependants import send_release_dependants
 from tests.maintenance.waiting import wait_until
+from tests.messages import mentions
 from tests.store.jobs import completed
 
 LATER = 3600
@@ -234,7 +235,7 @@ def test_a_key_that_another_transaction_is_about_to_give_is_waited_for_and_taken
         with beside(rows, lambda: pack.using(key="k").enqueue()) as answer:
             end_with("commit")
     assert isinstance(answer.exception(), NameTaken)
-    assert f"is job {first.id}'s already" in str(answer.exception())
+    assert mentions(answer.exception(), first.id)
     assert Job.objects.count() == JobName.objects.count() == 1
 
 

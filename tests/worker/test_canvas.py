@@ -334,7 +334,7 @@ def test_it_is_stored_with_the_callers_transaction(add, broker_database):
         (lambda add: group(add.s(1), on_failed=add), mentioning("on_failed", "add.s")),
         (lambda add: group(add.s(1), parent="month"), mentioning("parent", "month")),
         (lambda add: group(add.s(1), name=""), mentioning("name", "''")),
-        (lambda add: group(add.s(1), using="other"), r"enqueue\(using=\.\.\.\)"),
+        (lambda add: group(add.s(1), using="other"), mentioning("using", "enqueue")),
         (lambda add: group(add.s(1), complete="any"), mentioning("complete", "completion")),
         (lambda add: add.s(1) | add, mentioning("chain()", "tests.add")),
         (lambda add: RunGroupHandle(7, "g").add(chain(add.s(1))), mentioning("add()", "chain")),

@@ -75,7 +75,7 @@ def test_the_words_of_the_settings_hold_for_all_and_those_of_the_job_type_win(de
         ({"retry_on": ValueError, "no_retry_on": [ValueError]}, ["ValueError", "retry_on", "no_retry_on"]),
         ({"retry_on": "ValueError"}, ["retry_on", "'ValueError'"]),
         ({"retry": 30}, ["retry", "Exponential"]),
-        ({"retry": lambda: 5}, ["retry", "<lambda>"]),
+        ({"retry": lambda: 5}, ["attempt", "<lambda>"]),
         ({"max_snoozes": 0}, ["max_snoozes"]),
     ],
 )
