@@ -22,14 +22,14 @@ class CircuitBreaker:
 
     The breaker opens when at least `failures` attempts fail within `window` and they make up at least `share` of all
     attempts. That many consecutive failures always open it. While it is open, the jobs it guards do not start. After
-    `open_for`, it lets `probes` trial jobs run. It closes if they all complete, and opens again if one fails.
+    `open_for`, it lets `probes` probe jobs run. It closes if they all complete, and opens again if one fails.
 
     Attributes:
         failures: The number of failures that opens the breaker, from 1 to 100,000.
-        open_for: How long the breaker stays open before a trial, as a timedelta or seconds, from 1 second to 1 day.
+        open_for: How long the breaker stays open before probing, as a timedelta or seconds, from 1 second to 1 day.
         window: The period in which attempts are counted, as a timedelta or seconds, from 1 second to 1 day.
         share: The fraction of attempts that must fail, greater than 0 and at most 1.
-        probes: The number of trial jobs, from 1 to 100.
+        probes: The number of probe jobs, from 1 to 100.
         resource: A name such as `"stripe"`. Job types with the same resource share one breaker. With `None`, the
             breaker guards only its own job type or queue.
 
