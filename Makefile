@@ -10,24 +10,24 @@ export PYTHON
 unexport PYTHONDONTWRITEBYTECODE
 export PYTHONPYCACHEPREFIX := $(CURDIR)/.tools/pycache
 
-.PHONY: help demo test test-slow lint drill stop clean environment
+.PHONY: help demo test test-slow lint docs drill stop clean environment
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile
 
-environment: ## Build .venv, or see that it is current
+environment: ## Create or update .venv
 	@$(BOOT)
 
-demo: environment ## Run real jobs until Ctrl-C (ARGS=--once ends by itself; ARGS="'/a folder' --once"; PORT=8001)
+demo: environment ## Run the example project until Ctrl-C (options: ARGS=--once, ARGS="'/a folder' --once", PORT=8001)
 	@$(RUN) manage.py demo $(ARGS)
 
-test: environment ## Run the fast tests (some of them: PYTEST_ARGS=tests/domain)
+test: environment ## Run the fast tests (to select tests: PYTEST_ARGS=tests/domain)
 	@$(RUN) -m pytest -n auto -m "not slow and not drill" $(PYTEST_ARGS)
 
-test-slow: environment ## Run the tests that start processes or handle much data
+test-slow: environment ## Run the tests that start processes or use large data sets
 	@$(RUN) -m pytest -n auto -m "slow and not drill" $(PYTEST_ARGS)
 
-drill: environment ## Run the long drills and all plan tests (longer random histories: DRILL_SECONDS=3600)
+drill: environment ## Run the long stress tests and all query plan tests (for longer random runs: DRILL_SECONDS=3600)
 	@$(RUN) -m pytest -n auto -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)
 
 lint: environment ## Check style, types and migrations
@@ -37,10 +37,13 @@ lint: environment ## Check style, types and migrations
 	@$(RUN) manage.py check
 	@$(RUN) manage.py makemigrations --check --dry-run
 
-stop: ## Stop this clone's PostgreSQL
+docs: environment ## Build the documentation into site/; any warning is an error
+	@$(RUN) -m mkdocs build
+
+stop: ## Stop the bundled PostgreSQL
 	@python3 -S -m example_project.embedded stop
 
-clean: ## Stop PostgreSQL; delete its data and the environment
+clean: ## Stop the bundled PostgreSQL, and delete its data and the virtual environment
 	@python3 -S -m example_project.embedded remove
-	@rm -rf .venv .tools .postgres .mypy_cache .pytest_cache .ruff_cache
-	@echo "The environment: deleted. \`make demo\` and \`make test\` build it again."
+	@rm -rf .venv .tools .postgres .mypy_cache .pytest_cache .ruff_cache site
+	@echo "Deleted the virtual environment. \`make demo\` or \`make test\` will recreate it."

@@ -1,4 +1,4 @@
-"""Configuration shared by all tests. See docs/how-to/run-the-tests.md."""
+"""Configuration shared by all tests. See docs/contributing.md."""
 
 import gc
 import signal

@@ -67,20 +67,20 @@ KEPT: dict[str, list[object]] = {
     "`list`": [[], [1, [2, []]]],
 }
 REFUSED: dict[str, list[object]] = {
-    "text with NUL": ["x\x00y"],
-    "text with a lone surrogate": ["\ud800", "a\udcffb"],
+    "`str` containing NUL": ["x\x00y"],
+    "`str` containing a lone surrogate": ["\ud800", "a\udcffb"],
     "larger `int`": [2**14_000],
     "`NaN`, `Infinity`, `-Infinity`": [float("nan"), float("inf"), float("-inf")],
     "`-0.0`": [-0.0],
-    "`dict` with another key": [{1: "a"}, {None: 1}, {True: 1}, {1.5: 1}, {("a",): 1}, {Size.LARGE: 1}, {b"a": 1}],
-    "`tuple`, named tuples too": [(1, 2), (), Point(1, 2)],
+    "`dict` with other keys": [{1: "a"}, {None: 1}, {True: 1}, {1.5: 1}, {("a",): 1}, {Size.LARGE: 1}, {b"a": 1}],
+    "`tuple`, named tuple": [(1, 2), (), Point(1, 2)],
     "`set`, `frozenset`": [{1}, frozenset()],
     "`bytes`, `bytearray`, `memoryview`": [b"a", bytearray(b"a"), memoryview(b"a")],
     "`Decimal`": [Decimal("1.10")],
     "`datetime`, `date`, `time`": [datetime(2030, 1, 1), date(2030, 1, 1), time(1, 2)],
     "`timedelta`": [timedelta(seconds=1)],
     "`UUID`": [uuid.UUID(int=1)],
-    "a member of an Enum, `StrEnum` and `IntEnum` too": [Colour.RED, Size.LARGE, Level.HIGH],
+    "an enum member, including `StrEnum` and `IntEnum`": [Colour.RED, Size.LARGE, Level.HIGH],
     "another subclass of `int`, `float`, `list` or `dict` (`OrderedDict`, `QueryDict`, `numpy.float64`)": [
         OrderedDict(a=1),
         QueryDict("a=1&a=2"),
@@ -90,13 +90,13 @@ REFUSED: dict[str, list[object]] = {
     "a model instance": [User(username="ada")],
     "a generator or another iterator": [(n for n in range(3)), iter([1]), map(str, [1])],
     "a value that contains itself": [knot()],
-    "more than 100 levels": [nest(100)],
+    "nesting deeper than 100 levels": [nest(100)],
     "any other object": [Thing(), Thing, object(), len, Ellipsis, 1j],
 }
 #: lines of the table with a test of their own below
 ELSEWHERE = {
-    "a subclass of `str` that is no Enum, such as `SafeString`",
-    "more bytes than the limit, as JSON in UTF-8",
+    "a `str` subclass such as `SafeString` (not an enum)",
+    "a value over the size limit",
 }
 
 

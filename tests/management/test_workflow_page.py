@@ -74,7 +74,7 @@ def test_every_command_of_the_page_does_what_it_says(scene):
 
 
 def test_the_drawing_of_the_page_is_what_is_drawn(scene):
-    drawing = re.search(r"```\n(extract .*?)```", PAGE, re.DOTALL)
+    drawing = re.search(r"```text\n(extract .*?)```", PAGE, re.DOTALL)
 
     assert drawing is not None
     assert run("pgbroker_groups", "graph", "daily-2026-11-30").out == drawing[1]

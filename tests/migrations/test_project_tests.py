@@ -51,4 +51,4 @@ def test_without_the_statement_of_the_page_a_job_is_left_to_the_next_test(shop: 
     shown, _ = process.communicate(timeout=60)
 
     assert process.returncode == 1
-    assert "FAIL: test_nothing_is_left_of_another_test" in shown
+    assert "FAIL: test_queue_starts_empty" in shown

@@ -15,7 +15,7 @@ from tests.worker.workers import quick_settings, run_until_empty, start
 
 __all__ = ["gate", "quick_settings", "run_until_empty", "start"]
 
-DOCS = Path(__file__).resolve().parents[2] / "docs/how-to"
+PAGE = (Path(__file__).resolve().parents[2] / "docs/how-to/workflows.md").read_text()
 
 #: The jobs that the pages speak of, by their Python names.
 HANDLERS = {
@@ -35,21 +35,22 @@ def handlers(broker_database):
         registry.forget(type_name)
 
 
-def run(page, names):
-    for block in re.findall(r"```python\n(.*?)```", (DOCS / page).read_text(), re.DOTALL):
+def run(heading, names):
+    section = PAGE.split(f"\n## {heading}\n")[1].split("\n## ")[0]
+    for block in re.findall(r"```python\n(.*?)```", section, re.DOTALL):
         exec(block, names)
 
 
 def test_the_page_about_dependencies_is_true(handlers):
     names = {**handlers, "timedelta": timedelta}
-    run("dependencies.md", names)
+    run("Dependencies", names)
     assert Job.objects.count() == 4
     assert Signal.objects.get().name == "paid-order-7"
 
 
 def test_the_page_about_run_groups_is_true(handlers):
     names = dict(handlers)
-    run("run-groups.md", names)
+    run("Run groups", names)
     dead = factories.ArchivedJobFactory(dead=True, error_message="no such region")
     RunGroup.objects.filter(name="daily-2030-06-01").update(culprit_id=dead.pk)
     assert names["describe_failure"]("daily-2030-06-01").endswith(
@@ -62,17 +63,17 @@ def test_the_page_about_run_groups_is_true(handlers):
 
 def test_the_page_about_chains_groups_and_chords_is_true(run_until_empty):
     try:
-        run("canvas.md", {})
-        assert Job.objects.count() == 2 + 2 + 3 + 2 + 3
-        assert RunGroup.objects.count() == 3
+        run("Chains, groups and chords", {})
+        assert Job.objects.count() == 2 + 2 + 3
+        assert RunGroup.objects.count() == 2
         run_until_empty()
-        merged = ArchivedJob.objects.filter(job_type__name="shop.merge").order_by("pk")
-        assert list(merged.values_list("result", flat=True)) == [11, 22, 11]
+        totals = ArchivedJob.objects.filter(job_type__name="shop.total").order_by("pk")
+        assert list(totals.values_list("result", flat=True)) == [2, 3]
     finally:
-        for type_name in ("shop.fetch", "shop.merge"):
+        for type_name in ("shop.count_words", "shop.total"):
             registry.forget(type_name)
 
 
 def test_the_page_lists_every_refusal_with_its_code():
-    rows = dict(re.findall(r"^\| `(\w+)` \| `(\w+)` \|", (DOCS / "dependencies.md").read_text(), re.MULTILINE))
+    rows = dict(re.findall(r"^\| `(\w+)` \| `(\w+)` \|", PAGE, re.MULTILINE))
     assert rows == {each.__name__: each.code for each in DependencyRefused.__subclasses__()}

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+import django_pgbroker
 from django_pgbroker import (
     InvalidSchedule,
     ScheduleExists,
@@ -90,6 +91,6 @@ def test_the_page_has_every_policy_of_overlap_and_every_cause():
 
 def test_the_page_has_the_codes_of_the_errors():
     rows = re.findall(r"^\| `(\w+)` \| `(\w+)` \|", PAGE, re.MULTILINE)
-    assert rows == [
-        (each.__name__, each.code) for each in (InvalidSchedule, ScheduleExists, ScheduleNotFound, VerbRefused)
+    assert [(getattr(django_pgbroker, name), code) for name, code in rows] == [
+        (each, each.code) for each in (InvalidSchedule, ScheduleExists, ScheduleNotFound, VerbRefused)
     ]

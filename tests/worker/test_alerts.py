@@ -22,7 +22,7 @@ from tests.messages import mentions
 pytestmark = pytest.mark.slow
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGE = (ROOT / "docs/how-to/alerting.md").read_text()
+PAGE = (ROOT / "docs/how-to/monitoring.md").read_text()
 MAIL, ONCE, SENTRY = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 
@@ -146,7 +146,7 @@ def test_sentry_gets_one_event_with_the_ids_as_tags_grouped_by_the_fingerprint(s
 def test_a_fault_passes_the_filter_once_and_everything_without_a_fault_passes():
     namespace = {}
     exec(ONCE, namespace)
-    once = namespace["OncePerFault"]()
+    once = namespace["OncePerError"]()
     records = [logging.makeLogRecord({"fields": {"fingerprint": each}}) for each in ("a", "b", "a")]
     assert [once.filter(record) for record in records] == [True, True, False]
     assert [once.filter(logging.makeLogRecord({})) for _ in range(2)] == [True, True]

@@ -1,0 +1,95 @@
+site_name: django_pgbroker
+site_description: A job queue for Django that runs on PostgreSQL.
+strict: true
+
+validation:
+  omitted_files: warn
+  absolute_links: warn
+  unrecognized_links: warn
+  anchors: warn
+
+theme:
+  name: readthedocs
+  navigation_depth: 3
+  highlightjs: false
+extra_css: [style.css]
+
+markdown_extensions:
+  - toc: {permalink: true}
+  - pymdownx.highlight: {noclasses: true}
+  - pymdownx.superfences
+
+plugins:
+  - search
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [.]
+          options:
+            filters: ["!^_"]
+            heading_level: 3
+            merge_init_into_class: true
+            separate_signature: true
+            show_root_full_path: false
+            show_root_heading: true
+            show_signature_annotations: true
+            show_source: false
+            docstring_options: {warn_missing_types: false}
+
+nav:
+  - Get started:
+      - index.md
+      - tutorial.md
+      - glossary.md
+  - How-to guides:
+      - Write jobs:
+          - how-to/testing.md
+          - how-to/transactional-jobs.md
+          - how-to/executors.md
+          - how-to/long-jobs.md
+          - how-to/chunks.md
+          - how-to/middleware.md
+          - how-to/signals.md
+      - Handle failures:
+          - how-to/retries.md
+          - how-to/stop-jobs.md
+          - how-to/errors.md
+          - how-to/breakers.md
+          - how-to/quarantine.md
+      - Workflows and schedules:
+          - how-to/workflows.md
+          - how-to/workflow-operations.md
+          - how-to/schedules.md
+      - Deploy:
+          - how-to/configure.md
+          - how-to/run-in-production.md
+          - how-to/pgbouncer.md
+          - how-to/monitoring.md
+          - how-to/logging.md
+          - how-to/retention.md
+      - Operate:
+          - how-to/admin.md
+          - how-to/operate.md
+          - how-to/queues.md
+          - how-to/permissions.md
+          - how-to/doctor.md
+  - Reference:
+      - reference/jobs.md
+      - reference/settings.md
+      - reference/commands.md
+      - reference/api.md
+      - reference/schedules.md
+      - reference/payload.md
+      - reference/states.md
+  - Explanation:
+      - explanation/delivery-guarantees.md
+      - explanation/architecture.md
+      - explanation/workflows.md
+      - explanation/schedules.md
+      - explanation/performance.md
+  - Contribute:
+      - contributing.md
+      - decisions/README.md
+
+# Listed in decisions/README.md.
+not_in_nav: /decisions/0*.md
