@@ -31,7 +31,8 @@ def rival(broker_database: None) -> Iterator[Gateway]:
 @pytest.fixture
 def rows(broker_database: None) -> Iterator[Rows]:
     """Writes and reads rows beside both of them."""
-    opened = open_gateway("default", "test rows", enable_seqscan="on", enable_sort="on")
+    # Inserting a million rows can exceed the 30 seconds that a worker allows.
+    opened = open_gateway("default", "test rows", enable_seqscan="on", enable_sort="on", statement_timeout="10min")
     yield Rows(opened)
     opened.connection.close()
 
