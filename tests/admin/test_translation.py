@@ -1,7 +1,10 @@
 """The admin follows the active language. URLs, CSS classes and stored values do not."""
 
+import ast
+import re
 import struct
 from itertools import accumulate
+from pathlib import Path
 
 import pytest
 from django.utils import translation
@@ -110,3 +113,35 @@ def test_every_state_has_a_translatable_label():
 def test_every_admin_class_has_both_names():
     for name in admin.__all__:
         assert getattr(admin, name.replace("Screen", "Admin")) is getattr(admin, name.replace("Admin", "Screen"))
+
+
+#: Strings that look like English but are keys, type names, HTTP headers or commands.
+NOT_PROSE = {
+    "Allow", "Any", "archived job", "dead letter", "not sent", "day of month", "day of week", "missed occurrences",
+    "while the one before runs", "when the clock changes", "a time that the clock jumps over",
+    "a time that comes twice", "manage.py pgbroker_groups graph '#{}'",
+}  # fmt: skip
+
+
+def unmarked_text(node):
+    """Yield string literals that read like English and are not arguments of a gettext function."""
+    function = getattr(node.func, "id", "") if isinstance(node, ast.Call) else ""
+    # Django never displays the message of IncorrectLookupParameters.
+    is_marked = re.fullmatch(r"_|\w*gettext\w*|IncorrectLookupParameters", function)
+    is_docstring = isinstance(node, ast.Expr) and isinstance(node.value, ast.Constant)
+    if is_marked or is_docstring or isinstance(node, ast.Assert):
+        return
+    if isinstance(node, ast.JoinedStr) or (isinstance(node, ast.Constant) and isinstance(node.value, str)):
+        parts = getattr(node, "values", [node])
+        text = "".join(part.value if isinstance(part, ast.Constant) else "{}" for part in parts)
+        if re.search(r"^[A-Z][a-z]+$|[a-z]{2} [a-z{]|} [a-z]{2}", re.sub(r"<[^>]*>|pgb-\S*", "", text)):
+            yield text
+    else:
+        for child in ast.iter_child_nodes(node):
+            yield from unmarked_text(child)
+
+
+def test_all_admin_text_is_marked_for_translation():
+    paths = Path(admin.__file__).parent.rglob("*.py")
+
+    assert {text for path in paths for text in unmarked_text(ast.parse(path.read_text()))} <= NOT_PROSE
