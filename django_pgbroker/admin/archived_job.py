@@ -29,8 +29,10 @@ from django_pgbroker.admin.display import (
 )
 from django_pgbroker.admin.filters import FinishedStateFilter, JobTypeFilter, QueueFilter, RunGroupFilter
 from django_pgbroker.admin.job_sections import (
+    describe_attempts,
     describe_job,
     execution_sections,
+    job_facts,
     origin_facts,
     payload_sections,
     retry_sections,
@@ -44,7 +46,7 @@ from django_pgbroker.admin.section import Section
 from django_pgbroker.admin.text import job_label
 from django_pgbroker.admin.workflows.dependency_sections import dependency_sections
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
-from django_pgbroker.models import ArchivedJob, Job, Queue
+from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.operations.audit_log import AuditQuery
 
@@ -105,7 +107,7 @@ class ArchivedJobScreen(ActingScreen):
     @admin.display(description=gettext_lazy("attempts"))
     def attempts(self, job: ArchivedJob) -> str:
         """How many it used of those it had."""
-        return f"{job.attempt}/{job.max_attempts}"
+        return describe_attempts(job)
 
     @admin.display(description=gettext_lazy("finished"))
     def finished(self, job: Any) -> SafeString | str:
@@ -143,13 +145,7 @@ class ArchivedJobScreen(ActingScreen):
 
     def _facts(self, job: Any) -> list[tuple[str, Any]]:
         return [
-            (_("State"), badge(JobState(job.state).label)),
-            (_("Job type"), job_type(job)),
-            (_("Queue"), link(self.admin_site, Queue, job.queue_id, job.queue.name)),
-            (_("Priority"), job.priority),
-            (_("Attempts"), self.attempts(job)),
-            (_("Worker crashes"), job.deaths),
-            (_("Interruptions"), job.interruptions),
+            *job_facts(self.admin_site, job),
             *origin_facts(self.admin_site, job, job),
         ]
 

@@ -20,8 +20,10 @@ from django_pgbroker.admin.display import NOTHING, badge, duration_between, exac
 from django_pgbroker.admin.failures.job_type import describe_bars
 from django_pgbroker.admin.filters import JobTypeFilter, LiveStateFilter, QueueFilter, RunGroupFilter
 from django_pgbroker.admin.job_sections import (
+    describe_attempts,
     describe_job,
     execution_sections,
+    job_facts,
     origin_facts,
     payload_sections,
     retry_sections,
@@ -35,7 +37,7 @@ from django_pgbroker.admin.section import Section
 from django_pgbroker.admin.text import format_count, job_label
 from django_pgbroker.admin.workflows.dependency_sections import dependency_sections
 from django_pgbroker.domain.states import LIVE_STATES, JobState, ParkedReason
-from django_pgbroker.models import ArchivedJob, Job, JobProgress, Queue, Worker
+from django_pgbroker.models import ArchivedJob, Job, JobProgress, Worker
 from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
@@ -133,7 +135,7 @@ class JobScreen(ActingScreen):
     @admin.display(description=gettext_lazy("attempts"))
     def attempts(self, job: Job) -> str:
         """How many it has used of those it has."""
-        return f"{job.attempt}/{job.max_attempts}"
+        return describe_attempts(job)
 
     @admin.display(description=gettext_lazy("due"))
     def due(self, job: Any) -> SafeString | str:
@@ -171,13 +173,7 @@ class JobScreen(ActingScreen):
 
     def _facts(self, job: Any, payload: Any) -> list[tuple[str, Any]]:
         facts = [
-            (_("State"), badge(JobState(job.state).label)),
-            (_("Job type"), job_type(job)),
-            (_("Queue"), link(self.admin_site, Queue, job.queue_id, job.queue.name)),
-            (_("Priority"), job.priority),
-            (_("Attempts"), self.attempts(job)),
-            (_("Worker crashes"), job.deaths),
-            (_("Interruptions"), job.interruptions),
+            *job_facts(self.admin_site, job),
             (_("Timeout"), _("%(seconds)s s") % {"seconds": job.timeout_seconds} if job.timeout_seconds else NOTHING),
             *origin_facts(self.admin_site, job, payload),
         ]

@@ -6,10 +6,19 @@ from django.contrib.admin import AdminSite
 from django.http import HttpRequest
 from django.utils.translation import gettext as _
 
-from django_pgbroker.admin.display import NOTHING, badge, duration, duration_between, link, moment, pretty_json
+from django_pgbroker.admin.display import (
+    NOTHING,
+    badge,
+    duration,
+    duration_between,
+    job_type,
+    link,
+    moment,
+    pretty_json,
+)
 from django_pgbroker.admin.section import Section, Table
-from django_pgbroker.domain.states import Outcome
-from django_pgbroker.models import Execution, RunGroup, Worker
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.models import Execution, Queue, RunGroup, Worker
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.failures.retry_outlook import foresee_retries
 
@@ -24,6 +33,24 @@ def describe_job(job: Any) -> str:
         "job_type": job.job_type.name,
         "queue": job.queue.name,
     }
+
+
+def describe_attempts(job: Any) -> str:
+    """Return the used and allowed attempts, such as ``2/3``."""
+    return f"{job.attempt}/{job.max_attempts}"
+
+
+def job_facts(site: AdminSite, job: Any) -> list[tuple[str, Any]]:
+    """Return the fields that live and archived jobs have in common."""
+    return [
+        (_("State"), badge(JobState(job.state).label)),
+        (_("Job type"), job_type(job)),
+        (_("Queue"), link(site, Queue, job.queue_id, job.queue.name)),
+        (_("Priority"), job.priority),
+        (_("Attempts"), describe_attempts(job)),
+        (_("Worker crashes"), job.deaths),
+        (_("Interruptions"), job.interruptions),
+    ]
 
 
 def origin_facts(site: AdminSite, job: Any, carrier: Any) -> list[tuple[str, Any]]:

@@ -5,17 +5,13 @@ from typing import Any
 
 from django_pgbroker.domain.roles import Role
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.translation import gettext_noop as _
 
 _WAITING = frozenset({JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED, JobState.PARKED})
 _FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
 
 
 _NONE: frozenset[JobState] = frozenset()
-
-
-def _(message: str) -> str:
-    """Mark a string for ``makemessages`` without translating it. The admin translates it when it is displayed."""
-    return message
 
 
 @dataclass(frozen=True)

@@ -10,6 +10,7 @@ from django.core.management.base import OutputWrapper
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
+from django_pgbroker.domain.schedules.schedule_words import POLICY_LABELS
 from django_pgbroker.management.audit_rows import AUDIT_HEAD, audit_row, encode_entry
 from django_pgbroker.management.graph_drawing import can_draw
 from django_pgbroker.management.listing import write_facts, write_moment, write_rows
@@ -27,14 +28,6 @@ from django_pgbroker.management.schedule_rows import (
 from django_pgbroker.operations.schedules.schedule_history import HeatStrip
 from django_pgbroker.operations.schedules.schedule_overview import ScheduleDetail
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
-
-#: Labels for the policy names, which are JSON keys and cannot change.
-_POLICY_LABELS = {
-    "while the one before runs": "overlap",
-    "when the clock changes": "clock changes",
-    "a time that the clock jumps over": "if the time is skipped",
-    "a time that comes twice": "if the time occurs twice",
-}
 
 
 def encode_schedule_detail(detail: ScheduleDetail, strip: HeatStrip | None, acts: Sequence[Any]) -> dict[str, Any]:
@@ -84,7 +77,7 @@ def write_preview(out: OutputWrapper, preview: SchedulePreview) -> None:
 
 def label_policies(preview: SchedulePreview) -> list[tuple[str, str]]:
     """Return the policies as (label, description) pairs."""
-    return [(_POLICY_LABELS.get(name, name), text) for name, text in preview.policies]
+    return [(POLICY_LABELS[name], text) for name, text in preview.policies]
 
 
 def _list_facts(detail: ScheduleDetail) -> list[tuple[str, str]]:

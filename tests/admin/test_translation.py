@@ -117,9 +117,8 @@ def test_every_admin_class_has_both_names():
 
 #: Strings that look like English but are keys, type names, HTTP headers or commands.
 NOT_PROSE = {
-    "Allow", "Any", "archived job", "dead letter", "not sent", "day of month", "day of week", "missed occurrences",
-    "while the one before runs", "when the clock changes", "a time that the clock jumps over",
-    "a time that comes twice", "manage.py pgbroker_groups graph '#{}'",
+    "Allow", "Any", "archived job", "dead letter", "not sent", "day of month", "day of week",
+    "manage.py pgbroker_groups graph '#{}'",
 }  # fmt: skip
 
 

@@ -12,7 +12,6 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, breakable, exact_moment, link, list_link, moment, pretty_json
@@ -25,7 +24,7 @@ from django_pgbroker.domain.schedules.group_template import GroupTemplate
 from django_pgbroker.domain.schedules.recurrence import Occurrence
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule
-from django_pgbroker.domain.schedules.schedule_words import describe_owner, describe_target
+from django_pgbroker.domain.schedules.schedule_words import POLICY_LABELS, describe_owner, describe_target
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.models import Job, RunGroup, ScheduleRun
 from django_pgbroker.models.state_labels import state_label
@@ -46,17 +45,6 @@ from django_pgbroker.operations.schedules.schedule_preview import SchedulePrevie
 #: Occurrences on the page; the list of occurrences has all.
 SHOWN_RUNS = 10
 
-#: Labels for the policy names, which are JSON keys and stay untranslated.
-_POLICY_LABELS = {
-    "missed occurrences": gettext_lazy("Missed occurrences"),
-    "while the one before runs": gettext_lazy("Overlap"),
-    "when the clock changes": gettext_lazy("Clock changes"),
-    "a time that the clock jumps over": gettext_lazy("If the time is skipped"),
-    "a time that comes twice": gettext_lazy("If the time occurs twice"),
-    "jitter": gettext_lazy("Jitter"),
-    "start": gettext_lazy("Start"),
-    "end": gettext_lazy("End"),
-}
 
 #: The colours of words that no other state has.
 _TONES = {
@@ -206,7 +194,7 @@ def _when(spec: ScheduleSpec, preview: SchedulePreview) -> Section:
 
 
 def _policies(preview: SchedulePreview) -> list[tuple[str, Any]]:
-    return [(str(_POLICY_LABELS.get(name, capfirst(name))), words) for name, words in preview.policies]
+    return [(capfirst(_(POLICY_LABELS[name])), words) for name, words in preview.policies]
 
 
 def _what(spec: ScheduleSpec) -> Section:

@@ -13,6 +13,19 @@ from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.domain.schedules.recurrence import Recurrence
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
 from django_pgbroker.domain.schedules.wall_time import MissingTime, RepeatedTime
+from django_pgbroker.domain.translation import gettext_noop
+
+#: Display labels for the names from ``describe_policies``, which are JSON keys and cannot change.
+POLICY_LABELS = {
+    "a time that the clock jumps over": gettext_noop("if the time is skipped"),
+    "a time that comes twice": gettext_noop("if the time occurs twice"),
+    "when the clock changes": gettext_noop("clock changes"),
+    "missed occurrences": gettext_noop("missed occurrences"),
+    "while the one before runs": gettext_noop("overlap"),
+    "jitter": gettext_noop("jitter"),
+    "start": gettext_noop("start"),
+    "end": gettext_noop("end"),
+}
 
 #: The owner where the settings name none.
 _ONLY_CODE = "code"

@@ -65,7 +65,7 @@ def collect_results(found: Sequence[ParentResult], most: int, whose: str) -> Par
     Args:
         found: one more than ``most`` where there are more.
         most: results that are given.
-        whose: how an error begins, as ``job 7 waited for``.
+        whose: how an error begins, as ``Job 7 waited for``.
 
     Raises:
         TooManyResults: there are more than ``most``.
@@ -74,7 +74,7 @@ def collect_results(found: Sequence[ParentResult], most: int, whose: str) -> Par
     gone = [each for each in found if each.gone]
     if len(found) - len(gone) > most:
         raise TooManyResults(
-            f"{whose[:1].upper()}{whose[1:]} more than {counted(most, 'completed job')}, too many results to load at "
+            f"{whose} more than {counted(most, 'completed job')}, too many results to load at "
             "once. Page through ArchivedJob by run_group and id instead."
         )
     if gone:

@@ -24,7 +24,7 @@ def read_parent_results(database: str, job_id: int) -> ParentResults:
         django.db.DatabaseError: they cannot be read.
     """
     found = find_parent_results(CallerGateway(database), MOST_RESULTS + 1, job_id=job_id)
-    return collect_results(found, MOST_RESULTS, f"job {job_id} waited for")
+    return collect_results(found, MOST_RESULTS, f"Job {job_id} waited for")
 
 
 def read_signals(database: str, job_id: int) -> Mapping[str, Any]:
