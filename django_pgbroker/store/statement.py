@@ -1,10 +1,49 @@
-"""Read the statements in the folders ``sql`` and the header in their comments. Used by the gateway and by tests."""
+"""Load the SQL statements and expand their placeholders, once, at import.
+
+- ``{{ job.pending }}`` becomes the stored number of an enum member. ``ENUMS`` lists the prefixes.
+- ``{{ name }}`` becomes the text of ``fragments/name.sql``, which may contain placeholders itself.
+- ``{{ name(a, b) }}`` also replaces ``$1`` and ``$2`` in the fragment with the SQL expressions ``a`` and ``b``.
+"""
 
 import re
 from dataclasses import dataclass
+from enum import IntEnum
 from pathlib import Path
 
+from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.roles import Role
+from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
+from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
+from django_pgbroker.domain.workflows.dependencies import TargetKind
+from django_pgbroker.domain.workflows.dependency_states import (
+    AtDeadline,
+    Callback,
+    CompletionPolicy,
+    GroupState,
+    OnFailure,
+)
+
+ENUMS: dict[str, type[IntEnum]] = {
+    "job": JobState,
+    "outcome": Outcome,
+    "parked": ParkedReason,
+    "group": GroupState,
+    "policy": CompletionPolicy,
+    "at_deadline": AtDeadline,
+    "on_failure": OnFailure,
+    "callback": Callback,
+    "target": TargetKind,
+    "breaker": BreakerState,
+    "occurrence": OccurrenceState,
+    "cause": Cause,
+    "role": Role,
+}
+
 _FOLDER = Path(__file__).parent
+_NUMBERS = {f"{prefix}.{member.name.lower()}": str(member.value) for prefix, enum in ENUMS.items() for member in enum}
+# Matches only a placeholder with no other inside it, so arguments are expanded before their fragment.
+_PLACEHOLDER = re.compile(r"\{\{\s*(?P<name>[\w.]+)(?:\((?P<arguments>(?:(?!\{\{).)*?)\))?\s*\}\}", re.DOTALL)
+_ARGUMENT = re.compile(r"\$(\d+)")
 _FIELD = re.compile(r"^-- (?P<name>purpose|params|returns|moves|locks|index):\s*(?P<text>.*)$")
 _CONTINUED = re.compile(r"^--\s{2,}(?P<text>\S.*)$")
 
@@ -43,10 +82,67 @@ def statement_names() -> list[str]:
     return sorted(_STATEMENTS)
 
 
+def expand(text: str) -> str:
+    """Return SQL with its placeholders replaced.
+
+    Raises:
+        ValueError: a placeholder is unknown or malformed, has the wrong number of arguments, or includes itself.
+    """
+    return _expand(text, ())
+
+
+def _expand(text: str, including: tuple[str, ...]) -> str:
+    while found := _PLACEHOLDER.search(text):
+        name, before = found["name"], text[: found.start()]
+        if name in including:
+            raise ValueError(f"Fragment {name!r} includes itself.")
+        if name in _FRAGMENTS:
+            body = _expand(_FRAGMENTS[name], (*including, name))
+        elif name in _NUMBERS:
+            body = _NUMBERS[name]
+        else:
+            raise ValueError(f"Unknown SQL fragment or state {name!r}{_location(including)}.")
+        line = before.rpartition("\n")[2]
+        body = body.replace("\n", "\n" + line.removesuffix(line.lstrip()))
+        text = before + _substitute(name, body, _split_arguments(found["arguments"] or "")) + text[found.end() :]
+    if "{{" in text:
+        raise ValueError(f"Malformed placeholder {text[text.rindex('{{') :][:40]!r}{_location(including)}.")
+    return text
+
+
+def _location(including: tuple[str, ...]) -> str:
+    return f" in fragments/{including[-1]}.sql" if including else ""
+
+
+def _substitute(name: str, body: str, arguments: list[str]) -> str:
+    expected = max(map(int, _ARGUMENT.findall(body)), default=0)
+    if len(arguments) != expected:
+        raise ValueError(f"{name!r} takes {expected} arguments, not {len(arguments)}.")
+    return _ARGUMENT.sub(lambda found: arguments[int(found[1]) - 1], body)
+
+
+def _split_arguments(text: str) -> list[str]:
+    """Split at the commas outside parentheses, brackets and string literals."""
+    arguments, depth = [""], 0
+    for token in re.findall(r"'[^']*'|.", text, re.DOTALL):
+        depth += (token in {"(", "["}) - (token in {")", "]"})
+        if token == "," and depth == 0:
+            arguments.append("")
+        else:
+            arguments[-1] += token
+    return [argument.strip() for argument in arguments] if text.strip() else []
+
+
+def _without_comments(source: str) -> str:
+    return "\n".join(line for line in source.splitlines() if not line.lstrip().startswith("--")).strip().rstrip(";")
+
+
 def _read(path: Path) -> Statement:
-    lines = path.read_text(encoding="utf-8").splitlines()
-    body = [line for line in lines if not line.lstrip().startswith("--")]
-    return Statement(path.stem, "\n".join(body).strip().rstrip(";"), _read_header(lines))
+    source = path.read_text(encoding="utf-8")
+    try:
+        return Statement(path.stem, expand(_without_comments(source)), _read_header(source.splitlines()))
+    except ValueError as error:
+        raise ValueError(f"{path.name}: {error}") from None
 
 
 def _read_header(lines: list[str]) -> dict[str, str]:
@@ -63,5 +159,8 @@ def _read_header(lines: list[str]) -> dict[str, str]:
     return header
 
 
-#: All of them, read with the code that calls them: a release that is replaced under a running process mixes nothing.
-_STATEMENTS = {path.stem: _read(path) for path in _FOLDER.rglob("*.sql")}
+# Read at import, so that a process keeps its own release's SQL when the files on disk are replaced.
+_FRAGMENTS = {
+    path.stem: _without_comments(path.read_text(encoding="utf-8")) for path in _FOLDER.glob("fragments/*.sql")
+}
+_STATEMENTS = {path.stem: _read(path) for path in _FOLDER.rglob("sql/*.sql")}

@@ -1,24 +1,35 @@
-"""The text of the statements belongs to the code that was loaded with it."""
+"""Loading statements and expanding their placeholders."""
 
 import shutil
 import sys
 from importlib.util import module_from_spec, spec_from_file_location
 from pathlib import Path
 
+import pytest
+
 from django_pgbroker.store import statement as original
+from django_pgbroker.store.statement import expand
+
+STORE = Path(original.__file__).parent
+
+
+def load(folder, monkeypatch, files=None):
+    """Import a copy of the loader that reads the SQL files in ``folder``."""
+    for name, text in (files or {}).items():
+        (folder / name).parent.mkdir(exist_ok=True)
+        (folder / name).write_text(text)
+    spec = spec_from_file_location("statement_copy", shutil.copy(original.__file__, folder))
+    module = module_from_spec(spec)
+    monkeypatch.setitem(sys.modules, "statement_copy", module)
+    spec.loader.exec_module(module)
+    return module
 
 
 def test_a_process_under_which_the_release_is_replaced_keeps_the_statements_that_it_began_with(tmp_path, monkeypatch):
-    source = original.__file__
-    shutil.copy(source, tmp_path)
-    for path in Path(source).parent.rglob("*.sql"):
-        shutil.copy(path, tmp_path)
-    spec = spec_from_file_location("statement_before", tmp_path / "statement.py")
-    before = module_from_spec(spec)
-    monkeypatch.setitem(sys.modules, "statement_before", before)
-    spec.loader.exec_module(before)
+    shutil.copytree(STORE, tmp_path, dirs_exist_ok=True, ignore=shutil.ignore_patterns("*.py", "__pycache__"))
+    before = load(tmp_path, monkeypatch)
 
-    for path in tmp_path.glob("*.sql"):
+    for path in tmp_path.rglob("*.sql"):
         path.write_text("select 'of the next release'")
 
     assert before.statement_names() == original.statement_names()
@@ -27,5 +38,42 @@ def test_a_process_under_which_the_release_is_replaced_keeps_the_statements_that
 
 
 def test_no_two_statements_of_different_folders_have_one_name():
-    names = [path.stem for path in Path(original.__file__).parent.rglob("*.sql")]
+    names = [path.stem for path in STORE.rglob("*.sql") if path.parent.name != "fragments"]
     assert sorted(names) == original.statement_names()
+
+
+def test_state_names_become_numbers():
+    assert expand("{{ job.dead }}, {{ outcome.timed_out }}, '{}', {{ breaker.half_open }}") == "13, 3, '{}', 2"
+
+
+def test_arguments_may_contain_commas_and_placeholders(tmp_path, monkeypatch):
+    files = {
+        "fragments/pair.sql": "-- A comment.\n$2 / $1",
+        "fragments/outer.sql": "{{ pair($1, {{ job.running }}) }}",
+        "sql/one.sql": "select {{ pair(f(%(a)s, array[1, 2]), ':), ') }}, {{ outer({{ job.dead }}) }}",
+    }
+    loader = load(tmp_path, monkeypatch, files)
+
+    assert loader.statement_names() == ["one"]
+    assert loader.statement("one").text == "select ':), ' / f(%(a)s, array[1, 2]), 1 / 13"
+
+
+@pytest.mark.parametrize(
+    ("placeholder", "message"),
+    [
+        ("{{ job.asleep }}", "Unknown .* 'job.asleep'"),
+        ("{{ broken }}", "'missing' in fragments/broken.sql"),
+        ("{{ loop }}", "includes itself"),
+        ("{{ pair(1) }}", "takes 2 arguments, not 1"),
+        ("{{ pair(1, 2 }}", "Malformed"),
+    ],
+)
+def test_a_bad_placeholder_fails_at_import_and_names_the_file(tmp_path, monkeypatch, placeholder, message):
+    files = {
+        "fragments/broken.sql": "{{ missing }}",
+        "fragments/loop.sql": "{{ loop }}",
+        "fragments/pair.sql": "$1, $2",
+        "sql/one.sql": f"select {placeholder}",
+    }
+    with pytest.raises(ValueError, match=f"^one.sql: .*{message}"):
+        load(tmp_path, monkeypatch, files)
