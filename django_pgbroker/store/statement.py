@@ -11,7 +11,6 @@ from enum import IntEnum
 from pathlib import Path
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.roles import Role
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
 from django_pgbroker.domain.workflows.dependencies import TargetKind
@@ -36,7 +35,6 @@ ENUMS: dict[str, type[IntEnum]] = {
     "breaker": BreakerState,
     "occurrence": OccurrenceState,
     "cause": Cause,
-    "role": Role,
 }
 
 _FOLDER = Path(__file__).parent
@@ -124,12 +122,12 @@ def _substitute(name: str, body: str, arguments: list[str]) -> str:
 def _split_arguments(text: str) -> list[str]:
     """Split at the commas outside parentheses, brackets and string literals."""
     arguments, depth = [""], 0
-    for token in re.findall(r"'[^']*'|.", text, re.DOTALL):
-        depth += (token in {"(", "["}) - (token in {")", "]"})
-        if token == "," and depth == 0:
+    for part in re.findall(r"'[^']*'|.", text, re.DOTALL):
+        depth += (part in {"(", "["}) - (part in {")", "]"})
+        if part == "," and depth == 0:
             arguments.append("")
         else:
-            arguments[-1] += token
+            arguments[-1] += part
     return [argument.strip() for argument in arguments] if text.strip() else []
 
 

@@ -20,14 +20,14 @@ with locked as materialized (
         priority, attempt, max_attempts, deaths, interruptions, is_tracked, timeout_seconds,
         width_bucket(id, %(ids)s::bigint[]) as position,
         (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] as outcome,
-        case when cancel_requested_at is not null then 11::smallint
+        case when cancel_requested_at is not null then {{ job.cancelled }}::smallint
             else (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
         end as next_state,
         (%(run_microseconds)s::bigint[])[width_bucket(id, %(ids)s::bigint[])] as run_microseconds,
         (%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb as error
     from pgbroker.job
     where id = any (%(ids)s::bigint[])
-      and state = 1
+      and state = {{ job.running }}
       and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]
       and (not %(lapsed)s::boolean or lease_expires_at < pgbroker.clock())
     order by id
@@ -43,7 +43,7 @@ history as (
         (error ->> 'fingerprint')::bigint, attempt, outcome, (%(reasons)s::text[])[position],
         error ->> 'class', error ->> 'message', error ->> 'traceback'
     from locked
-    where outcome > 0
+    where outcome > {{ outcome.released }}
 ),
 sighted as (
     insert into pgbroker.error_delta (
@@ -51,7 +51,7 @@ sighted as (
     )
     select
         (error ->> 'fingerprint')::bigint, tenant_id, queue_id, job_type_id, count(*),
-        count(*) filter (where next_state = 13), pgbroker.clock(), max(id), (array_agg(lease_token order by id desc))[1]
+        count(*) filter (where next_state = {{ job.dead }}), pgbroker.clock(), max(id), (array_agg(lease_token order by id desc))[1]
     from locked
     where error is not null
     group by 1, 2, 3, 4
@@ -59,33 +59,33 @@ sighted as (
 grouped as (
     insert into pgbroker.run_group_delta (run_group_id, completed, failed, cancelled, culprit_id)
     select
-        run_group_id, count(*) filter (where next_state = 10), count(*) filter (where next_state = 13),
-        count(*) filter (where next_state = 11), min(id) filter (where next_state > 10)
+        run_group_id, count(*) filter (where next_state = {{ job.completed }}), count(*) filter (where next_state = {{ job.dead }}),
+        count(*) filter (where next_state = {{ job.cancelled }}), min(id) filter (where next_state > {{ job.completed }})
     from locked
-    where run_group_id is not null and next_state >= 10
+    where run_group_id is not null and next_state >= {{ job.completed }}
     group by run_group_id
 ),
 told as (
     insert into pgbroker.parent_ending (job_id)
-    select id from locked where next_state > 10
+    select id from locked where next_state > {{ job.completed }}
 ),
 finished as (
     delete from pgbroker.job
-    where id = any (array(select id from locked where next_state >= 10))
+    where id = any (array(select id from locked where next_state >= {{ job.completed }}))
 ),
 payload as (
     delete from pgbroker.job_payload
-    where job_id = any (array(select id from locked where next_state >= 10))
+    where job_id = any (array(select id from locked where next_state >= {{ job.completed }}))
     returning job_id, version, arguments, headers, correlation_id, created_by
 ),
 progress as (
     delete from pgbroker.job_progress
-    where job_id = any (array(select id from locked where is_tracked and next_state >= 10))
+    where job_id = any (array(select id from locked where is_tracked and next_state >= {{ job.completed }}))
     returning job_id, done, total, stage
 ),
 steps as (
     delete from pgbroker.job_step
-    where job_id = any (array(select id from locked where is_tracked and next_state in (10, 11)))
+    where job_id = any (array(select id from locked where is_tracked and next_state in ({{ job.completed }}, {{ job.cancelled }})))
 ),
 archive as (
     insert into pgbroker.archived_job (
@@ -95,18 +95,18 @@ archive as (
     )
     select
         id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, pgbroker.clock(),
-        (error ->> 'fingerprint')::bigint, next_state, priority, attempt - (outcome = 0)::int, max_attempts,
-        deaths + (outcome = 6 and has_begun)::int, interruptions + (outcome = 7)::int,
+        (error ->> 'fingerprint')::bigint, next_state, priority, attempt - (outcome = {{ outcome.released }})::int, max_attempts,
+        deaths + (outcome = {{ outcome.lost }} and has_begun)::int, interruptions + (outcome = {{ outcome.interrupted }})::int,
         coalesce(version, 1), coalesce(arguments, '{}'), headers, (%(results)s::text[])[position]::jsonb, correlation_id,
         created_by, coalesce(cancel_reason, (%(reasons)s::text[])[position]), error ->> 'class', error ->> 'message',
         case when progress.job_id is not null then jsonb_build_object(
-            'done', case when next_state = 10 then coalesce(total, done) else done end, 'total', total, 'stage', stage
+            'done', case when next_state = {{ job.completed }} then coalesce(total, done) else done end, 'total', total, 'stage', stage
         ) end,
         timeout_seconds
     from locked
     left join payload on payload.job_id = locked.id
     left join progress on progress.job_id = locked.id
-    where next_state >= 10
+    where next_state >= {{ job.completed }}
 ),
 returned as (
     update pgbroker.job as job
@@ -115,24 +115,24 @@ returned as (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
             = any (case when started_at is null and %(lapsed)s::boolean then '{0,4,6,7}' else '{0,4,7}' end::smallint[])
         )::int,
-        lapses = lapses + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 6)::int,
+        lapses = lapses + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.lost }})::int,
         deaths = deaths
             + (
-                (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 6
+                (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.lost }}
                 and (started_at is not null or not %(lapsed)s::boolean)
             )::int,
-        interruptions = interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 7)::int,
-        snoozes = snoozes + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 4)::int,
-        parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 4 then 5 end,
-        parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 4 then
+        interruptions = interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.interrupted }})::int,
+        snoozes = snoozes + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }})::int,
+        parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then {{ parked.quarantine }} end,
+        parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then
             -((%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb ->> 'fingerprint')::bigint
         end,
         available_at = case
-            when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in (0, 7) then available_at
+            when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then available_at
             else pgbroker.clock() + (%(delays)s::float8[])[width_bucket(id, %(ids)s::bigint[])] * interval '1 second'
         end,
         claim_order = case
-            when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in (0, 7) then claim_order
+            when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then claim_order
             else pgbroker.clock() + (%(delays)s::float8[])[width_bucket(id, %(ids)s::bigint[])] * interval '1 second'
                 - priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
         end,
@@ -141,7 +141,7 @@ returned as (
         lease_expires_at = null,
         started_at = null,
         worker_id = null
-    where id = any (array(select id from locked where next_state < 10))
+    where id = any (array(select id from locked where next_state < {{ job.completed }}))
 ),
 counted as (
     insert into pgbroker.stat_minute as stat (
@@ -162,7 +162,7 @@ counted as (
             width_bucket(waited, '{1000,2000,4000,8000,16000,32000,64000,128000,256000,512000,1024000,2048000,4096000,8192000,16384000,32768000,65536000,131072000,262144000,524288000,1048576000,2097152000,4194304000,8388608000,16777216000,33554432000,67108864000}'::bigint[]) as wait_bucket,
             width_bucket(ran, '{1000,2000,4000,8000,16000,32000,64000,128000,256000,512000,1024000,2048000,4096000,8192000,16384000,32768000,65536000,131072000,262144000,524288000,1048576000,2097152000,4194304000,8388608000,16777216000,33554432000,67108864000}'::bigint[]) as run_bucket
     ) as bucket
-    where outcome > 0
+    where outcome > {{ outcome.released }}
     group by 2, 3, 4, 5, 6, 7
     order by 2, 3, 4, 5, 6, 7
     on conflict (minute, worker_id, queue_id, job_type_id, outcome, wait_bucket, run_bucket) do update
@@ -175,7 +175,7 @@ select
     case
         when exists (
             select from pgbroker.job
-            where job.id = verdict.id and job.lease_token = verdict.token and job.state = 1
+            where job.id = verdict.id and job.lease_token = verdict.token and job.state = {{ job.running }}
         ) then 'busy'
         else 'stale'
     end

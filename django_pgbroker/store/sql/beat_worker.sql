@@ -24,18 +24,18 @@ returning drain_requested_at is not null, stop_requested_at is not null, extract
         'types', array(
             select id from pgbroker.job_type where quarantined_at is not null
             union
-            select unnest(job_type_ids) from pgbroker.breaker where state > 0
+            select unnest(job_type_ids) from pgbroker.breaker where state > {{ breaker.closed }}
         ),
-        'queues', array(select queue_id from pgbroker.breaker where state > 0 and queue_id is not null),
+        'queues', array(select queue_id from pgbroker.breaker where state > {{ breaker.closed }} and queue_id is not null),
         'probes', array(
             select job.id
             from pgbroker.job as job
-            where job.id = any (array(select unnest(probe_ids) from pgbroker.breaker where state > 0))
+            where job.id = any (array(select unnest(probe_ids) from pgbroker.breaker where state > {{ breaker.closed }}))
               and job.job_type_id <> all (array(select id from pgbroker.job_type where quarantined_at is not null))
               and (
                   select count(*)
                   from pgbroker.breaker
-                  where breaker.state > 0
+                  where breaker.state > {{ breaker.closed }}
                     and (breaker.queue_id = job.queue_id or job.job_type_id = any (job_type_ids))
                     and job.id <> all (probe_ids)
               ) = 0

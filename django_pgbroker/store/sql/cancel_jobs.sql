@@ -8,7 +8,7 @@ with target as materialized (
     select id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, state, priority, attempt,
            max_attempts, deaths, interruptions, is_tracked, timeout_seconds
     from pgbroker.job
-    where id = any (%(ids)s::bigint[]) and state <> 1
+    where id = any (%(ids)s::bigint[]) and state <> {{ job.running }}
     order by id
     for update
 ),
@@ -46,7 +46,7 @@ insert into pgbroker.archived_job (
     progress, timeout_seconds
 )
 select target.id, target.tenant_id, target.queue_id, target.job_type_id, target.run_group_id, target.created_at,
-       target.available_at, pgbroker.clock(), 11, target.priority, target.attempt, target.max_attempts, target.deaths,
+       target.available_at, pgbroker.clock(), {{ job.cancelled }}, target.priority, target.attempt, target.max_attempts, target.deaths,
        target.interruptions, coalesce(payload.version, 1), coalesce(payload.arguments, '{}'), payload.headers,
        payload.correlation_id, payload.created_by,
        concat_ws(': ', concat('cancelled by ', %(actor)s::text), %(reason)s::text),

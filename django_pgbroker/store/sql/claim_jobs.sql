@@ -14,11 +14,11 @@ with gate as materialized (
         array(
             select id
             from unnest(known) as id
-            where id not in (select unnest(job_type_ids) from pgbroker.breaker where state > 0)
-              and not exists (select from pgbroker.breaker where state > 0 and queue_id = %(queue_id)s::bigint)
+            where id not in (select unnest(job_type_ids) from pgbroker.breaker where state > {{ breaker.closed }})
+              and not exists (select from pgbroker.breaker where state > {{ breaker.closed }} and queue_id = %(queue_id)s::bigint)
         ) as open_types,
-        case when exists (select from pgbroker.breaker where state > 0) then known end as probed_types,
-        array(select unnest(probe_ids) from pgbroker.breaker where state > 0) as probes
+        case when exists (select from pgbroker.breaker where state > {{ breaker.closed }}) then known end as probed_types,
+        array(select unnest(probe_ids) from pgbroker.breaker where state > {{ breaker.closed }}) as probes
     from (
         select array(
             select id
@@ -31,7 +31,7 @@ candidate as materialized (
     select id, claim_order, lapses
     from pgbroker.job
     where queue_id = %(queue_id)s::bigint
-      and state = 0
+      and state = {{ job.pending }}
       and claim_order >= to_timestamp(%(floor)s::float8)
       and expires_at > pgbroker.clock()
       and job_type_id = any ((select open_types from gate)::bigint[])
@@ -50,7 +50,7 @@ probe as materialized (
       and job_type_id = any ((select probed_types from gate)::bigint[])
       and job_type_id <> all ((select open_types from gate)::bigint[])
       and queue_id = %(queue_id)s::bigint
-      and state not in (1, 2, 3, 4)
+      and state not in ({{ job.running }}, {{ job.scheduled }}, {{ job.blocked }}, {{ job.parked }})
       and expires_at > pgbroker.clock()
       and limit_ids is null
       and sequence_id is null
@@ -58,7 +58,7 @@ probe as materialized (
       and (
           select count(*)
           from pgbroker.breaker
-          where breaker.state > 0
+          where breaker.state > {{ breaker.closed }}
             and (breaker.queue_id = job.queue_id or job.job_type_id = any (job_type_ids))
             and (
                 job.id <> all (probe_ids)
@@ -66,7 +66,7 @@ probe as materialized (
                     select count(*)
                     from pgbroker.execution
                     where job_id = job.id
-                      and outcome in (2, 3, 6)
+                      and outcome in ({{ outcome.failed }}, {{ outcome.timed_out }}, {{ outcome.lost }})
                       and finished_at >= breaker.changed_at
                       and leased_at >= breaker.changed_at
                 ) > 0
@@ -80,7 +80,7 @@ ranked as materialized (
 ),
 claimed as (
     update pgbroker.job as job
-    set state = 1,
+    set state = {{ job.running }},
         attempt = attempt + 1,
         lease_token = nextval('pgbroker.lease_token_seq'),
         leased_at = pgbroker.clock(),

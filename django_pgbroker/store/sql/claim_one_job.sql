@@ -8,7 +8,7 @@ with candidate as materialized (
     select id
     from pgbroker.job
     where id = %(id)s::bigint
-      and state = 0
+      and state = {{ job.pending }}
       and expires_at > pgbroker.clock()
       and limit_ids is null
       and sequence_id is null
@@ -16,7 +16,7 @@ with candidate as materialized (
 ),
 claimed as (
     update pgbroker.job as job
-    set state = 1,
+    set state = {{ job.running }},
         attempt = attempt + 1,
         lease_token = nextval('pgbroker.lease_token_seq'),
         leased_at = pgbroker.clock(),

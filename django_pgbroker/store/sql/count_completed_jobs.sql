@@ -21,7 +21,7 @@ with ended as materialized (
         select available_at
         from pgbroker.archived_job
         where id = claim.id
-          and state = 10
+          and state = {{ job.completed }}
           and finished_at > pgbroker.clock() - interval '1 day'
           and finished_at <= pgbroker.clock()
         offset 0

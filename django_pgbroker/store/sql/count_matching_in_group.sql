@@ -14,7 +14,7 @@ select
             select 1
             from (
                 select * from pgbroker.archived_job
-                where state = 13 and fingerprint = %(fingerprint)s::bigint
+                where state = {{ job.dead }} and fingerprint = %(fingerprint)s::bigint
                 limit %(rows)s::bigint
             ) as looked_at
             where (%(queue)s::text is null or queue_id = (select id from pgbroker.queue where name = %(queue)s::text))
@@ -41,7 +41,7 @@ select
         select count(*)
         from (
             select 1 from pgbroker.archived_job
-            where state = 13 and fingerprint = %(fingerprint)s::bigint
+            where state = {{ job.dead }} and fingerprint = %(fingerprint)s::bigint
             limit %(rows)s::bigint
         ) as all_of_them
     ) < %(rows)s::bigint

@@ -6,7 +6,7 @@
 -- index:   archived_job_pkey
 with discarded as materialized (
     delete from pgbroker.archived_job
-    where id = any (%(ids)s::bigint[]) and state = 13
+    where id = any (%(ids)s::bigint[]) and state = {{ job.dead }}
     returning *
 ),
 uncounted as (
@@ -33,7 +33,7 @@ insert into pgbroker.archived_job (
     created_by, reason, error_class, error_message, progress, timeout_seconds
 )
 select
-    id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, pgbroker.clock(), fingerprint, 11,
+    id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, pgbroker.clock(), fingerprint, {{ job.cancelled }},
     priority, attempt, max_attempts, deaths, interruptions, version, arguments, headers, result, correlation_id,
     created_by, concat_ws(': ', concat('discarded by ', %(actor)s::text), %(reason)s::text), error_class, error_message,
     progress, timeout_seconds

@@ -7,11 +7,11 @@
 with before as materialized (
     select id, arguments::text as arguments
     from pgbroker.archived_job
-    where id = %(id)s::bigint and state = 13
+    where id = %(id)s::bigint and state = {{ job.dead }}
 ),
 edited as (
     update pgbroker.archived_job
     set arguments = %(arguments)s::jsonb, version = %(version)s::int
-    where id = %(id)s::bigint and state = 13
+    where id = %(id)s::bigint and state = {{ job.dead }}
 )
 select arguments from before

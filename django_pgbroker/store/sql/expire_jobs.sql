@@ -8,7 +8,7 @@ with overdue as materialized (
     select id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, priority, attempt,
            max_attempts, deaths, interruptions, is_tracked, timeout_seconds
     from pgbroker.job
-    where state <> 1 and expires_at < 'infinity' and expires_at <= (select pgbroker.clock())
+    where state <> {{ job.running }} and expires_at < 'infinity' and expires_at <= (select pgbroker.clock())
     order by expires_at, id
     limit %(batch)s::bigint
     for update skip locked
@@ -47,7 +47,7 @@ insert into pgbroker.archived_job (
     progress, timeout_seconds
 )
 select overdue.id, overdue.tenant_id, overdue.queue_id, overdue.job_type_id, overdue.run_group_id, overdue.created_at,
-       overdue.available_at, pgbroker.clock(), 12, overdue.priority, overdue.attempt, overdue.max_attempts,
+       overdue.available_at, pgbroker.clock(), {{ job.expired }}, overdue.priority, overdue.attempt, overdue.max_attempts,
        overdue.deaths, overdue.interruptions, coalesce(payload.version, 1), coalesce(payload.arguments, '{}'),
        payload.headers, payload.correlation_id, payload.created_by,
        case when overdue.attempt = 0 then 'not started before it expired' else 'not retried before it expired' end,

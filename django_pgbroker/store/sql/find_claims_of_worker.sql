@@ -6,5 +6,5 @@
 -- index:   job_running
 select id, lease_token
 from pgbroker.job
-where state = 1 and worker_id = %(worker_id)s::bigint
+where state = {{ job.running }} and worker_id = %(worker_id)s::bigint
 order by id

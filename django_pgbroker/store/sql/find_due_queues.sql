@@ -9,7 +9,7 @@ from pgbroker.queue as queue
 cross join lateral (
     select 1
     from pgbroker.job
-    where queue_id = queue.id and state = 2 and available_at <= (select pgbroker.clock())
+    where queue_id = queue.id and state = {{ job.scheduled }} and available_at <= (select pgbroker.clock())
     limit 1
 ) as due
 order by queue.id

@@ -10,7 +10,7 @@ select max(id)
 from (
     select id
     from pgbroker.archived_job
-    where state >= 13
+    where state >= {{ job.dead }}
       and fingerprint is not null
       and (fingerprint, id) > (%(fingerprint)s::bigint, %(after)s::bigint)
       and (fingerprint, id) <= (%(fingerprint)s::bigint, %(until)s::bigint)

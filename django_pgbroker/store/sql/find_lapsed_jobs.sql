@@ -10,6 +10,6 @@ select id, lease_token, attempt, max_attempts, started_at is not null, worker_id
     deaths,
     (select headers::text from pgbroker.job_payload where job_payload.job_id = job.id)
 from pgbroker.job
-where state = 1 and lease_expires_at < pgbroker.clock()
+where state = {{ job.running }} and lease_expires_at < pgbroker.clock()
 order by id
 limit %(batch)s::bigint

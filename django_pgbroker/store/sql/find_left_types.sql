@@ -8,7 +8,7 @@ select distinct (select name from pgbroker.job_type where job_type.id = pending.
 from (
     select job_type_id
     from pgbroker.job
-    where queue_id = %(queue_id)s::bigint and state = 0
+    where queue_id = %(queue_id)s::bigint and state = {{ job.pending }}
     order by claim_order, id
     limit 1000
 ) as pending

@@ -11,7 +11,7 @@ select id, lease_token, attempt, max_attempts, worker_id,
     extract(epoch from pgbroker.clock() - started_at)::float8 - timeout_seconds,
     (select headers::text from pgbroker.job_payload where job_payload.job_id = job.id)
 from pgbroker.job
-where state = 1
+where state = {{ job.running }}
   and started_at < pgbroker.clock() - (timeout_seconds + %(margin)s::float8) * interval '1 second'
 order by id
 limit %(batch)s::bigint

@@ -11,7 +11,7 @@ cross join lateral (
     from pgbroker.execution
     where job_id = claim.id
       and lease_token = claim.token
-      and outcome <> 6
+      and outcome <> {{ outcome.lost }}
       and finished_at > pgbroker.clock() - interval '1 day'
       and finished_at <= pgbroker.clock()
     offset 0

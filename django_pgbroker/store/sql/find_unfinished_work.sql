@@ -8,14 +8,14 @@
 select
     exists (
         select from pgbroker.job
-        where queue_id = %(queue_id)s::bigint and state = 0 and job_type_id = any (%(job_type_ids)s::bigint[])
+        where queue_id = %(queue_id)s::bigint and state = {{ job.pending }} and job_type_id = any (%(job_type_ids)s::bigint[])
           and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
     )
     or exists (
         select from pgbroker.job
-        where queue_id = %(queue_id)s::bigint and state = 2 and job_type_id = any (%(job_type_ids)s::bigint[])
+        where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and job_type_id = any (%(job_type_ids)s::bigint[])
     )
     or exists (
         select from pgbroker.job
-        where queue_id = %(queue_id)s::bigint and state = 1 and job_type_id = any (%(job_type_ids)s::bigint[])
+        where queue_id = %(queue_id)s::bigint and state = {{ job.running }} and job_type_id = any (%(job_type_ids)s::bigint[])
     )

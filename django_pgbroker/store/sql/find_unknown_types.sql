@@ -20,7 +20,7 @@ pending as materialized (
     cross join lateral (
         select job_type_id
         from pgbroker.job
-        where queue_id = queue.id and state = 0
+        where queue_id = queue.id and state = {{ job.pending }}
         order by claim_order, id
         limit %(batch)s::bigint
     ) as head
@@ -42,7 +42,7 @@ counted as materialized (
         from (
             select 1
             from pgbroker.job
-            where state = 4 and parked_on = -unknown.id
+            where state = {{ job.parked }} and parked_on = -unknown.id
             limit %(batch)s::bigint
         ) as row
     ) as parked

@@ -18,7 +18,7 @@ pending as materialized (
     cross join lateral (
         select job_type_id
         from pgbroker.job
-        where queue_id = queue.id and state = 0
+        where queue_id = queue.id and state = {{ job.pending }}
         order by claim_order, id
         limit %(batch)s::bigint
     ) as head

@@ -16,7 +16,7 @@ select
     (select name from pgbroker.job_type where job_type.id = job_type_id) as job_type,
     priority
 from pgbroker.archived_job
-where state >= 13
+where state >= {{ job.dead }}
   and fingerprint is not null
   and (fingerprint, id) > (%(fingerprint)s::bigint, %(after)s::bigint)
   and (fingerprint, id) <= (%(fingerprint)s::bigint, %(until)s::bigint)

@@ -9,6 +9,6 @@ set queue_id = (select id from pgbroker.queue where name = %(queue)s::text),
     claim_order = available_at
         - priority * (select ageing_seconds from pgbroker.queue where name = %(queue)s::text) * interval '1 second'
 where id = any (%(ids)s::bigint[])
-  and state <> 1
+  and state <> {{ job.running }}
   and queue_id <> (select id from pgbroker.queue where name = %(queue)s::text)
 returning id

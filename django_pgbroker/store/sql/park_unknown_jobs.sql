@@ -23,7 +23,7 @@ unknown as materialized (
     cross join lateral (
         select id, job_type_id
         from pgbroker.job
-        where queue_id = queue.id and state = 0
+        where queue_id = queue.id and state = {{ job.pending }}
         order by claim_order, id
         limit %(head)s::bigint
     ) as head
@@ -34,13 +34,13 @@ unknown as materialized (
 free as materialized (
     select id
     from pgbroker.job
-    where id = any (array(select id from unknown)) and state = 0
+    where id = any (array(select id from unknown)) and state = {{ job.pending }}
     order by id
     for no key update skip locked
 ),
 parked as (
     update pgbroker.job
-    set state = 4, parked_reason = 4, parked_on = -job_type_id
+    set state = {{ job.parked }}, parked_reason = {{ parked.unknown_type }}, parked_on = -job_type_id
     where id = any (array(select id from free))
     returning job_type_id
 )

@@ -5,9 +5,9 @@
 -- locks:   the jobs' rows, which the caller holds
 -- index:   job_pkey
 update pgbroker.job as job
-set state = 2,
+set state = {{ job.scheduled }},
     available_at = %(run_at)s::timestamptz,
     claim_order = %(run_at)s::timestamptz
         - priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
-where id = any (%(ids)s::bigint[]) and state in (0, 2) and expires_at > %(run_at)s::timestamptz
+where id = any (%(ids)s::bigint[]) and state in ({{ job.pending }}, {{ job.scheduled }}) and expires_at > %(run_at)s::timestamptz
 returning id

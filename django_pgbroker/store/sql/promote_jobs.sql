@@ -13,7 +13,7 @@ with due as materialized (
     select id, available_at, attempt > 0 as is_retry
     from pgbroker.job
     where queue_id = %(queue_id)s::bigint
-      and state = 2
+      and state = {{ job.scheduled }}
       and available_at >= to_timestamp(%(floor)s::float8)
       and available_at <= pgbroker.clock()
     order by available_at, id
@@ -30,7 +30,7 @@ budget as materialized (
                 from (
                     select attempt
                     from pgbroker.job
-                    where queue_id = %(queue_id)s::bigint and state = 0
+                    where queue_id = %(queue_id)s::bigint and state = {{ job.pending }}
                     order by claim_order, id
                     limit 2 * %(batch)s::bigint + 20
                 ) as head
@@ -49,7 +49,7 @@ ranked as materialized (
 ),
 promoted as (
     update pgbroker.job as job
-    set state = 0,
+    set state = {{ job.pending }},
         claim_order = case
             when attempt = 0 or (select retries from budget) >= (select count(*) from due where is_retry) then claim_order
             else pgbroker.clock()
@@ -69,7 +69,7 @@ select
     (
         select extract(epoch from available_at - pgbroker.clock())::float8
         from pgbroker.job
-        where queue_id = %(queue_id)s::bigint and state = 2 and available_at > pgbroker.clock()
+        where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and available_at > pgbroker.clock()
         order by available_at
         limit 1
     ),

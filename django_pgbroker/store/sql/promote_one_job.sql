@@ -5,5 +5,5 @@
 -- locks:   the job row, skipped if another holds it
 -- index:   job_pkey
 update pgbroker.job
-set state = 0, available_at = least(available_at, pgbroker.clock())
-where id = any (array(select id from pgbroker.job where id = %(id)s::bigint and state = 2 for no key update skip locked))
+set state = {{ job.pending }}, available_at = least(available_at, pgbroker.clock())
+where id = any (array(select id from pgbroker.job where id = %(id)s::bigint and state = {{ job.scheduled }} for no key update skip locked))

@@ -10,7 +10,7 @@ with held as materialized (
     select id, is_tracked, width_bucket(id, %(ids)s::bigint[]) as position
     from pgbroker.job
     where id = any (%(ids)s::bigint[])
-      and state = 1
+      and state = {{ job.running }}
       and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]
     order by id
     for key share skip locked
@@ -50,7 +50,7 @@ select
     report.id,
     case
         when exists (
-            select from pgbroker.job where job.id = report.id and job.lease_token = report.token and job.state = 1
+            select from pgbroker.job where job.id = report.id and job.lease_token = report.token and job.state = {{ job.running }}
         ) then 'busy'
         else 'stale'
     end

@@ -9,7 +9,7 @@
 with held as materialized (
     select id
     from pgbroker.job
-    where id = %(id)s::bigint and state = 1 and lease_token = %(token)s::bigint
+    where id = %(id)s::bigint and state = {{ job.running }} and lease_token = %(token)s::bigint
     for key share
 )
 insert into pgbroker.job_step as step (job_id, name, lease_token, result, finished_at)

@@ -37,9 +37,9 @@ counted as materialized (
 update pgbroker.job
 set unmet = (select edges from counted)[width_bucket(id, (select job_ids from counted))],
     state = case
-        when (select edges from counted)[width_bucket(id, (select job_ids from counted))] > 0 then 3
-        when available_at > pgbroker.clock() then 2
-        else 0
+        when (select edges from counted)[width_bucket(id, (select job_ids from counted))] > 0 then {{ job.blocked }}
+        when available_at > pgbroker.clock() then {{ job.scheduled }}
+        else {{ job.pending }}
     end
-where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+where id = any (%(ids)s::bigint[]) and {{ is_blocked }}
 returning id

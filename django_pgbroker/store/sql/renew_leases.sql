@@ -9,7 +9,7 @@ with held as materialized (
     select id, cancel_requested_at
     from pgbroker.job
     where id = any (%(ids)s::bigint[])
-      and state = 1
+      and state = {{ job.running }}
       and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]
     order by id
     for no key update skip locked
@@ -27,7 +27,7 @@ select
     claim.id,
     case
         when exists (
-            select from pgbroker.job where job.id = claim.id and job.lease_token = claim.token and job.state = 1
+            select from pgbroker.job where job.id = claim.id and job.lease_token = claim.token and job.state = {{ job.running }}
         ) then 'busy'
         else 'stale'
     end

@@ -6,5 +6,5 @@
 -- index:   job_running
 update pgbroker.job
 set cancel_requested_at = pgbroker.clock(), cancel_requested_by = %(actor)s::text, cancel_reason = %(reason)s::text
-where id = any (%(ids)s::bigint[]) and state = 1 and cancel_requested_at is null
+where id = any (%(ids)s::bigint[]) and state = {{ job.running }} and cancel_requested_at is null
 returning id

@@ -6,9 +6,9 @@
 -- index:   job_pkey
 -- 'state = 2' would lure the planner into the index of all scheduled jobs.
 update pgbroker.job as job
-set state = 0,
+set state = {{ job.pending }},
     available_at = pgbroker.clock(),
     claim_order = pgbroker.clock()
         - priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
-where id = any (%(ids)s::bigint[]) and state not in (0, 1, 3, 4)
+where id = any (%(ids)s::bigint[]) and state not in ({{ job.pending }}, {{ job.running }}, {{ job.blocked }}, {{ job.parked }})
 returning id

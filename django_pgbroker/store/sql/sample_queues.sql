@@ -19,15 +19,15 @@ with stale as materialized (
 ),
 spread as materialized (
     select queue_id,
-           count(*) filter (where state = 1) as running,
-           count(*) filter (where state = 3) as blocked,
-           count(*) filter (where state = 4) as parked
+           count(*) filter (where state = {{ job.running }}) as running,
+           count(*) filter (where state = {{ job.blocked }}) as blocked,
+           count(*) filter (where state = {{ job.parked }}) as parked
     from (
-        (select queue_id, state from pgbroker.job where state = 1 order by id limit %(bound)s::bigint)
+        (select queue_id, state from pgbroker.job where state = {{ job.running }} order by id limit %(bound)s::bigint)
         union all
-        (select queue_id, state from pgbroker.job where state = 3 order by id limit %(bound)s::bigint)
+        (select queue_id, state from pgbroker.job where state = {{ job.blocked }} order by id limit %(bound)s::bigint)
         union all
-        (select queue_id, state from pgbroker.job where state = 4 order by parked_on, claim_order, id limit %(bound)s::bigint)
+        (select queue_id, state from pgbroker.job where state = {{ job.parked }} order by parked_on, claim_order, id limit %(bound)s::bigint)
     ) as seen
     where exists (select 1 from stale)
     group by queue_id
@@ -39,18 +39,18 @@ sample as materialized (
     from stale
     cross join lateral (
         select count(*)
-        from (select 1 from pgbroker.job where queue_id = stale.id and state = 0 order by claim_order limit %(bound)s::bigint) as r
+        from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.pending }} order by claim_order limit %(bound)s::bigint) as r
     ) as pending
     cross join lateral (
         select count(*)
-        from (select 1 from pgbroker.job where queue_id = stale.id and state = 2 order by available_at limit %(bound)s::bigint) as r
+        from (select 1 from pgbroker.job where queue_id = stale.id and state = {{ job.scheduled }} order by available_at limit %(bound)s::bigint) as r
     ) as scheduled
     cross join lateral (
         select min(available_at) as oldest
         from (
             select available_at
             from pgbroker.job
-            where queue_id = stale.id and state = 0
+            where queue_id = stale.id and state = {{ job.pending }}
             order by claim_order
             limit %(head)s::bigint
         ) as r

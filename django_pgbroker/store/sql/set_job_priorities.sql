@@ -8,5 +8,5 @@ update pgbroker.job as job
 set priority = %(priority)s::int,
     claim_order = available_at
         - %(priority)s::int * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
-where id = any (%(ids)s::bigint[]) and state <> 1 and priority <> %(priority)s::int
+where id = any (%(ids)s::bigint[]) and state <> {{ job.running }} and priority <> %(priority)s::int
 returning id

@@ -12,13 +12,13 @@ with known as materialized (
 free as materialized (
     select id
     from pgbroker.job
-    where state = 4 and parked_on = any (array(select key from known)) and parked_reason = 4
+    where state = {{ job.parked }} and parked_on = any (array(select key from known)) and parked_reason = {{ parked.unknown_type }}
     limit %(batch)s::bigint
     for no key update skip locked
 ),
 woken as (
     update pgbroker.job
-    set state = 0, parked_reason = null, parked_on = null
+    set state = {{ job.pending }}, parked_reason = null, parked_on = null
     where id = any (array(select id from free))
     returning queue_id
 )

@@ -12,15 +12,15 @@ with changed as (
         changed_at = pgbroker.clock(),
         changed_by = %(actor)s::text,
         change_reason = %(reason)s::text,
-        probes_at = case when %(to_state)s::smallint = 1 and not %(stays)s::boolean then
+        probes_at = case when %(to_state)s::smallint = {{ breaker.open }} and not %(stays)s::boolean then
             pgbroker.clock() + open_seconds * interval '1 second'
         end,
         probe_ids = %(probe_ids)s::bigint[],
         window_began_at = pgbroker.clock(),
-        window_failures = case when %(to_state)s::smallint = 0 then 0 else window_failures end,
-        window_successes = case when %(to_state)s::smallint = 0 then 0 else window_successes end,
-        before_failures = case when %(to_state)s::smallint = 0 then 0 else before_failures end,
-        before_successes = case when %(to_state)s::smallint = 0 then 0 else before_successes end
+        window_failures = case when %(to_state)s::smallint = {{ breaker.closed }} then 0 else window_failures end,
+        window_successes = case when %(to_state)s::smallint = {{ breaker.closed }} then 0 else window_successes end,
+        before_failures = case when %(to_state)s::smallint = {{ breaker.closed }} then 0 else before_failures end,
+        before_successes = case when %(to_state)s::smallint = {{ breaker.closed }} then 0 else before_successes end
     where id = %(breaker_id)s::bigint and state = %(from_state)s::smallint
     returning id
 )

@@ -15,7 +15,7 @@
 with other as materialized (
     select state, queue_id, job_type_ids, probe_ids
     from pgbroker.breaker
-    where state > 0 and id <> %(breaker_id)s::bigint
+    where state > {{ breaker.closed }} and id <> %(breaker_id)s::bigint
 ),
 fleet as materialized (
     select distinct
@@ -48,14 +48,14 @@ parked as materialized (
     cross join lateral (
         select claim_order as oldest_at
         from pgbroker.job
-        where state = 4 and parked_on = -job_type.id
+        where state = {{ job.parked }} and parked_on = -job_type.id
         order by claim_order, id
         limit 1
     ) as oldest
     cross join lateral (
         select claim_order as newest_at
         from pgbroker.job
-        where state = 4 and parked_on = -job_type.id
+        where state = {{ job.parked }} and parked_on = -job_type.id
         order by claim_order desc, id desc
         limit 1
     ) as newest
@@ -63,7 +63,7 @@ parked as materialized (
         (
             select id
             from pgbroker.job
-            where state = 4 and parked_on = -job_type.id
+            where state = {{ job.parked }} and parked_on = -job_type.id
             order by claim_order, id
             limit 1 + %(head)s::bigint / greatest(cardinality(%(job_type_ids)s::bigint[]), 1)
         )
@@ -71,7 +71,7 @@ parked as materialized (
         (
             select id
             from pgbroker.job
-            where state = 4
+            where state = {{ job.parked }}
               and parked_on = -job_type.id
               and claim_order >= (select oldest_at + random() * (newest_at - oldest_at))
             order by claim_order, id
@@ -87,7 +87,7 @@ waiting as materialized (
     (
         select id
         from pgbroker.job
-        where queue_id = %(queue_id)s::bigint and state = 0
+        where queue_id = %(queue_id)s::bigint and state = {{ job.pending }}
         order by claim_order, id
         limit %(head)s::bigint
     )
@@ -97,14 +97,14 @@ fit as materialized (
     from pgbroker.job as job
     cross join lateral (
         select
-            coalesce(bool_or(state = 1), false) as is_barred,
+            coalesce(bool_or(state = {{ breaker.open }}), false) as is_barred,
             coalesce(bool_or(job.id <> all (probe_ids)), false) as is_unnamed
         from other
         where other.queue_id = job.queue_id or job.job_type_id = any (other.job_type_ids)
     ) as guarded
     where job.id = any (array(select id from waiting))
       and (job.queue_id, job.job_type_id) in (select queue_id, job_type_id from served)
-      and (job.state not in (1, 2, 3, 4) or (job.parked_reason in (5, 6) and job.parked_on = -job.job_type_id))
+      and (job.state not in ({{ job.running }}, {{ job.scheduled }}, {{ job.blocked }}, {{ job.parked }}) or (job.parked_reason in ({{ parked.quarantine }}, {{ parked.breaker }}) and job.parked_on = -job.job_type_id))
       and job.expires_at > pgbroker.clock()
       and job.limit_ids is null
       and job.sequence_id is null
@@ -126,14 +126,14 @@ ranked as materialized (
 chosen as materialized (
     select id
     from pgbroker.job
-    where id = any ((select ids from ranked)::bigint[]) and state not in (1, 2, 3)
+    where id = any ((select ids from ranked)::bigint[]) and state not in ({{ job.running }}, {{ job.scheduled }}, {{ job.blocked }})
     order by array_position((select ids from ranked), id)
     limit %(batch)s::bigint
     for no key update skip locked
 ),
 let_through as (
     update pgbroker.job
-    set state = 0, parked_reason = null, parked_on = null, max_attempts = least(max_attempts + 1, 1000)
+    set state = {{ job.pending }}, parked_reason = null, parked_on = null, max_attempts = least(max_attempts + 1, 1000)
     where id = any (array(select id from chosen))
     returning id, queue_id
 )

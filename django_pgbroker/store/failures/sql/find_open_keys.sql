@@ -7,12 +7,12 @@
 -- The keys are found one by one by the index; they are few. A type that no live worker knows is left alone: its jobs would
 -- be parked again. Jobs that killed their workers wait for an operator, as nothing has quarantined their error.
 with recursive key as (
-    (select parked_on from pgbroker.job where state = 4 and parked_on < 0 order by parked_on limit 1)
+    (select parked_on from pgbroker.job where state = {{ job.parked }} and parked_on < 0 order by parked_on limit 1)
     union all
     select (
         select parked_on
         from pgbroker.job
-        where state = 4 and parked_on < 0 and parked_on > key.parked_on
+        where state = {{ job.parked }} and parked_on < 0 and parked_on > key.parked_on
         order by parked_on
         limit 1
     )
@@ -32,7 +32,7 @@ where exists (
         where job_type.id = -key.parked_on
           and quarantined_at is null
           and job_type.id in (select id from known)
-          and job_type.id <> all (array(select unnest(job_type_ids) from pgbroker.breaker where state > 0))
+          and job_type.id <> all (array(select unnest(job_type_ids) from pgbroker.breaker where state > {{ breaker.closed }}))
     )
    or exists (
         select

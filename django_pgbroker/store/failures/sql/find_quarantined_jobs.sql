@@ -7,6 +7,6 @@
 -- They are parked on a negated fingerprint, a hash, which lies far below the negated ids of the job types.
 select id
 from pgbroker.job
-where state = 4 and parked_on < (select -max(id) from pgbroker.job_type)
+where state = {{ job.parked }} and parked_on < (select -max(id) from pgbroker.job_type)
 order by parked_on, claim_order, id
 limit %(batch)s::bigint

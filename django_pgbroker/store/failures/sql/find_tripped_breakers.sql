@@ -9,11 +9,11 @@
 select
     id, name, state, queue_id, job_type_ids, probe_count, probe_ids, changed_at,
     coalesce(probes_at <= pgbroker.clock(), false),
-    state = 2 and window_began_at < pgbroker.clock() - greatest(open_seconds, 10) * interval '1 second',
+    state = {{ breaker.half_open }} and window_began_at < pgbroker.clock() - greatest(open_seconds, 10) * interval '1 second',
     declared_at < pgbroker.clock() - interval '3 hours'
 from pgbroker.breaker
-where state > 0
-  and (state = 2 or probes_at <= pgbroker.clock() or declared_at < pgbroker.clock() - interval '3 hours')
+where state > {{ breaker.closed }}
+  and (state = {{ breaker.half_open }} or probes_at <= pgbroker.clock() or declared_at < pgbroker.clock() - interval '3 hours')
 order by state, random()
 limit %(batch)s::bigint
 for no key update skip locked

@@ -4,7 +4,7 @@
 -- moves:
 -- locks:   the breaker's row
 -- index:   breaker_name_key
-select id, state, state = 1 and probes_at is null, job_type_ids, queue_id
+select id, state, state = {{ breaker.open }} and probes_at is null, job_type_ids, queue_id
 from pgbroker.breaker
 where name = %(name)s
 for no key update

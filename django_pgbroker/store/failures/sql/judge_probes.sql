@@ -14,14 +14,14 @@ select
             select count(*)
             from pgbroker.execution
             where job_id = probe.id
-              and outcome in (2, 3, 6)
+              and outcome in ({{ outcome.failed }}, {{ outcome.timed_out }}, {{ outcome.lost }})
               and finished_at >= %(since)s::timestamptz
               and leased_at >= %(since)s::timestamptz
         ) > 0 then 'failed'
         when live.id is not null then case
-            when live.state not in (0, 1) then 'gone'
+            when live.state not in ({{ job.pending }}, {{ job.running }}) then 'gone'
             when live.queue_id is distinct from coalesce(%(queue_id)s::bigint, live.queue_id) then 'gone'
-            when live.state = 0 and (
+            when live.state = {{ job.pending }} and (
                 %(is_overdue)s::boolean
                 or live.limit_ids is not null
                 or live.sequence_id is not null
@@ -36,7 +36,7 @@ select
             where archived_job.id = probe.id and finished_at >= %(since)s::timestamptz
             order by finished_at desc
             limit 1
-        ) = 10 then 'passed'
+        ) = {{ job.completed }} then 'passed'
         else 'gone'
     end
 from unnest(%(ids)s::bigint[]) as probe (id)

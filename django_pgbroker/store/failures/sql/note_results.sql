@@ -35,7 +35,7 @@ rolled as materialized (
 judged as materialized (
     select
         *,
-        state = 0
+        state = {{ breaker.closed }}
             and failures > 0
             and before_failures + now_failures >= failure_count
             and before_failures + now_failures
@@ -54,19 +54,19 @@ counted as (
         window_successes = judged.now_successes,
         before_failures = judged.before_failures,
         before_successes = judged.before_successes,
-        state = case when judged.opens then 1 else 0 end,
+        state = case when judged.opens then {{ breaker.open }} else {{ breaker.closed }} end,
         changed_at = case when judged.opens then pgbroker.clock() else breaker.changed_at end,
         changed_by = case when judged.opens then null else breaker.changed_by end,
         change_reason = case when judged.opens then judged.reason else breaker.change_reason end,
         probes_at = case when judged.opens then pgbroker.clock() + judged.open_seconds * interval '1 second' end,
         probe_ids = '{}'
     from judged
-    where breaker.id = judged.id and judged.state = 0
+    where breaker.id = judged.id and judged.state = {{ breaker.closed }}
     returning breaker.id
 ),
 noted as (
     insert into pgbroker.breaker_change (breaker_id, from_state, to_state, reason)
-    select id, 0, 1, reason
+    select id, {{ breaker.closed }}, {{ breaker.open }}, reason
     from judged
     where opens
 )

@@ -11,10 +11,10 @@ with quarantined as materialized (
     select id from pgbroker.job_type where quarantined_at is not null
 ),
 guarded as materialized (
-    select unnest(job_type_ids) as id from pgbroker.breaker where state > 0
+    select unnest(job_type_ids) as id from pgbroker.breaker where state > {{ breaker.closed }}
 ),
 probe as materialized (
-    select unnest(probe_ids) as id from pgbroker.breaker where state > 0
+    select unnest(probe_ids) as id from pgbroker.breaker where state > {{ breaker.closed }}
 ),
 barred as materialized (
     select head.id
@@ -22,7 +22,7 @@ barred as materialized (
     cross join lateral (
         select id, job_type_id
         from pgbroker.job
-        where queue_id = queue.id and state = 0
+        where queue_id = queue.id and state = {{ job.pending }}
         order by claim_order, id
         limit %(head)s::bigint
     ) as head
@@ -37,14 +37,14 @@ barred as materialized (
 free as materialized (
     select id
     from pgbroker.job
-    where id = any (array(select id from barred)) and state = 0
+    where id = any (array(select id from barred)) and state = {{ job.pending }}
     order by id
     for no key update skip locked
 ),
 parked as (
     update pgbroker.job
-    set state = 4,
-        parked_reason = case when job_type_id in (select id from quarantined) then 5 else 6 end,
+    set state = {{ job.parked }},
+        parked_reason = case when job_type_id in (select id from quarantined) then {{ parked.quarantine }} else {{ parked.breaker }} end,
         parked_on = -job_type_id
     where id = any (array(select id from free))
     returning job_type_id, parked_reason

@@ -19,7 +19,7 @@ with pruned as (
           and (
               select parked_on
               from pgbroker.job
-              where state = 4 and parked_on = -fingerprint
+              where state = {{ job.parked }} and parked_on = -fingerprint
               order by parked_on, claim_order, id
               limit 1
           ) is null

@@ -6,7 +6,7 @@
 -- index:
 with removed as (
     delete from pgbroker.breaker
-    where state = 0 and declared_at < (select pgbroker.clock()) - interval '1 day'
+    where state = {{ breaker.closed }} and declared_at < (select pgbroker.clock()) - interval '1 day'
     returning id, name
 ),
 forgotten as (

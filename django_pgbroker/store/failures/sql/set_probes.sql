@@ -10,11 +10,11 @@ with dropped as materialized (
     from pgbroker.job
     where id = any (
           array(
-              select unnest(probe_ids) from pgbroker.breaker where id = %(breaker_id)s::bigint and state = 2
+              select unnest(probe_ids) from pgbroker.breaker where id = %(breaker_id)s::bigint and state = {{ breaker.half_open }}
           )
       )
       and id <> all (%(probe_ids)s::bigint[])
-      and state not in (1)
+      and state not in ({{ job.running }})
     for no key update skip locked
 ),
 given_back as (
@@ -24,5 +24,5 @@ given_back as (
 )
 update pgbroker.breaker
 set probe_ids = %(probe_ids)s::bigint[], window_began_at = pgbroker.clock()
-where id = %(breaker_id)s::bigint and state = 2
+where id = %(breaker_id)s::bigint and state = {{ breaker.half_open }}
 returning id

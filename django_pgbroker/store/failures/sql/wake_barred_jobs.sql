@@ -8,22 +8,22 @@
 with free as materialized (
     select id
     from pgbroker.job
-    where state = 4
+    where state = {{ job.parked }}
       and parked_on = any (
           array(
               select key
               from unnest(%(keys)s::bigint[]) as key
               where -key <> all (array(select id from pgbroker.job_type where quarantined_at is not null))
-                and -key <> all (array(select unnest(job_type_ids) from pgbroker.breaker where state > 0))
+                and -key <> all (array(select unnest(job_type_ids) from pgbroker.breaker where state > {{ breaker.closed }}))
           )
       )
-      and parked_reason in (5, 6)
+      and parked_reason in ({{ parked.quarantine }}, {{ parked.breaker }})
     limit %(batch)s::bigint
     for no key update skip locked
 ),
 woken as (
     update pgbroker.job
-    set state = 0, parked_reason = null, parked_on = null
+    set state = {{ job.pending }}, parked_reason = null, parked_on = null
     where id = any (array(select id from free))
     returning queue_id
 )

@@ -13,7 +13,7 @@ where exists (
         (
             select job_id, run_group_id
             from pgbroker.schedule_run
-            where schedule_id = asked.id and state = 0 and cause <> 3
+            where schedule_id = asked.id and state = {{ occurrence.made }} and cause <> {{ cause.backfill }}
                 and scheduled_for <= (select pgbroker.clock()) + interval '1 minute'
             order by scheduled_for desc
             limit 20
@@ -22,7 +22,7 @@ where exists (
         (
             select job_id, run_group_id
             from pgbroker.schedule_run
-            where schedule_id = asked.id and state = 0 and cause <> 3
+            where schedule_id = asked.id and state = {{ occurrence.made }} and cause <> {{ cause.backfill }}
                 and scheduled_for > (select pgbroker.clock()) + interval '1 minute'
             order by scheduled_for desc
             limit 20

@@ -9,7 +9,7 @@ from unnest(%(instants)s::timestamptz[]) as instant
 cross join lateral (
     select scheduled_for
     from pgbroker.schedule_run
-    where schedule_id = %(schedule_id)s::bigint and scheduled_for = instant and state = 0
+    where schedule_id = %(schedule_id)s::bigint and scheduled_for = instant and state = {{ occurrence.made }}
     offset 0
 ) as made
 order by scheduled_for;

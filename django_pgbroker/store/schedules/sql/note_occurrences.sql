@@ -15,5 +15,5 @@ from unnest(
 order by schedule_id, scheduled_for
 on conflict (schedule_id, scheduled_for) do update
 set state = excluded.state, cause = excluded.cause
-where excluded.cause = 3 and run.state <> 0
+where excluded.cause = {{ cause.backfill }} and run.state <> {{ occurrence.made }}
 returning schedule_id, scheduled_for;

@@ -8,15 +8,15 @@
 -- Should the seal not come, the duty seals or cancels at once. A cancel holds from here on, whoever seals first.
 update pgbroker.run_group
 set seal_by = pgbroker.clock(),
-    at_deadline = case when %(is_cancel)s::boolean then 0 else 1 end,
-    completion_policy = case when %(is_cancel)s::boolean then 5 else completion_policy end,
+    at_deadline = case when %(is_cancel)s::boolean then {{ at_deadline.cancel }} else {{ at_deadline.seal }} end,
+    completion_policy = case when %(is_cancel)s::boolean then {{ policy.never }} else completion_policy end,
     reason = coalesce(%(reason)s::text, reason)
 where id = any (array(
     select id
     from pgbroker.run_group
     where id = any (%(ids)s::bigint[])
       and num_nulls(sealed_at) = 1  -- in these words, or the index of all that are unsealed might be read
-      and completion_policy <> 5
+      and completion_policy <> {{ policy.never }}
     order by id
     for no key update
 ))

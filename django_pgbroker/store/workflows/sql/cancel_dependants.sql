@@ -9,7 +9,7 @@ with target as materialized (
            max_attempts, deaths, interruptions, is_tracked, timeout_seconds,
            width_bucket(id, %(ids)s::bigint[]) as position
     from pgbroker.job
-    where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+    where id = any (%(ids)s::bigint[]) and {{ is_blocked }}
 ),
 removed as (
     delete from pgbroker.job
@@ -47,7 +47,7 @@ archive as (
         progress, timeout_seconds, culprit_id
     )
     select target.id, target.tenant_id, target.queue_id, target.job_type_id, target.run_group_id, target.created_at,
-           target.available_at, pgbroker.clock(), 11, target.priority, target.attempt, target.max_attempts,
+           target.available_at, pgbroker.clock(), {{ job.cancelled }}, target.priority, target.attempt, target.max_attempts,
            target.deaths, target.interruptions, coalesce(payload.version, 1), coalesce(payload.arguments, '{}'),
            payload.headers, payload.correlation_id, payload.created_by, (%(reasons)s::text[])[position],
            case when progress.job_id is not null then jsonb_build_object(

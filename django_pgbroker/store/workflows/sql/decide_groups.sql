@@ -13,8 +13,8 @@ with former as materialized (
 ),
 nested as (
     insert into pgbroker.run_group_delta (run_group_id, completed, failed, culprit_id)
-    select parent_id, (next_state = 1)::int - (state = 1)::int, (next_state = 2)::int - (state = 2)::int,
-           case when next_state = 2 then (%(culprits)s::bigint[])[width_bucket(id, %(ids)s::bigint[])] end
+    select parent_id, (next_state = {{ group.completed }})::int - (state = {{ group.completed }})::int, (next_state = {{ group.failed }})::int - (state = {{ group.failed }})::int,
+           case when next_state = {{ group.failed }} then (%(culprits)s::bigint[])[width_bucket(id, %(ids)s::bigint[])] end
     from former
     where parent_id is not null and next_state <> state
 ),
@@ -32,7 +32,7 @@ told as (
 update pgbroker.run_group
 set state = (%(states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])],
     finished_at = case
-        when (%(states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] > 0 then coalesce(finished_at, pgbroker.clock())
+        when (%(states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] > {{ group.open }} then coalesce(finished_at, pgbroker.clock())
     end,
     ended_at = case
         when (%(ended)s::boolean[])[width_bucket(id, %(ids)s::bigint[])] then coalesce(ended_at, pgbroker.clock())
@@ -40,7 +40,7 @@ set state = (%(states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])],
     culprit_id = (%(culprits)s::bigint[])[width_bucket(id, %(ids)s::bigint[])],
     reason = case
         -- who cancelled it says more than its counters; who sealed it is kept until it fails
-        when completion_policy = 5 then reason
-        else coalesce((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])], case when state <> 2 then reason end)
+        when completion_policy = {{ policy.never }} then reason
+        else coalesce((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])], case when state <> {{ group.failed }} then reason end)
     end
 where id = any (%(ids)s::bigint[])

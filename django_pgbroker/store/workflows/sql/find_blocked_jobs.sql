@@ -6,4 +6,4 @@
 -- index:   job_pkey
 select id
 from pgbroker.job
-where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+where id = any (%(ids)s::bigint[]) and {{ is_blocked }}

@@ -14,7 +14,7 @@ select
 from (
     select id, unmet
     from pgbroker.job
-    where state = 3 and id > %(after)s::bigint
+    where state = {{ job.blocked }} and id > %(after)s::bigint
     order by id
     limit %(batch)s::bigint
 ) as window_of

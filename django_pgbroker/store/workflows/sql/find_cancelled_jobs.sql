@@ -6,4 +6,4 @@
 -- index:   archived_job_pkey
 select id
 from pgbroker.archived_job
-where id = any (%(ids)s::bigint[]) and state = 11
+where id = any (%(ids)s::bigint[]) and state = {{ job.cancelled }}

@@ -15,18 +15,18 @@ cross join lateral (
         (
             select id, state, job_type_id, culprit_id
             from pgbroker.archived_job
-            where id = run_group.noted and state > 10
+            where id = run_group.noted and state > {{ job.completed }}
             limit 1
         )
         union all
         (
             select id, state, job_type_id, culprit_id
             from pgbroker.archived_job
-            where state > 10
+            where state > {{ job.completed }}
               and id = any (array(
                   select nested.culprit_id
                   from pgbroker.run_group as nested
-                  where nested.parent_id = any (array[run_group.id]) and nested.parent_id is not null and state = 2
+                  where nested.parent_id = any (array[run_group.id]) and nested.parent_id is not null and state = {{ group.failed }}
                   order by nested.parent_id, nested.id
                   limit 1
               ))
@@ -36,7 +36,7 @@ cross join lateral (
         (
             select id, state, job_type_id, culprit_id
             from pgbroker.archived_job
-            where run_group_id = any (array[run_group.id]) and run_group_id is not null and state = 13
+            where run_group_id = any (array[run_group.id]) and run_group_id is not null and state = {{ job.dead }}
             order by run_group_id, id
             limit 1
         )
@@ -50,7 +50,7 @@ cross join lateral (
                 order by run_group_id, id
                 limit %(most)s::bigint
             ) as member
-            where state > 10
+            where state > {{ job.completed }}
             limit 1
         )
     ) as candidate

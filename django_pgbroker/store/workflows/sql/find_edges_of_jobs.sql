@@ -22,7 +22,7 @@ cross join lateral (
       and job_id > notice.told_to
       and case
           when failed_at is null then notice.takes_open and not satisfied
-          else notice.takes_failed and (not satisfied or on_failure = 0)
+          else notice.takes_failed and (not satisfied or on_failure = {{ on_failure.cancel }})
       end
     order by depends_on_job_id, job_id
     limit %(batch)s::bigint

@@ -10,7 +10,7 @@ select
     max(id),
     coalesce(
         array_agg(id order by id) filter (
-            where state in (11, 12, 13)
+            where state in ({{ job.cancelled }}, {{ job.expired }}, {{ job.dead }})
               and (%(finished_before)s::timestamptz is null or finished_at < %(finished_before)s::timestamptz)
         ),
         '{}'

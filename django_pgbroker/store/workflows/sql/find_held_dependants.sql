@@ -14,10 +14,10 @@ with recursive step (job_id, reason) as (
     cross join lateral (
         select job_id, reason
         from pgbroker.job_dependency
-        where on_failure = 2
+        where on_failure = {{ on_failure.hold }}
           and not satisfied
           and failed_at is not null
-          and job_id >= (select id from pgbroker.job where state = 3 and job.id > step.job_id order by id limit 1)
+          and job_id >= (select id from pgbroker.job where state = {{ job.blocked }} and job.id > step.job_id order by id limit 1)
         order by job_id, id
         limit 1
     ) as edge

@@ -28,7 +28,7 @@ cross join lateral (
       and job_name.name = wanted.name
     offset 0
 ) as found
-where kind = 2
+where kind = {{ target.member }}
 union all
 select position, kind, found.job_id
 from wanted
@@ -38,7 +38,7 @@ cross join lateral (
     where job_name.tenant_id = wanted.tenant_id and job_name.run_group_id is null and job_name.name = wanted.name
     offset 0
 ) as found
-where kind = 3
+where kind = {{ target.key }}
 union all
 select position, kind, found.id
 from wanted
@@ -48,4 +48,4 @@ cross join lateral (
     where run_group.tenant_id = wanted.tenant_id and run_group.name = wanted.name
     offset 0
 ) as found
-where kind = 4
+where kind = {{ target.group_name }}

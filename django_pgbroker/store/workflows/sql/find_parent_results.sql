@@ -44,7 +44,7 @@ nested (edge_id, id, is_chain, state, completed_count, place, level) as (
     where nested.level < 100
       and (
           not nested.is_chain
-          or nested.state = 1
+          or nested.state = {{ group.completed }}
           and inner_group.id = (
               select max(last.id)
               from (
@@ -83,7 +83,7 @@ parent as materialized (
     cross join lateral (
         select id, result, reason
         from pgbroker.archived_job
-        where id = edge.depends_on_job_id and state = 10
+        where id = edge.depends_on_job_id and state = {{ job.completed }}
         offset 0
     ) as done
     union all
@@ -98,7 +98,7 @@ parent as materialized (
         from pgbroker.archived_job
         where run_group_id is not null
           and run_group_id = any (array[few.id])
-          and state = 10
+          and state = {{ job.completed }}
         order by run_group_id, id
         limit %(most)s::bigint
     ) as member
@@ -115,7 +115,7 @@ parent as materialized (
         limit 1
     ) as member
     where few.is_chain
-      and few.state = 1
+      and few.state = {{ group.completed }}
       -- the last step may be a group
       and not exists (
           select
@@ -149,7 +149,7 @@ gone as (
     from few
     where case
         -- of a chain the last step alone answers, and it ended last
-        when few.is_chain then few.state = 1 and few.completed_count > 0 and not exists (
+        when few.is_chain then few.state = {{ group.completed }} and few.completed_count > 0 and not exists (
             select
             from pgbroker.archived_job
             where run_group_id is not null and run_group_id = any (array[few.id])
@@ -163,7 +163,7 @@ gone as (
             from pgbroker.run_group
             where run_group.parent_id is not null
               and run_group.parent_id = any (array[few.id])
-              and run_group.state = 1
+              and run_group.state = {{ group.completed }}
         )
     end
 )

@@ -5,7 +5,7 @@
 -- moves:
 -- locks:
 -- index:   job_pkey, archived_job_pkey, run_group_pkey, signal_name_key
-select 0 as kind, wanted.id, found.state::int, tenant.name, job_type.name, found.run_group_id
+select {{ target.job }} as kind, wanted.id, found.state::int, tenant.name, job_type.name, found.run_group_id
 from unnest(%(job_ids)s::bigint[]) as wanted (id)
 cross join lateral (
     (
@@ -26,7 +26,7 @@ cross join lateral (select name from pgbroker.tenant where tenant.id = found.ten
 cross join lateral (select name from pgbroker.job_type where job_type.id = found.job_type_id offset 0
 ) as job_type
 union all
-select 1, wanted.id, found.state::int, tenant.name, found.name, found.id
+select {{ target.group }}, wanted.id, found.state::int, tenant.name, found.name, found.id
 from unnest(%(group_ids)s::bigint[]) as wanted (id)
 cross join lateral (
     select id, state, tenant_id, name
@@ -37,7 +37,7 @@ cross join lateral (
 cross join lateral (select name from pgbroker.tenant where tenant.id = found.tenant_id offset 0
 ) as tenant
 union all
-select 5, wanted.position, 1, owner.name, wanted.name, null
+select {{ target.signal }}, wanted.position, 1, owner.name, wanted.name, null
 from pgbroker.tenant as owner
 cross join unnest(%(signals)s::text[]) with ordinality as wanted (name, position)
 cross join lateral (

@@ -7,5 +7,5 @@
 select exists (
     select
     from pgbroker.job
-    where run_group_id = %(group_id)s::bigint and state <> 1
+    where run_group_id = %(group_id)s::bigint and state <> {{ job.running }}
 )

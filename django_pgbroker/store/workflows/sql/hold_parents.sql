@@ -18,8 +18,8 @@ held_group as materialized (
     order by id
     for share skip locked
 )
-select 0, id
+select {{ target.job }}, id
 from held_job
 union all
-select 1, id
+select {{ target.group }}, id
 from held_group

@@ -9,7 +9,7 @@ select id
 from pgbroker.job
 where run_group_id = any (array[%(group_id)s::bigint])
   and run_group_id is not null
-  and state <> 1
+  and state <> {{ job.running }}
 order by run_group_id, id
 limit %(batch)s::int
 for update skip locked

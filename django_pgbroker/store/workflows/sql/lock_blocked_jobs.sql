@@ -7,6 +7,6 @@
 -- 'state = 3' would lure the planner into the index of all blocked jobs.
 select id
 from pgbroker.job
-where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+where id = any (%(ids)s::bigint[]) and {{ is_blocked }}
 order by id
 for update skip locked

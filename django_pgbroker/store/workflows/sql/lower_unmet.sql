@@ -8,11 +8,11 @@ with moved as (
     update pgbroker.job
     set unmet = greatest(unmet - (%(counts)s::int[])[width_bucket(id, %(ids)s::bigint[])], 0),
         state = case
-            when unmet - (%(counts)s::int[])[width_bucket(id, %(ids)s::bigint[])] > 0 then 3
-            when available_at > pgbroker.clock() then 2
-            else 0
+            when unmet - (%(counts)s::int[])[width_bucket(id, %(ids)s::bigint[])] > 0 then {{ job.blocked }}
+            when available_at > pgbroker.clock() then {{ job.scheduled }}
+            else {{ job.pending }}
         end
-    where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+    where id = any (%(ids)s::bigint[]) and {{ is_blocked }}
     returning queue_id, state
 )
-select distinct (select name from pgbroker.queue where queue.id = moved.queue_id) from moved where state = 0
+select distinct (select name from pgbroker.queue where queue.id = moved.queue_id) from moved where state = {{ job.pending }}

@@ -36,7 +36,7 @@ told as (
         and not exists (
             select from pgbroker.run_group
             where run_group.id = edge.depends_on_group_id
-              and case when callback is not distinct from 3 then ended_at is null else state = 0 end
+              and case when callback is not distinct from {{ callback.ended }} then ended_at is null else state = {{ group.open }} end
             offset 0
         )
     )

@@ -9,17 +9,17 @@ with counted as (
     set state = case
             when exists (
                 select from pgbroker.job_dependency where job_dependency.job_id = job.id and not satisfied
-            ) then 3
-            when available_at > pgbroker.clock() then 2
-            else 0
+            ) then {{ job.blocked }}
+            when available_at > pgbroker.clock() then {{ job.scheduled }}
+            else {{ job.pending }}
         end,
         unmet = (
             select count(*)
             from pgbroker.job_dependency
             where job_dependency.job_id = job.id and not satisfied
         )
-    where id = any (%(ids)s::bigint[]) and state not in (0, 1, 2, 4)
+    where id = any (%(ids)s::bigint[]) and {{ is_blocked }}
     returning id, queue_id, state
 )
-select id, case when state = 0 then (select name from pgbroker.queue where queue.id = counted.queue_id) end
+select id, case when state = {{ job.pending }} then (select name from pgbroker.queue where queue.id = counted.queue_id) end
 from counted

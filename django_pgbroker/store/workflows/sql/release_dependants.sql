@@ -21,7 +21,7 @@ met as materialized (
         select
         from pgbroker.archived_job
         where archived_job.id = edge.depends_on_job_id
-          and state = 10
+          and state = {{ job.completed }}
           and finished_at > pgbroker.clock() - interval '1 hour'
           and finished_at <= pgbroker.clock()
         offset 0
@@ -30,7 +30,7 @@ met as materialized (
 child as materialized (
     select id
     from pgbroker.job
-    where id = any (array(select job_id from met)) and state not in (0, 1, 2, 4)
+    where id = any (array(select job_id from met)) and {{ is_blocked }}
     order by id
     for no key update skip locked
 ),
@@ -73,13 +73,13 @@ moved as (
     update pgbroker.job
     set unmet = unmet - (select edges from lowered)[width_bucket(id, (select job_ids from lowered))],
         state = case
-            when unmet - (select edges from lowered)[width_bucket(id, (select job_ids from lowered))] > 0 then 3
-            when available_at > pgbroker.clock() then 2
-            else 0
+            when unmet - (select edges from lowered)[width_bucket(id, (select job_ids from lowered))] > 0 then {{ job.blocked }}
+            when available_at > pgbroker.clock() then {{ job.scheduled }}
+            else {{ job.pending }}
         end
     where id = any ((select job_ids from lowered)::bigint[]) and id = any (array(select id from child))
     returning id, queue_id, state
 )
-select distinct (select name from pgbroker.queue where queue.id = moved.queue_id), null::bigint from moved where state = 0
+select distinct (select name from pgbroker.queue where queue.id = moved.queue_id), null::bigint from moved where state = {{ job.pending }}
 union all
 select null, job_id from noted

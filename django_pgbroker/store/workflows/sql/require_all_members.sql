@@ -5,13 +5,13 @@
 -- locks:   the groups' rows by id, waiting for a fold or a seal, and for nobody who adds
 -- index:   run_group_pkey
 update pgbroker.run_group
-set completion_policy = 0, threshold = null
+set completion_policy = {{ policy.all }}, threshold = null
 where id = any (array(
     select id
     from pgbroker.run_group
     where id = any (%(ids)s::bigint[])
-      and completion_policy not in (0, 5)
-      and state not in (1, 2)  -- in these words, or the index of all that are open might be read
+      and completion_policy not in ({{ policy.all }}, {{ policy.never }})
+      and state not in ({{ group.completed }}, {{ group.failed }})  -- in these words, or the index of all that are open might be read
     order by id
     for no key update
 ))

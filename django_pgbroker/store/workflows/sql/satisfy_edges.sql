@@ -44,11 +44,11 @@ moved as (
     update pgbroker.job
     set unmet = unmet - (select edges from lowered)[width_bucket(id, (select job_ids from lowered))],
         state = case
-            when unmet - (select edges from lowered)[width_bucket(id, (select job_ids from lowered))] > 0 then 3
-            when available_at > pgbroker.clock() then 2
-            else 0
+            when unmet - (select edges from lowered)[width_bucket(id, (select job_ids from lowered))] > 0 then {{ job.blocked }}
+            when available_at > pgbroker.clock() then {{ job.scheduled }}
+            else {{ job.pending }}
         end
-    where id = any (array(select id from child where id = any ((select job_ids from lowered)::bigint[]))) and state = 3
+    where id = any (array(select id from child where id = any ((select job_ids from lowered)::bigint[]))) and state = {{ job.blocked }}
     returning queue_id, state
 )
 select
@@ -59,7 +59,7 @@ select
             from moved
             cross join lateral (select name from pgbroker.queue where queue.id = moved.queue_id offset 0
 ) as queue
-            where moved.state = 0
+            where moved.state = {{ job.pending }}
         ),
         '{}'
     )

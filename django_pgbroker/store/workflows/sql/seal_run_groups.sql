@@ -17,7 +17,7 @@ sealed as (
     update pgbroker.run_group
     set sealed_at = pgbroker.clock(),
         reason = coalesce(reason, %(reason)s::text),
-        completion_policy = case when %(is_cancel)s::boolean then 5 else completion_policy end
+        completion_policy = case when %(is_cancel)s::boolean then {{ policy.never }} else completion_policy end
     where id = any (array(select id from target))
     returning id
 ),
