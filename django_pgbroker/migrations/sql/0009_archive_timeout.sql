@@ -58,14 +58,14 @@ begin
     insert into pgbroker.archived_job (
         id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, finished_at, state, priority,
         attempt, max_attempts, deaths, interruptions, version, arguments, headers, result, correlation_id, created_by,
-        reason, progress, timeout_seconds
+        reason, progress, timeout_seconds, fingerprint, error_class, error_message, culprit_id
     )
     select
         claim.id, claim.tenant_id, claim.queue_id, claim.job_type_id, claim.run_group_id, claim.created_at,
         claim.available_at, pgbroker.clock(), 10, claim.priority, claim.attempt, claim.max_attempts, claim.deaths,
         claim.interruptions, coalesce(payload.version, 1), coalesce(payload.arguments, '{}'), payload.headers,
         complete_job.result, payload.correlation_id, payload.created_by, complete_job.reason, reached,
-        claim.timeout_seconds
+        claim.timeout_seconds, null, null, null, null
     from (values (1)) as one
     left join payload on true;
 end

@@ -12,12 +12,12 @@
 -- Progress moves to the archive (a completed job is at its total); a dead letter keeps its steps, so that a redrive goes on.
 with locked as materialized (
     select
-        id, tenant_id, queue_id, job_type_id, run_group_id, worker_id, lease_token, created_at, available_at, leased_at,
+        {{ kept_job_columns }}, worker_id, lease_token, leased_at,
         started_at is not null or (not %(lapsed)s::boolean) as has_begun,
         case when cancel_requested_at is not null then
             concat_ws(': ', concat('cancelled', ' by ' || cancel_requested_by), cancel_reason)
         end as cancel_reason,
-        priority, attempt, max_attempts, deaths, interruptions, is_tracked, timeout_seconds,
+        attempt, deaths, interruptions, is_tracked,
         width_bucket(id, %(ids)s::bigint[]) as position,
         (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] as outcome,
         case when cancel_requested_at is not null then {{ job.cancelled }}::smallint
@@ -51,7 +51,8 @@ sighted as (
     )
     select
         (error ->> 'fingerprint')::bigint, tenant_id, queue_id, job_type_id, count(*),
-        count(*) filter (where next_state = {{ job.dead }}), pgbroker.clock(), max(id), (array_agg(lease_token order by id desc))[1]
+        count(*) filter (where next_state = {{ job.dead }}), pgbroker.clock(), max(id),
+        (array_agg(lease_token order by id desc))[1]
     from locked
     where error is not null
     group by 1, 2, 3, 4
@@ -59,7 +60,8 @@ sighted as (
 grouped as (
     insert into pgbroker.run_group_delta (run_group_id, completed, failed, cancelled, culprit_id)
     select
-        run_group_id, count(*) filter (where next_state = {{ job.completed }}), count(*) filter (where next_state = {{ job.dead }}),
+        run_group_id, count(*) filter (where next_state = {{ job.completed }}),
+        count(*) filter (where next_state = {{ job.dead }}),
         count(*) filter (where next_state = {{ job.cancelled }}), min(id) filter (where next_state > {{ job.completed }})
     from locked
     where run_group_id is not null and next_state >= {{ job.completed }}
@@ -76,7 +78,7 @@ finished as (
 payload as (
     delete from pgbroker.job_payload
     where job_id = any (array(select id from locked where next_state >= {{ job.completed }}))
-    returning job_id, version, arguments, headers, correlation_id, created_by
+    returning job_id, {{ kept_payload_columns }}
 ),
 progress as (
     delete from pgbroker.job_progress
@@ -88,32 +90,37 @@ steps as (
     where job_id = any (array(select id from locked where is_tracked and next_state in ({{ job.completed }}, {{ job.cancelled }})))
 ),
 archive as (
-    insert into pgbroker.archived_job (
-        id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, finished_at, fingerprint, state,
-        priority, attempt, max_attempts, deaths, interruptions, version, arguments, headers, result, correlation_id,
-        created_by, reason, error_class, error_message, progress, timeout_seconds
-    )
-    select
-        id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, pgbroker.clock(),
-        (error ->> 'fingerprint')::bigint, next_state, priority, attempt - (outcome = {{ outcome.released }})::int, max_attempts,
-        deaths + (outcome = {{ outcome.lost }} and has_begun)::int, interruptions + (outcome = {{ outcome.interrupted }})::int,
-        coalesce(version, 1), coalesce(arguments, '{}'), headers, (%(results)s::text[])[position]::jsonb, correlation_id,
-        created_by, coalesce(cancel_reason, (%(reasons)s::text[])[position]), error ->> 'class', error ->> 'message',
-        case when progress.job_id is not null then jsonb_build_object(
-            'done', case when next_state = {{ job.completed }} then coalesce(total, done) else done end, 'total', total, 'stage', stage
-        ) end,
-        timeout_seconds
-    from locked
-    left join payload on payload.job_id = locked.id
-    left join progress on progress.job_id = locked.id
-    where next_state >= {{ job.completed }}
+    {{ archive_rows }}
+    from (
+        select
+            {{ kept_job_columns }}, {{ kept_payload_columns }}, next_state as state,
+            coalesce(cancel_reason, (%(reasons)s::text[])[position]) as reason,
+            attempt - (outcome = {{ outcome.released }})::int as attempt,
+            deaths + (outcome = {{ outcome.lost }} and has_begun)::int as deaths,
+            interruptions + (outcome = {{ outcome.interrupted }})::int as interruptions,
+            {{ archived_progress(next_state) }} as progress,
+            (%(results)s::text[])[position]::jsonb as result,
+            (error ->> 'fingerprint')::bigint as fingerprint,
+            error ->> 'class' as error_class,
+            error ->> 'message' as error_message,
+            null::bigint as culprit_id
+        from locked
+        left join payload on payload.job_id = locked.id
+        left join progress on progress.job_id = locked.id
+        where next_state >= {{ job.completed }}
+    ) as ended
 ),
 returned as (
     update pgbroker.job as job
     set state = (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])],
         attempt = attempt - (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
-            = any (case when started_at is null and %(lapsed)s::boolean then '{0,4,6,7}' else '{0,4,7}' end::smallint[])
+            = any (
+                case when started_at is null and %(lapsed)s::boolean then
+                    array[{{ outcome.released }}, {{ outcome.snoozed }}, {{ outcome.lost }}, {{ outcome.interrupted }}]::smallint[]
+                else array[{{ outcome.released }}, {{ outcome.snoozed }}, {{ outcome.interrupted }}]::smallint[]
+                end
+            )
         )::int,
         lapses = lapses + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.lost }})::int,
         deaths = deaths
@@ -133,8 +140,11 @@ returned as (
         end,
         claim_order = case
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then claim_order
-            else pgbroker.clock() + (%(delays)s::float8[])[width_bucket(id, %(ids)s::bigint[])] * interval '1 second'
-                - priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
+            else {{ claim_order(
+                pgbroker.clock() + (%(delays)s::float8[])[width_bucket(id, %(ids)s::bigint[])] * interval '1 second',
+                priority,
+                {{ queue_ageing }}
+            ) }}
         end,
         lease_token = null,
         leased_at = null,
@@ -143,32 +153,15 @@ returned as (
         worker_id = null
     where id = any (array(select id from locked where next_state < {{ job.completed }}))
 ),
-counted as (
-    insert into pgbroker.stat_minute as stat (
-        minute, worker_id, queue_id, job_type_id, outcome, wait_bucket, run_bucket,
-        jobs, wait_microseconds, run_microseconds
-    )
+measured as not materialized (
     select
-        date_trunc('minute', pgbroker.clock()), coalesce(worker_id, 0), queue_id, job_type_id, outcome, wait_bucket,
-        run_bucket, count(*), sum(waited), sum(ran)
+        worker_id, queue_id, job_type_id, outcome, coalesce(run_microseconds, 0) as ran,
+        (extract(epoch from leased_at - available_at) * 1000000)::bigint as waited
     from locked
-    cross join lateral (
-        select
-            (extract(epoch from leased_at - available_at) * 1000000)::bigint as waited,
-            coalesce(run_microseconds, 0) as ran
-    ) as measured
-    cross join lateral (
-        select
-            width_bucket(waited, '{1000,2000,4000,8000,16000,32000,64000,128000,256000,512000,1024000,2048000,4096000,8192000,16384000,32768000,65536000,131072000,262144000,524288000,1048576000,2097152000,4194304000,8388608000,16777216000,33554432000,67108864000}'::bigint[]) as wait_bucket,
-            width_bucket(ran, '{1000,2000,4000,8000,16000,32000,64000,128000,256000,512000,1024000,2048000,4096000,8192000,16384000,32768000,65536000,131072000,262144000,524288000,1048576000,2097152000,4194304000,8388608000,16777216000,33554432000,67108864000}'::bigint[]) as run_bucket
-    ) as bucket
     where outcome > {{ outcome.released }}
-    group by 2, 3, 4, 5, 6, 7
-    order by 2, 3, 4, 5, 6, 7
-    on conflict (minute, worker_id, queue_id, job_type_id, outcome, wait_bucket, run_bucket) do update
-    set jobs = stat.jobs + excluded.jobs,
-        wait_microseconds = stat.wait_microseconds + excluded.wait_microseconds,
-        run_microseconds = stat.run_microseconds + excluded.run_microseconds
+),
+counted as (
+    {{ count_executions(measured) }}
 )
 select
     verdict.id,

@@ -79,34 +79,9 @@ ranked as materialized (
     from (select * from candidate union all select * from probe) as found
 ),
 claimed as (
-    update pgbroker.job as job
-    set state = {{ job.running }},
-        attempt = attempt + 1,
-        lease_token = nextval('pgbroker.lease_token_seq'),
-        leased_at = pgbroker.clock(),
-        lease_expires_at = pgbroker.clock() + %(lease_seconds)s::float8 * interval '1 second',
-        started_at = case
-            when id = any (array(select id from ranked where rank <= %(begin)s::bigint)) then pgbroker.clock()
-        end,
-        worker_id = %(worker_id)s::bigint
-    where id = any (array(select id from ranked where lapses = 0 or rank <= %(begin)s::bigint))
-    returning id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
-        snoozes, deaths, run_group_id,
-        extract(epoch from claim_order)::float8 as claim_order, extract(epoch from deadline_at)::float8 as deadline_at,
-        started_at is not null as has_begun
+    {{ lease_jobs(
+        select id from ranked where lapses = 0 or rank <= %(begin)s::bigint,
+        case when id = any (array(select id from ranked where rank <= %(begin)s::bigint)) then pgbroker.clock() end
+    ) }}
 )
-select
-    claimed.*,
-    payload.version,
-    payload.arguments,
-    payload.headers,
-    payload.correlation_id,
-    extract(epoch from clock_timestamp() - pgbroker.clock())::float8 as claim_seconds,
-    (select count(*) from ranked where lapses > 0 and rank > %(begin)s::bigint) as left_behind
-from claimed
-left join lateral (
-    select version, arguments::text, headers::text, correlation_id
-    from pgbroker.job_payload
-    where job_id = claimed.id
-    offset 0
-) as payload on true
+{{ claimed_jobs((select count(*) from ranked where lapses > 0 and rank > %(begin)s::bigint)) }}

@@ -31,22 +31,4 @@ told as (
     delete from pgbroker.parent_ending
     where id = any (array(select id from pgbroker.parent_ending where job_id = any (%(ids)s::bigint[]) for update skip locked))
 )
-insert into pgbroker.stat_minute as stat (
-    minute, worker_id, queue_id, job_type_id, outcome, wait_bucket, run_bucket,
-    jobs, wait_microseconds, run_microseconds
-)
-select
-    date_trunc('minute', pgbroker.clock()), coalesce(worker_id, 0), queue_id, job_type_id, outcome, wait_bucket,
-    run_bucket, count(*), sum(waited), sum(ran)
-from ended
-cross join lateral (
-    select
-        width_bucket(waited, '{1000,2000,4000,8000,16000,32000,64000,128000,256000,512000,1024000,2048000,4096000,8192000,16384000,32768000,65536000,131072000,262144000,524288000,1048576000,2097152000,4194304000,8388608000,16777216000,33554432000,67108864000}'::bigint[]) as wait_bucket,
-        width_bucket(ran, '{1000,2000,4000,8000,16000,32000,64000,128000,256000,512000,1024000,2048000,4096000,8192000,16384000,32768000,65536000,131072000,262144000,524288000,1048576000,2097152000,4194304000,8388608000,16777216000,33554432000,67108864000}'::bigint[]) as run_bucket
-) as bucket
-group by 2, 3, 4, 5, 6, 7
-order by 2, 3, 4, 5, 6, 7
-on conflict (minute, worker_id, queue_id, job_type_id, outcome, wait_bucket, run_bucket) do update
-set jobs = stat.jobs + excluded.jobs,
-    wait_microseconds = stat.wait_microseconds + excluded.wait_microseconds,
-    run_microseconds = stat.run_microseconds + excluded.run_microseconds
+{{ count_executions(ended) }}

@@ -27,15 +27,12 @@ removed_steps as (
     delete from pgbroker.job_step
     where job_id = any (array(select id from discarded))
 )
-insert into pgbroker.archived_job (
-    id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, finished_at, fingerprint, state,
-    priority, attempt, max_attempts, deaths, interruptions, version, arguments, headers, result, correlation_id,
-    created_by, reason, error_class, error_message, progress, timeout_seconds
-)
-select
-    id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, pgbroker.clock(), fingerprint, {{ job.cancelled }},
-    priority, attempt, max_attempts, deaths, interruptions, version, arguments, headers, result, correlation_id,
-    created_by, concat_ws(': ', concat('discarded by ', %(actor)s::text), %(reason)s::text), error_class, error_message,
-    progress, timeout_seconds
-from discarded
+{{ archive_rows }}
+from (
+    select
+        {{ kept_job_columns }}, {{ kept_payload_columns }}, attempt, deaths, interruptions, progress, result, fingerprint,
+        error_class, error_message, culprit_id, {{ job.cancelled }} as state,
+        concat_ws(': ', concat('discarded by ', %(actor)s::text), %(reason)s::text) as reason
+    from discarded
+) as ended
 returning id

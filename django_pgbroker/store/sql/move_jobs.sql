@@ -6,8 +6,7 @@
 -- index:   job_pkey
 update pgbroker.job
 set queue_id = (select id from pgbroker.queue where name = %(queue)s::text),
-    claim_order = available_at
-        - priority * (select ageing_seconds from pgbroker.queue where name = %(queue)s::text) * interval '1 second'
+    claim_order = {{ claim_order(available_at, priority, (select ageing_seconds from pgbroker.queue where name = %(queue)s::text)) }}
 where id = any (%(ids)s::bigint[])
   and state <> {{ job.running }}
   and queue_id <> (select id from pgbroker.queue where name = %(queue)s::text)

@@ -7,7 +7,6 @@
 update pgbroker.job as job
 set state = {{ job.scheduled }},
     available_at = %(run_at)s::timestamptz,
-    claim_order = %(run_at)s::timestamptz
-        - priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
+    claim_order = {{ claim_order(%(run_at)s::timestamptz, priority, {{ queue_ageing }}) }}
 where id = any (%(ids)s::bigint[]) and state in ({{ job.pending }}, {{ job.scheduled }}) and expires_at > %(run_at)s::timestamptz
 returning id

@@ -52,8 +52,7 @@ promoted as (
     set state = {{ job.pending }},
         claim_order = case
             when attempt = 0 or (select retries from budget) >= (select count(*) from due where is_retry) then claim_order
-            else pgbroker.clock()
-                - priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
+            else {{ claim_order(pgbroker.clock(), priority, {{ queue_ageing }}) }}
         end
     where id = any (array(select id from ranked where is_granted))
     returning id

@@ -7,7 +7,7 @@
 -- index:   job_pkey
 with seen as materialized (
     select job.id, own.id is not null
-        and claim_order <> available_at - make_interval(secs => priority * own.ageing_seconds) as is_astray
+        and claim_order <> {{ claim_order(available_at, priority, own.ageing_seconds) }} as is_astray
     from (
         select id, queue_id, claim_order, available_at, priority
         from pgbroker.job
@@ -25,9 +25,7 @@ held as materialized (
 ),
 moved as (
     update pgbroker.job as job
-    set claim_order = available_at - make_interval(
-            secs => priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id)
-        )
+    set claim_order = {{ claim_order(available_at, priority, {{ queue_ageing }}) }}
     where id = any (array(select id from held))
     returning id
 )

@@ -8,7 +8,6 @@
 update pgbroker.job as job
 set state = {{ job.pending }},
     available_at = pgbroker.clock(),
-    claim_order = pgbroker.clock()
-        - priority * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
+    claim_order = {{ claim_order(pgbroker.clock(), priority, {{ queue_ageing }}) }}
 where id = any (%(ids)s::bigint[]) and state not in ({{ job.pending }}, {{ job.running }}, {{ job.blocked }}, {{ job.parked }})
 returning id

@@ -6,7 +6,6 @@
 -- index:   job_pkey
 update pgbroker.job as job
 set priority = %(priority)s::int,
-    claim_order = available_at
-        - %(priority)s::int * (select ageing_seconds from pgbroker.queue where queue.id = job.queue_id) * interval '1 second'
+    claim_order = {{ claim_order(available_at, %(priority)s::int, {{ queue_ageing }}) }}
 where id = any (%(ids)s::bigint[]) and state <> {{ job.running }} and priority <> %(priority)s::int
 returning id

@@ -13,7 +13,8 @@ with former as materialized (
 ),
 nested as (
     insert into pgbroker.run_group_delta (run_group_id, completed, failed, culprit_id)
-    select parent_id, (next_state = {{ group.completed }})::int - (state = {{ group.completed }})::int, (next_state = {{ group.failed }})::int - (state = {{ group.failed }})::int,
+    select parent_id, (next_state = {{ group.completed }})::int - (state = {{ group.completed }})::int,
+           (next_state = {{ group.failed }})::int - (state = {{ group.failed }})::int,
            case when next_state = {{ group.failed }} then (%(culprits)s::bigint[])[width_bucket(id, %(ids)s::bigint[])] end
     from former
     where parent_id is not null and next_state <> state

@@ -4,7 +4,6 @@
 -- moves:
 -- locks:   job rows by id, skipping those that a producer of edges, a verb or a release has
 -- index:   job_pkey
--- 'state = 3' would lure the planner into the index of all blocked jobs.
 select id
 from pgbroker.job
 where id = any (%(ids)s::bigint[]) and {{ is_blocked }}
