@@ -57,6 +57,7 @@ from django_pgbroker.domain.workflows.dependencies import Dependency
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.operations.cancel import CancelResult, cancel_job
 from django_pgbroker.operations.enqueue import aenqueue, enqueue
+from django_pgbroker.operations.enqueue_many import aenqueue_many, enqueue_many
 from django_pgbroker.operations.failures.breakers import close_breaker, open_breaker
 from django_pgbroker.operations.failures.error_groups import (
     find_error,
@@ -200,6 +201,7 @@ __all__ = [
     "VerbReport",
     "WorkerNotFound",
     "aenqueue",
+    "aenqueue_many",
     "asend_signal",
     "at_least",
     "backfill_schedule",
@@ -221,6 +223,7 @@ __all__ = [
     "edit_schedule",
     "enable_schedule",
     "enqueue",
+    "enqueue_many",
     "every",
     "find_error",
     "find_group",

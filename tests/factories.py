@@ -8,8 +8,16 @@ from django.utils import timezone
 from factory.django import DjangoModelFactory
 
 from django_pgbroker import models
+from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.store.enqueue import insert_jobs
+
+
+def insert_job(gateway, spec, arguments):
+    """Insert one job without the pipeline's checks."""
+    [job_id] = insert_jobs(gateway, [NewJob(spec, arguments, None, gateway.alias)])
+    return job_id
 
 
 def _ago(**span: Any) -> factory.LazyFunction:

@@ -5,7 +5,7 @@ import re
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, Unpack, get_args, get_origin
 
 import pytest
 
@@ -24,8 +24,8 @@ from django_pgbroker import (
 )
 from django_pgbroker.conf import Settings
 from django_pgbroker.domain.options import JobOptions
-from django_pgbroker.operations.enqueue import decide
 from django_pgbroker.operations.job_types import DeclaredJob
+from django_pgbroker.operations.pipeline.prepare import decide
 from django_pgbroker.registry import JobType, registry
 from tests.worker.claims import make_claim
 from tests.worker.links import make_loose_context
@@ -42,7 +42,10 @@ def table(section: str) -> dict[str, list[str]]:
 
 
 def keywords(function: Callable[..., Any]) -> list[str]:
-    return [name for name, each in inspect.signature(function).parameters.items() if each.kind is each.KEYWORD_ONLY]
+    parameters = inspect.signature(function).parameters.values()
+    unpacked = [get_args(each.annotation)[0] for each in parameters if get_origin(each.annotation) is Unpack]
+    named = [each.name for each in parameters if each.kind is each.KEYWORD_ONLY]
+    return [*(name for options in unpacked for name in options.__annotations__), *named]
 
 
 def bounded(section: str) -> list[tuple[str, str]]:

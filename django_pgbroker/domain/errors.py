@@ -16,9 +16,17 @@ class PgbrokerError(Exception):
     Attributes:
         code: A stable identifier for the kind of error, such as `"job_not_found"`. Match on this or on the class rather
             than on the message.
+        index: The position of the invalid item, from 0, if `enqueue_many()` raised the exception. Otherwise `None`.
     """
 
     code = "pgbroker_error"
+    index: int | None = None
+
+    def __str__(self) -> str:
+        return self._describe() if self.index is None else f"Item at index {self.index}: {self._describe()}"
+
+    def _describe(self) -> str:
+        return super().__str__()
 
 
 class ConfigurationError(PgbrokerError):
@@ -68,7 +76,7 @@ class InvalidArguments(PgbrokerError):
         self.argument = argument
         self.reason = reason
 
-    def __str__(self) -> str:
+    def _describe(self) -> str:
         which = f"argument {self.argument!r}" if self.argument else "arguments"
         return f"Invalid {which} for job type {self.job_type!r}. {self.reason}"
 
@@ -88,7 +96,7 @@ class InvalidPayload(PgbrokerError):
         self.path = path
         self.hint = hint
 
-    def __str__(self) -> str:
+    def _describe(self) -> str:
         return f"{self.path}: {self.hint}"
 
 
@@ -119,7 +127,7 @@ class InvalidSchedule(PgbrokerError):
         self.field = field
         self.reason = reason
 
-    def __str__(self) -> str:
+    def _describe(self) -> str:
         return f"{self.field}: {self.reason}"
 
 
@@ -211,7 +219,7 @@ class JobFailed(PgbrokerError):
         self.error_class = error_class
         self.message = message
 
-    def __str__(self) -> str:
+    def _describe(self) -> str:
         cause = ": ".join(part for part in (self.error_class, self.message) if part)
         return f"Job {self.job_id} is {self.state}" + (f" ({cause})." if cause else ".")
 

@@ -1,17 +1,20 @@
-"""One job as it is stored: everything decided, nothing left to look up but the ids of its names. Made by enqueue."""
+"""A job that has been validated and is ready to be stored."""
 
 from typing import NamedTuple
 
 from django_pgbroker.domain.options import NOT_GIVEN, Instant
+from django_pgbroker.domain.workflows.dependencies import Links
+from django_pgbroker.domain.workflows.dependency_states import OnFailure
 
 
 class JobSpec(NamedTuple):
-    """What the enqueue statement needs beside the arguments.
+    """The stored options of a job, with all defaults applied. ``store/fragments/insert_specs.sql`` reads them by name.
 
     Args:
-        available: when it may start; open means now.
-        expires: latest start; open means never.
-        deadline: latest finish; open means never.
+        available: the earliest start; by default now.
+        expires: the latest start; by default never.
+        deadline: the latest finish; by default never.
+        run_group_id, unmet: its run group and the number of dependencies that block it, set when it is admitted.
     """
 
     queue: str
@@ -21,16 +24,30 @@ class JobSpec(NamedTuple):
     priority: int
     max_attempts: int
     timeout_seconds: int
-    available: Instant
-    expires: Instant
-    deadline: Instant
-    correlation_id: str | None
-    created_by: str | None
-
-    @property
-    def is_timed(self) -> bool:
-        """Whether a start, an expiry or a deadline is given."""
-        return (self.available, self.expires, self.deadline) != _UNTIMED
+    available: Instant = NOT_GIVEN
+    expires: Instant = NOT_GIVEN
+    deadline: Instant = NOT_GIVEN
+    correlation_id: str | None = None
+    created_by: str | None = None
+    run_group_id: int | None = None
+    unmet: int = 0
 
 
-_UNTIMED = (NOT_GIVEN, NOT_GIVEN, NOT_GIVEN)
+class NewJob(NamedTuple):
+    """One item of the enqueue pipeline.
+
+    Args:
+        arguments, headers: as JSON text.
+        using: the database alias that its options ask for.
+        links: its dependencies, run group and names.
+        follows: if set, it also depends on the previous job in the list, with this policy.
+        item: its position in ``enqueue_many()``, for errors.
+    """
+
+    spec: JobSpec
+    arguments: str
+    headers: str | None
+    using: str
+    links: Links | None = None
+    follows: OnFailure | None = None
+    item: int | None = None

@@ -1,9 +1,9 @@
 """The options of one job as a caller gives them, checked before any SQL. Used by enqueue."""
 
 from collections.abc import Iterable
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from typing import Any
+from typing import Any, NamedTuple, TypedDict
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.backoff import RetryPolicy
@@ -36,29 +36,30 @@ _OTHER_WORDS = {
 }
 
 
+class EnqueueOptions(TypedDict, total=False):
+    """The keyword arguments of `enqueue()` and `using()`. See `enqueue()` for their meaning."""
+
+    queue: str | None
+    priority: int | str | None
+    delay: Duration | None
+    run_at: datetime | None
+    expires: Moment | None
+    timeout: Duration | None
+    deadline: Moment | None
+    max_attempts: int | None
+    retry: RetryPolicy | None
+    tenant: str | None
+    correlation_id: str | None
+    created_by: str | None
+    depends_on: Any
+    group: Any
+    name: str | None
+    key: str | None
+
+
 @dataclass(frozen=True)
 class JobOptions:
-    """What a caller may say about one job; ``None`` leaves it to the job type and the settings.
-
-    Args:
-        queue: where it waits.
-        priority: -100 to 100 or a named level; higher runs first.
-        delay: not before this long from now.
-        run_at: not before this aware time; a time in the past means now.
-        expires: the latest *start*, as a span from now or an aware time; later the job ends as *expired*.
-        timeout: the longest *attempt*, a timedelta or a number, in whole seconds.
-        deadline: the latest *finish*, as a span from now or an aware time.
-        max_attempts: 1 to 1,000.
-        retry: how long it waits after a failed attempt: a policy that can be kept with the job, no function.
-        tenant: whose job it is.
-        correlation_id: up to 200 characters that follow the job through logs and history.
-        created_by: who asked for it, up to 200 characters.
-        depends_on: what must be completed before it may run: handles, ids of jobs, names, references, or a
-            ``Dependency`` around one of them; one or a list.
-        group: the run group that it is a member of.
-        name: its name within that group, given once, up to 200 characters.
-        key: its name within the tenant, given once, up to 200 characters.
-    """
+    """``EnqueueOptions`` as an immutable value. ``None`` leaves an option to the job type and the settings."""
 
     queue: str | None = None
     priority: int | str | None = None
@@ -90,7 +91,7 @@ class JobOptions:
 NO_OPTIONS = JobOptions()
 
 #: The keywords of ``using()`` and ``enqueue()``: the options, and the alias of the database.
-OPTION_NAMES = (*(each.name for each in fields(JobOptions)), "using")
+OPTION_NAMES = (*EnqueueOptions.__annotations__, "using")
 
 
 def describe_unknown(name: str, known: Iterable[str]) -> str:
@@ -106,8 +107,7 @@ def describe_unknown(name: str, known: Iterable[str]) -> str:
     return f"Unknown option {name!r}. {hint or 'Choices are: ' + ', '.join(map(repr, options)) + '.'}"
 
 
-@dataclass(frozen=True)
-class Instant:
+class Instant(NamedTuple):
     """A checked time: seconds from the database's clock, or an aware time. Both ``None`` means not given."""
 
     seconds: float | None = None

@@ -12,9 +12,10 @@ from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_un
 from django_pgbroker.domain.verbs import ENQUEUE_JOB
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.enqueue import decide, store_job
+from django_pgbroker.operations.enqueue import store_job
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.permissions import require
+from django_pgbroker.operations.pipeline.prepare import decide
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import wrap_database_error

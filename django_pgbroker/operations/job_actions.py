@@ -12,6 +12,7 @@ from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.operations.actors import Actor
+from django_pgbroker.operations.pipeline.run import run_pipeline
 from django_pgbroker.registry import registry
 from django_pgbroker.store import job_changes as store
 from django_pgbroker.store.gateway import CallerGateway
@@ -165,23 +166,16 @@ def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _ac
 
 def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, actor: Actor) -> Outcome:
     [job] = held
-    arguments, version = None, None
+    clone = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
+    if clone is None:
+        return Outcome([], {}, unchanged="payload no longer exists")
+    changes = {name: options[name] for name in ("queue", "priority") if options.get(name) is not None}
+    spec, arguments = clone.spec._replace(created_by=actor.name, **changes), clone.arguments
     if "arguments" in options:
         arguments, version = _encode(job.job_type, options["arguments"])
-    new_id = store.clone_job(
-        gateway,
-        job.id,
-        actor.name,
-        queue=options.get("queue"),
-        priority=options.get("priority"),
-        arguments=arguments,
-        version=version,
-        timeout_seconds=get_settings().default_timeout_seconds,
-    )
-    if new_id is None:
-        return Outcome([], {}, unchanged="payload no longer exists")
-    queue = options.get("queue") or job.queue
-    return Outcome([job.id], {"clone": new_id, "queue": queue}, woken=frozenset({queue}), created=[new_id])
+        spec = spec._replace(version=version)
+    [new_id] = run_pipeline([clone._replace(spec=spec, arguments=arguments)])
+    return Outcome([job.id], {"clone": new_id, "queue": spec.queue}, created=[new_id])
 
 
 def _encode(job_type: str, arguments: Mapping[str, object]) -> tuple[str, int]:

@@ -21,7 +21,7 @@ from django_pgbroker.operations.named_changes import change_named, read_ids, wra
 from django_pgbroker.operations.permissions import require
 from django_pgbroker.store import held_jobs
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.names import find_missing_names, find_queue_names
+from django_pgbroker.store.names import Names, find_missing_names, find_queue_names
 
 #: One job by its id, several, or all that match.
 type Selection = int | Iterable[int] | JobFilter
@@ -188,10 +188,10 @@ def check_names(gateway: CallerGateway, chosen: JobFilter | list[int], target: s
         if queue not in known:
             raise UnknownQueue(f"Unknown queue {queue!r}. {suggest(queue, known)}".rstrip())
     if isinstance(chosen, JobFilter) and (chosen.job_type or chosen.tenant):
-        _, no_type, no_tenant = find_missing_names(gateway, "", chosen.job_type or "", chosen.tenant or "")
-        if chosen.job_type and no_type:
+        missing = find_missing_names(gateway, Names({}, [chosen.job_type or ""], [chosen.tenant or ""]))
+        if chosen.job_type and missing.job_types:
             raise UnknownJobType(f"Job type {chosen.job_type!r} does not exist in the database.")
-        if chosen.tenant and no_tenant:
+        if chosen.tenant and missing.tenants:
             raise InvalidOption(f"Unknown tenant {chosen.tenant!r}.")
 
 

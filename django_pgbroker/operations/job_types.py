@@ -1,10 +1,10 @@
 """``@job``: turn a function into a job type that can still be called, and be enqueued. For the jobs.py of apps."""
 
 import functools
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from datetime import datetime, timedelta
-from typing import Any, Never
+from datetime import timedelta
+from typing import Any, Never, Unpack
 
 from asgiref.sync import sync_to_async
 
@@ -26,8 +26,8 @@ from django_pgbroker.domain.options import (
     NO_OPTIONS,
     OPTION_NAMES,
     Duration,
+    EnqueueOptions,
     JobOptions,
-    Moment,
     describe_unknown,
     read_seconds,
     read_whole,
@@ -36,8 +36,10 @@ from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, read_job_schedules
 from django_pgbroker.domain.schedules.job_plan import JobPlan
 from django_pgbroker.domain.workflows.dependencies import read_links
-from django_pgbroker.operations.enqueue import store_job
+from django_pgbroker.operations.enqueue import bind_dict, store_job
+from django_pgbroker.operations.enqueue_many import enqueue_each
 from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.pipeline.prepare import prepare_job
 from django_pgbroker.operations.signatures import Signature
 from django_pgbroker.registry import ErrorNames, Hook, JobType, registry
 
@@ -62,7 +64,7 @@ class Producer:
     options: JobOptions = NO_OPTIONS
     alias: str | None = None
 
-    def using(self, *, using: str | None = None, **options: Any) -> "Producer":
+    def using(self, *, using: str | None = None, **options: Unpack[EnqueueOptions]) -> "Producer":
         """Return a copy with additional options, which override the ones already set.
 
         Args:
@@ -72,7 +74,7 @@ class Producer:
         for word in options.keys() - {*OPTION_NAMES}:
             raise InvalidOption(_describe_misplaced(word))
         merged = replace(self.options, **options)
-        read_links(merged)
+        read_links(merged)  # report invalid dependencies here, not at enqueue()
         return Producer(self.job_type, merged, using or self.alias)
 
     def enqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
@@ -85,6 +87,17 @@ class Producer:
     async def aenqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
         """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)(*args, **kwargs)
+
+    def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
+        """Enqueue a job with these options for each dict of handler arguments, and return the handles in order."""
+        job_type = self.job_type
+        return enqueue_each(
+            arguments, lambda each: prepare_job(job_type, bind_dict(job_type, each), self.options, self.alias)
+        )
+
+    async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
+        """Async version of `enqueue_many()`."""
+        return await sync_to_async(self.enqueue_many, thread_sensitive=True)(arguments)
 
     def s(self, *args: Any, **kwargs: Any) -> Signature:
         """Return a `Signature` with these options and the given handler arguments, without enqueueing a job.
@@ -131,6 +144,22 @@ class DeclaredJob[**P, R](JobType):
         """Async version of `enqueue()`."""
         return await Producer(self).aenqueue(*args, **kwargs)
 
+    def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
+        """Enqueue a job for each dict of handler arguments, and return the handles in the same order.
+
+        To set options for all the jobs, call `using()` first. See the `enqueue_many()` function for details.
+
+        Examples:
+            ```python
+            send_receipt.enqueue_many({"order_id": pk} for pk in order_ids)
+            ```
+        """
+        return Producer(self).enqueue_many(arguments)
+
+    async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
+        """Async version of `enqueue_many()`."""
+        return await Producer(self).aenqueue_many(arguments)
+
     def s(self, *args: Any, **kwargs: Any) -> Signature:
         """Return a `Signature` with the given handler arguments, without enqueueing a job.
 
@@ -141,29 +170,8 @@ class DeclaredJob[**P, R](JobType):
         """
         return Producer(self).s(*args, **kwargs)
 
-    def using(
-        self,
-        *,
-        queue: str | None = None,
-        priority: int | str | None = None,
-        delay: Duration | None = None,
-        run_at: datetime | None = None,
-        expires: Moment | None = None,
-        timeout: Duration | None = None,
-        deadline: Moment | None = None,
-        max_attempts: int | None = None,
-        retry: RetryPolicy | None = None,
-        tenant: str | None = None,
-        correlation_id: str | None = None,
-        created_by: str | None = None,
-        depends_on: Any = None,
-        group: Any = None,
-        name: str | None = None,
-        key: str | None = None,
-        using: str | None = None,
-        **unknown: Never,
-    ) -> Producer:
-        """Set options for a job and return an object with `enqueue()`, `aenqueue()` and `s()` methods.
+    def using(self, *, using: str | None = None, **options: Unpack[EnqueueOptions]) -> Producer:
+        """Set options for a job and return an object with the `enqueue()`, `enqueue_many()` and `s()` methods.
 
         The options are the same as those of the `enqueue()` function.
 
@@ -175,15 +183,7 @@ class DeclaredJob[**P, R](JobType):
             send_receipt.using(queue="emails", delay=timedelta(minutes=5)).enqueue(order_id=42)
             ```
         """
-        for word in unknown:
-            raise InvalidOption(_describe_misplaced(word))
-        options = JobOptions(
-            queue=queue, priority=priority, delay=delay, run_at=run_at, expires=expires, timeout=timeout,
-            deadline=deadline, max_attempts=max_attempts, retry=retry, tenant=tenant, correlation_id=correlation_id,
-            created_by=created_by, depends_on=depends_on, group=group, name=name, key=key,
-        )  # fmt: skip
-        read_links(options)  # what is wrong with them is said here
-        return Producer(self, options, using)
+        return Producer(self).using(using=using, **options)
 
 
 def job[**P, R](

@@ -4,7 +4,7 @@ Called by enqueue for names used for the first time, and after migrate and at a 
 """
 
 import threading
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 
@@ -41,27 +41,30 @@ def undoing_new_names(alias: str) -> Iterator[None]:
         _trial.reset(token)
 
 
-def create_missing_names(gateway: CallerGateway, spec: JobSpec) -> None:
-    """Create those of a job's queue, job type and tenant that do not exist.
+def missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
+    """Return the queues, job types and tenants of these jobs that do not exist."""
+    settings = get_settings()
+    queues = {queue: ageing_of(queue, settings) for queue in {spec.queue for spec in specs}}
+    names = Names(queues, {spec.job_type for spec in specs}, {spec.tenant for spec in specs})
+    return find_missing_names(gateway, names)
+
+
+def create_missing_names(gateway: CallerGateway, specs: Collection[JobSpec]) -> Names:
+    """Create the queues, job types and tenants of these jobs that do not exist, and return them.
 
     In a transaction of the caller a second connection does it: a new row inside that transaction would block every
     other first user of the name until its end.
 
     Args:
         gateway: the caller's.
-        spec: the job that needs the names.
+        specs: the jobs that need the names.
 
     Raises:
         django.db.DatabaseError: no second connection within five seconds, or a transaction holds the name.
     """
-    no_queue, no_job_type, no_tenant = find_missing_names(gateway, spec.queue, spec.job_type, spec.tenant)
-    names = Names(
-        queues={spec.queue: ageing_of(spec.queue, get_settings())} if no_queue else {},
-        job_types=(spec.job_type,) if no_job_type else (),
-        tenants=(spec.tenant,) if no_tenant else (),
-    )
-    if names:
+    if names := missing_names(gateway, specs):
         _add(gateway, names)
+    return names
 
 
 def create_missing_tenant(gateway: CallerGateway, tenant: str) -> None:
@@ -136,9 +139,7 @@ def _add_in_thread(alias: str, names: Names, patience_milliseconds: int) -> None
 
 
 def _explain(names: Names, cause: str) -> str:
-    given = [("queue", names.queues), ("job type", names.job_types), ("tenant", names.tenants)]
-    listed = ", ".join(f"{kind} {name!r}" for kind, group in given for name in group)
     return (
-        f"Could not register {listed} on a second database connection: {cause}. To register names in advance, "
+        f"Could not register {names} on a second database connection: {cause}. To register names in advance, "
         "list the queue in PGBROKER['QUEUES'], define the handler in jobs.py, and run migrate."
     )

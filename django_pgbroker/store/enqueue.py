@@ -1,57 +1,49 @@
-"""Store one job on the caller's Django connection, in its transaction. Called by ``operations.enqueue``."""
+"""Insert jobs on the caller's Django connection. Only ``operations.pipeline`` calls this."""
 
-from django_pgbroker.domain.job_spec import JobSpec
-from django_pgbroker.store.gateway import CallerGateway, Row
+import json
+from collections.abc import Sequence
+from datetime import datetime
+from functools import lru_cache
+
+from django_pgbroker.domain.job_spec import JobSpec, NewJob
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
+from django_pgbroker.store.gateway import CallerGateway
 
 
-def enqueue_job(gateway: CallerGateway, spec: JobSpec, arguments: str, headers: str | None = None) -> int | None:
-    """Store a job and return its id, in one round trip; ``None`` when the queue, job type or tenant does not exist.
+def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool = True) -> list[int]:
+    """Insert jobs with one statement and return their IDs, which ascend in the order given.
+
+    If any queue, job type or tenant does not exist, nothing is inserted and the list is empty.
 
     Args:
-        gateway: the caller's.
-        spec: the job.
-        arguments: of its handler, as JSON text.
-        headers: what travels beside them, as JSON text.
-
-    Raises:
-        django.db.DatabaseError: as the server answered; the caller's transaction is as it was before.
+        guarded: use a savepoint, so that an error leaves the caller's transaction usable.
     """
-    if spec.is_timed:
-        rows = enqueue_timed_job(gateway, spec, arguments, headers)
-    else:
-        rows = gateway.fetch_guarded("enqueue_job", enqueue_params(spec, arguments, headers))
-    return int(rows[0][0]) if rows else None
-
-
-def enqueue_timed_job(gateway: CallerGateway, spec: JobSpec, arguments: str, headers: str | None = None) -> list[Row]:
-    """Store a job that has a start, an expiry or a deadline: a longer statement, which most jobs need not pay for."""
-    return gateway.fetch_guarded("enqueue_timed_job", {**enqueue_params(spec, arguments, headers), **time_params(spec)})
-
-
-def time_params(spec: JobSpec) -> dict[str, object]:
-    """The times of a job as its statements take them."""
-    return {
-        "delay_seconds": spec.available.seconds,
-        "run_at": spec.available.at,
-        "expires_seconds": spec.expires.seconds,
-        "expires_at": spec.expires.at,
-        "deadline_seconds": spec.deadline.seconds,
-        "deadline_at": spec.deadline.at,
+    fetch = gateway.fetch_guarded if guarded else gateway.fetch
+    if len(jobs) == 1:
+        [job] = jobs
+        params = {"specs": f"[{_write_spec(job.spec)}]", "arguments": job.arguments, "headers": job.headers}
+        [(job_id,)] = fetch("insert_job", params)
+        return [] if job_id is None else [job_id]
+    numbers: dict[JobSpec, int] = {}
+    params = {
+        "spec_numbers": array_of_integers([numbers.setdefault(job.spec, len(numbers) + 1) for job in jobs]),
+        "specs": f"[{','.join(map(_write_spec, numbers))}]",
+        "arguments": array_of_texts([job.arguments for job in jobs]),
+        "headers": array_of_texts([job.headers for job in jobs]),
     }
+    [(ids,)] = fetch("insert_jobs", params)
+    return list(ids)
 
 
-def enqueue_params(spec: JobSpec, arguments: str, headers: str | None) -> dict[str, object]:
-    """All of a job but its times, as its statements take it."""
-    return {
-        "queue": spec.queue,
-        "job_type": spec.job_type,
-        "tenant": spec.tenant,
-        "arguments": arguments,
-        "headers": headers,
-        "version": spec.version,
-        "priority": spec.priority,
-        "max_attempts": spec.max_attempts,
-        "timeout_seconds": spec.timeout_seconds,
-        "correlation_id": spec.correlation_id,
-        "created_by": spec.created_by,
-    }
+@lru_cache(maxsize=256)
+def _write_spec(spec: JobSpec) -> str:
+    values = spec._asdict()
+    values["start_in"], values["start_at"] = values.pop("available")
+    values["expire_in"], values["expire_at"] = values.pop("expires")
+    values["finish_in"], values["finish_at"] = values.pop("deadline")
+    return write_json({name: value for name, value in values.items() if value is not None})
+
+
+def write_json(value: object) -> str:
+    """Return rows as JSON text for ``jsonb_to_recordset()``."""
+    return json.dumps(value, ensure_ascii=False, separators=(",", ":"), default=datetime.isoformat)

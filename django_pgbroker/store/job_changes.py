@@ -7,10 +7,12 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
+from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.edges import RELEASED_BY
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.held_jobs import HeldJob
 
 
 def cancel_jobs(gateway: CallerGateway, ids: Iterable[int], actor: str, reason: str | None) -> list[int]:
@@ -96,37 +98,15 @@ def edit_job(gateway: CallerGateway, job_id: int, arguments: str, version: int, 
     return None
 
 
-def clone_job(
-    gateway: CallerGateway,
-    job_id: int,
-    actor: str,
-    *,
-    queue: str | None,
-    priority: int | None,
-    arguments: str | None,
-    version: int | None,
-    timeout_seconds: int,
-) -> int | None:
-    """Store a job that carries what another one carries; None when that or the queue does not exist.
-
-    Args:
-        gateway: the caller's.
-        job_id: of the original.
-        actor: who made it.
-        queue, priority, arguments, version: None leaves them as they are.
-        timeout_seconds: where that of the original is not known.
-    """
-    params = {
-        "id": job_id,
-        "actor": actor,
-        "queue": queue,
-        "priority": priority,
-        "arguments": arguments,
-        "version": version,
-        "timeout_seconds": timeout_seconds,
-    }
-    for (new_id,) in gateway.fetch("clone_job", params):
-        return int(new_id)
+def find_job_to_clone(gateway: CallerGateway, job: HeldJob, default_timeout_seconds: int) -> NewJob | None:
+    """Return a new job with the options and payload of a live or archived job; None if its payload is gone."""
+    for row in gateway.fetch("find_job_to_clone", {"id": job.id}):
+        tenant, version, priority, max_attempts, timeout, correlation_id, arguments, headers = row
+        spec = JobSpec(
+            job.queue, job.job_type, tenant, version, priority, max_attempts, timeout or default_timeout_seconds,
+            correlation_id=correlation_id,
+        )  # fmt: skip
+        return NewJob(spec, arguments, headers, gateway.alias)
     return None
 
 

@@ -25,15 +25,16 @@ class Names:
     def __bool__(self) -> bool:
         return bool(self.queues or self.job_types or self.tenants)
 
+    def __str__(self) -> str:
+        given = [("queue", self.queues), ("job type", self.job_types), ("tenant", self.tenants)]
+        return ", ".join(f"{kind} {name!r}" for kind, group in given for name in group)
 
-def find_missing_names(gateway: CallerGateway, queue: str, job_type: str, tenant: str) -> tuple[bool, bool, bool]:
-    """Whether the queue, the job type and the tenant are missing, as the caller's transaction sees them.
 
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
-    [found] = gateway.fetch_guarded("find_names", {"queue": queue, "job_type": job_type, "tenant": tenant})
-    return not found[0], not found[1], not found[2]
+def find_missing_names(gateway: CallerGateway, names: Names) -> Names:
+    """Return the names that the caller's transaction cannot see."""
+    params = {"queues": list(names.queues), "job_types": list(names.job_types), "tenants": list(names.tenants)}
+    [(queues, job_types, tenants)] = gateway.fetch_guarded("find_names", params)
+    return Names({queue: names.queues[queue] for queue in queues}, job_types, tenants)
 
 
 def add_names(gateway: CallerGateway, names: Names) -> None:

@@ -25,15 +25,15 @@ from django_pgbroker.domain.verdicts import (
     release,
 )
 from django_pgbroker.operations import job_verbs
-from django_pgbroker.store.enqueue import enqueue_job
 from django_pgbroker.store.expire import expire_jobs
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.pause import pause_queue, resume_queue
 from django_pgbroker.store.promote import NO_FLOOR, promote_jobs
 from django_pgbroker.store.reclaim import find_claims_of_worker, reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
-from django_pgbroker.worker.lane import Lane
-from django_pgbroker.worker.turn import take_turn
+from django_pgbroker.worker.cycle import run_cycle
+from django_pgbroker.worker.fetching.poller import QueuePoller
+from tests.factories import insert_job
 from tests.histories.database import JOB_TYPES, LEASE_SECONDS, NOON, QUEUES, WORKERS, BrokerOfHistories
 from tests.histories.model import SECOND, Model
 
@@ -145,7 +145,7 @@ class Histories(RuleBasedStateMachine):
             Instant(seconds=expires), Instant(), None, None,
         )  # fmt: skip
         for _ in range(count):
-            job_id = enqueue_job(self.caller, spec, "{}")
+            job_id = insert_job(self.caller, spec, "{}")
             assert job_id is not None
             self.model.enqueue(
                 job_id,
@@ -178,21 +178,21 @@ class Histories(RuleBasedStateMachine):
         job_type_ids = "{" + ",".join(map(str, known)) + "}"
         verdicts = self._judge(worker, endings)
         asked = [
-            Lane(name, 1, self.broker.queues[name], 1, 1, job_type_ids=job_type_ids)
-            .look(batch, 1.0, begin)
+            QueuePoller(name, 1, self.broker.queues[name], 1, 1, job_type_ids=job_type_ids)
+            .poll(batch, 1.0, begin)
             ._replace(promote_floor=NO_FLOOR if promotes else None)
             for name, batch, begin, promotes in looks
         ]
 
-        report = take_turn(session, verdicts, asked)
+        report = run_cycle(session, verdicts, asked)
 
         stale = {verdict.job_id for verdict in sorted(verdicts) if not self.model.acknowledge(verdict)}
         assert report.acknowledged == (frozenset(), stale)
         for found in report.found:
-            queue_id = found.look.lane.queue_id
+            queue_id = found.poll.poller.queue_id
             if found.promotion is not None:
-                self._compare_promotion(found.promotion, self.model.promote(queue_id, found.look.batch))
-            expected = self.model.claimable(queue_id, known, found.look.batch, found.look.begin)
+                self._compare_promotion(found.promotion, self.model.promote(queue_id, found.poll.batch))
+            expected = self.model.claimable(queue_id, known, found.poll.batch, found.poll.begin)
             assert [claim.id for claim in found.claims if claim.has_begun] == expected.begun
             assert [claim.id for claim in found.claims if not claim.has_begun] == expected.waiting
             assert {claim.left_behind for claim in found.claims} <= {expected.left_behind}

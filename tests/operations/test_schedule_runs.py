@@ -7,7 +7,6 @@ from django.contrib.auth.models import Permission, User
 from django.db import transaction
 
 from django_pgbroker import (
-    BrokerDatabaseError,
     InvalidName,
     InvalidOption,
     NameTaken,
@@ -138,7 +137,7 @@ def test_a_run_by_hand_goes_with_the_transaction_of_its_caller(words):
         (
             HOURLY,
             "insert into pgbroker.job_name (tenant_id, name, job_id) select tenant_id, %s, 9 from pgbroker.schedule",
-            BrokerDatabaseError,
+            NameTaken,
         ),
         (
             GROUP,

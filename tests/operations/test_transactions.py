@@ -17,11 +17,11 @@ from django.urls import path
 from django_pgbroker import BrokerDatabaseError, EnqueueConflict, InvalidPayload, JobState, aenqueue, enqueue
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.options import JobOptions
-from django_pgbroker.operations.enqueue import decide
-from django_pgbroker.store.enqueue import enqueue_job
+from django_pgbroker.operations.pipeline.prepare import decide
 from django_pgbroker.store.errors import BrokerUnavailable
 from django_pgbroker.store.gateway import CallerGateway
 from operations.jobs import add
+from tests.factories import insert_job
 from tests.messages import mentioning
 
 
@@ -136,7 +136,7 @@ def test_an_error_in_a_raw_transaction_never_costs_the_callers_writes(observer):
         cursor.execute("begin")
         Group.objects.create(name="kept")
         with pytest.raises(DataError):
-            enqueue_job(CallerGateway(), *poisoned_job())
+            insert_job(CallerGateway(), *poisoned_job())
         cursor.execute("commit")
 
     assert observer.value("select count(*) from auth_group") == 1
@@ -198,7 +198,7 @@ def test_an_error_of_enqueue_never_costs_the_callers_writes(observer, monkeypatc
         with transaction.atomic():
             Group.objects.create(name="before")
             with pytest.raises(DataError):
-                enqueue_job(CallerGateway(), *poisoned_job())
+                insert_job(CallerGateway(), *poisoned_job())
             Group.objects.create(name="after")
             add.enqueue(1)
     finally:
@@ -215,7 +215,7 @@ def test_an_error_inside_a_pipeline_never_costs_the_callers_writes(observer):
         Group.objects.create(name="before")
         with connection.connection.pipeline():
             with pytest.raises(DatabaseError):
-                enqueue_job(CallerGateway(), *poisoned_job())
+                insert_job(CallerGateway(), *poisoned_job())
             add.enqueue(1)
 
     assert observer.value("select count(*) from auth_group") == 1
@@ -224,7 +224,7 @@ def test_an_error_inside_a_pipeline_never_costs_the_callers_writes(observer):
 
 def test_an_error_in_autocommit_leaves_the_connection_usable(observer):
     with pytest.raises(DataError):
-        enqueue_job(CallerGateway(), *poisoned_job())
+        insert_job(CallerGateway(), *poisoned_job())
 
     handle = add.enqueue(1)
     assert observer.job_ids() == [handle.id]
@@ -371,6 +371,6 @@ class InATestCase(TestCase):
 
 def test_the_data_error_is_the_servers(observer):
     with transaction.atomic(), pytest.raises(DataError) as raised:
-        enqueue_job(CallerGateway(), *poisoned_job())
+        insert_job(CallerGateway(), *poisoned_job())
 
     assert isinstance(raised.value.__cause__, psycopg.DataError)

@@ -27,15 +27,8 @@ class Stream:
         shop.rows.run("update pgbroker.queue set ageing_seconds = %s", ageing_seconds)
 
     def enqueue(self, priority: int) -> int:
-        [(job_id,)] = self._gateway.fetch(
-            "enqueue_job",
-            {
-                "queue": "default", "job_type": "shop.send_receipt", "tenant": "default", "arguments": "{}",
-                "version": 1, "priority": priority, "max_attempts": 3, "timeout_seconds": 60,
-                "correlation_id": None, "created_by": None, "headers": None,
-            },
-        )  # fmt: skip
-        return int(job_id)
+        query = "select pgbroker.enqueue('shop.send_receipt', priority => %s)"
+        return self._gateway.connection.execute(query, [priority]).fetchone()[0]
 
     def seconds_until_claimed(self, move_clock: Callable[[str], None], limit_seconds: int) -> int | None:
         """How long the job of priority 0 waits while every claim could be filled by urgent ones; None: too long."""

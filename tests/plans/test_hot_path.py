@@ -13,7 +13,7 @@ from tests.store.statistics import BATCH, Size
 pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 HOT_PATH = [
-    "enqueue_job", "enqueue_timed_job", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependants",
+    "insert_job", "insert_jobs", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependants",
     "promote_jobs", "expire_jobs", "find_lapsed_jobs", "find_overdue_jobs", "find_recorded_claims", "find_job",
     "record_progress", "record_step", "find_steps",
 ]  # fmt: skip

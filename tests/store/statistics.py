@@ -1,5 +1,6 @@
 """The live table in the states that have led planners astray, each with jobs for every statement of the hot path."""
 
+import json
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from typing import Any, NamedTuple
@@ -209,25 +210,21 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "ids": array_of_integers(claim.id for claim in done),
             "tokens": array_of_integers(claim.lease_token for claim in done),
         },
-        "enqueue_job": ENQUEUED,
-        "enqueue_timed_job": {
-            **ENQUEUED, "delay_seconds": None, "run_at": None, "expires_seconds": 60.0, "expires_at": None,
-            "deadline_seconds": None, "deadline_at": None,
-        },
+        "insert_job": {"specs": SPECS, "arguments": "{}", "headers": None},
+        "insert_jobs": {"specs": SPECS, "spec_numbers": "{1,1}", "arguments": '{"{}","{}"}', "headers": "{NULL,NULL}"},
     }  # fmt: skip
 
 
-ENQUEUED = {
-    "queue": "default", "job_type": "shop.send_receipt", "tenant": "default", "arguments": "{}", "headers": None,
-    "version": 1,
-    "priority": 0, "max_attempts": 3, "timeout_seconds": 60, "correlation_id": None, "created_by": None,
-}  # fmt: skip
+SPECS = json.dumps([{
+    "queue": "default", "job_type": "shop.send_receipt", "tenant": "default", "version": 1, "priority": 0,
+    "max_attempts": 3, "timeout_seconds": 60, "unmet": 0,
+}])  # fmt: skip
 
 
 #: The statements that are looked at.
 NAMES = [
     "claim_jobs", "acknowledge_jobs", "release_dependants", "renew_leases", "promote_jobs", "find_lapsed_jobs",
-    "enqueue_job", "enqueue_timed_job", "expire_jobs", "find_job", "find_recorded_claims", "find_overdue_jobs",
+    "insert_job", "insert_jobs", "expire_jobs", "find_job", "find_recorded_claims", "find_overdue_jobs",
     "cancel_jobs", "request_cancels", "record_progress", "record_step", "find_steps", "lock_jobs", "lock_archived_jobs",
     "lock_matching_jobs", "find_job_window", "run_jobs_now", "release_jobs", "set_job_priorities", "move_jobs",
     "redrive_jobs",
@@ -238,7 +235,7 @@ NAMES = [
 def most_rows(name: str, running: int) -> int:
     """A small multiple of the batch; the sweeps of lapsed leases and overdue jobs read the running jobs."""
     few = {
-        "find_job": 2, "enqueue_job": 0, "enqueue_timed_job": 0, "find_lapsed_jobs": running,
+        "find_job": 2, "insert_job": 0, "insert_jobs": 0, "find_lapsed_jobs": running,
         "find_overdue_jobs": running, "cancel_jobs": 2, "request_cancels": 4, "record_step": 1, "find_steps": 0,
     }  # fmt: skip
     return few.get(name, 4 * BATCH)

@@ -9,7 +9,6 @@ from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import STATISTICS
 from tests.store.jobs import Shop
 from tests.store.plans import explain
-from tests.store.statistics import ENQUEUED
 from tests.store.test_group_plans import set_session
 
 pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
@@ -18,16 +17,13 @@ COUNT = 30_000
 
 TABLES = ("job", "job_payload", "job_dependency", "job_name", "run_group", "signal", "archived_job", "parent_ending")
 
-NO_TIMES = dict.fromkeys(
-    ("delay_seconds", "run_at", "expires_seconds", "expires_at", "deadline_seconds", "deadline_at")
-)  # fmt: skip
-
-EDGES = {
-    "edge_job_ids": "{1,NULL}", "edge_group_ids": "{NULL,NULL}", "edge_signals": '{NULL,"s1"}',
-    "edge_wanted": "{NULL,NULL}", "edge_satisfied": "{f,f}", "edge_on_failure": "{0,0}",
-    "edge_callbacks": "{NULL,NULL}", "edge_deadline_seconds": "{NULL,60}", "edge_deadlines_at": "{NULL,NULL}",
-    "failed_job_ids": "{1}", "failed_group_ids": "{}",
-}  # fmt: skip
+LINKS = {
+    "edges": '[{"child_id": 99999, "tenant": "default", "job_id": 1, "is_satisfied": false, "on_failure": 0}]',
+    "names": '[{"job_id": 99999, "tenant": "default", "name": "a new key"}]',
+    "member_of": "{7}",
+    "failed_job_ids": "{1}",
+    "failed_group_ids": "{}",
+}
 
 #: Run by duties alone, whose connections plan without sorts.
 OF_DUTIES = {
@@ -37,9 +33,7 @@ OF_DUTIES = {
 
 #: Name, parameters, and the most rows of a large table that may be touched.
 STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
-    ("enqueue_linked_job",
-        {**ENQUEUED, **NO_TIMES, **EDGES, "group_id": 7, "name": "new", "key": "a new key"}, 0,
-    ),
+    ("link_jobs", LINKS, 0),
     ("find_named_parents",
         {
             "tenant": "default", "kinds": "{2,2,3,4}", "names": '{"n7","n9","k8","g9"}',

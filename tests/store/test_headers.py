@@ -1,12 +1,14 @@
 """The header of every statement says what is true: fields, parameters, legal moves, and words no statement may use."""
 
 import re
+from pathlib import Path
 
 import pytest
 from django.db import connection
 
+from django_pgbroker import store
 from django_pgbroker.domain.states import TRANSITIONS, JobState, is_legal
-from django_pgbroker.store.statement import statement, statement_names
+from django_pgbroker.store.statement import expand, statement, statement_names
 
 FIELDS = {"purpose", "params", "returns", "moves", "locks", "index"}
 
@@ -17,7 +19,20 @@ _PLACEHOLDER = re.compile(r"%\((\w+)\)s")
 _ASIDE = re.compile(r"\([^()]*\)")
 _TYPE = re.compile(r"^(bigint|int|smallint|float8|text|boolean|bool|jsonb|timestamptz)(\[\])?$")
 _GLUE = {"and", "by", "the", "same", "position"}
+_ENUM_COLUMN = r"\b(?:\w*states?|outcomes?|parked_reason|cause|completion_policy|at_deadline|on_failure|callback|kind)"
+_BARE_NUMBER = re.compile(
+    # A column, a parameter or an element of an array parameter...
+    _ENUM_COLUMN + r"(?:\)s::\w+(?:\[\]\)\[[^\n]*?\)\])?)?"
+    # ...compared with or set to a number, a list that contains one, or a CASE that returns one.
+    r"\s*(?:[<>=!]+|(?:not )?in|is (?:not )?distinct from)\s*"
+    r"(?:\d|(?:any|all)?\s*\((?:array\[|'\{)?(?:\{\{[^}]*\}\},\s*)*\d"
+    r"|case\b(?:(?!\bend\b).)*?\b(?:then|else)\s+\d)",
+    re.DOTALL,
+)
+_CLAIM_ORDER_BY_HAND = re.compile(r"\*\s*(?:\(select )?[\w.]*ageing_seconds|ageing_seconds\s*\*")
 
+#: The statements and fragments as written, without comments.
+SOURCES = {path.name: re.sub(r"--.*", "", path.read_text()) for path in Path(store.__file__).parent.rglob("*.sql")}
 ALL = [statement(name) for name in statement_names()]
 
 
@@ -58,7 +73,7 @@ def test_a_statement_that_writes_the_state_of_a_job_declares_a_move():
     for each in ALL:
         writes = re.search(
             r"insert into pgbroker\.(job|archived_job) \(|update pgbroker\.job\b[^_](?:(?!\bwhere\b).)*?\bstate = "
-            r"|delete from pgbroker\.job\s|select pgbroker\.complete_job\(",
+            r"|delete from pgbroker\.job\s|select pgbroker\.(complete_job|insert_job_v\d+)\(",
             each.text,
             re.DOTALL,
         )
@@ -104,7 +119,7 @@ def test_every_table_is_named_with_its_schema():
         subqueries = set(re.findall(r"(\w+)(?:\s*\([^()]*\))?\s+as\s+(?:not\s+)?(?:materialized\s*)?\(", text))
         read = re.findall(r"\b(?:from|join)\s+(?:only\s+)?([a-z_][\w.]*)\b(?!\s*\()", text)
         written = re.findall(r"\b(?:update|into)\s+([a-z_][\w.]*)", text)
-        named = {name for name in (*read, *written) if not name.startswith("pg_")} - subqueries - {"lateral"}
+        named = {name for name in (*read, *written) if not name.startswith("pg_")} - subqueries - {"lateral", "rows"}
         unqualified = {name for name in named if "." not in name}
         assert not unqualified, each.name
         assert all(name.startswith("pgbroker.") for name in named if "." in name), each.name
@@ -117,3 +132,43 @@ def test_the_index_of_the_header_exists_or_the_field_says_why_there_is_none(db):
     for each in ALL:
         if not each.header["index"].startswith("the catalogue"):
             assert set(filter(None, each.header["index"].split(", "))) <= existing, each.name
+
+
+def test_states_are_written_as_names():
+    assert {name: found[0] for name, text in SOURCES.items() if (found := _BARE_NUMBER.search(text))} == {}
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "job.state <> 1",
+        "former_state in ({{ job.dead }}, 11)",
+        "outcome = any ('{0,4}')",
+        "%(to_state)s::smallint = 0",
+        "(%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = 6",
+        "set state = case when unmet > 0 then {{ job.blocked }} else 0 end",
+    ],
+)
+def test_a_bare_state_number_is_recognized(text):
+    assert _BARE_NUMBER.search(text)
+
+
+def test_the_claim_order_is_computed_only_by_its_fragment():
+    assert [name for name, text in SOURCES.items() if _CLAIM_ORDER_BY_HAND.search(text)] == []
+
+
+def test_jobs_are_archived_only_by_the_fragment():
+    assert [name for name, text in SOURCES.items() if "into pgbroker.archived_job" in text] == ["archive_rows.sql"]
+
+
+def test_the_fragment_and_complete_job_write_every_column_of_the_archive(db):
+    def inserted_columns(text):
+        return sorted(re.findall(r"\w+", re.search(r"insert into pgbroker\.archived_job \(([^)]*)\)", text)[1]))
+
+    with connection.cursor() as cursor:
+        cursor.execute("select pg_get_functiondef('pgbroker.complete_job'::regproc)")
+        (function,) = cursor.fetchone()
+        cursor.execute("select * from pgbroker.archived_job limit 0")
+        columns = sorted(column.name for column in cursor.description)
+
+    assert inserted_columns(function) == inserted_columns(expand("{{ archive_rows }}")) == columns

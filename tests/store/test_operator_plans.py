@@ -33,15 +33,15 @@ ANY = dict.fromkeys(
     )
 )  # fmt: skip
 ALL_IDS = {"after": 0, "until": 2**63 - 1}
-AS_IT_IS = dict.fromkeys(("queue", "priority", "arguments", "version"))
+
 
 #: Name, parameters, and the most rows of a large table that may be touched.
 STATEMENTS = [
     ("claim_one_job", {"id": 5, "lease_seconds": 60.0, "worker_id": 1}, 4),
     ("promote_one_job", {"id": SCHEDULED + 5}, 4),
     ("postpone_jobs", {"ids": PENDING_IDS, "run_at": "2100-01-01T00:00:00+00:00"}, 2 * BATCH),
-    ("clone_job", {"id": 7, "actor": "ada", "timeout_seconds": 60, **AS_IT_IS}, 4),
-    ("clone_job", {"id": ARCHIVED + 7, "actor": "ada", "timeout_seconds": 60, **AS_IT_IS}, 4),
+    ("find_job_to_clone", {"id": 7}, 4),
+    ("find_job_to_clone", {"id": ARCHIVED + 7}, 4),
     ("describe_jobs", {"ids": MIXED_IDS}, 2 * BATCH),
     ("find_existing_jobs", {"ids": MIXED_IDS}, BATCH),
     ("find_job_standing", {"id": 7}, 2),

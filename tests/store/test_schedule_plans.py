@@ -32,13 +32,6 @@ NEW = {
     "schedule_ids": IDS, "scheduled_for": each('"2026-11-30T12:00:00+00:00"'), "causes": each("0"),
     "details": each("NULL"),
 }  # fmt: skip
-JOBS = {
-    "queues": each('"default"'), "job_types": each('"shop.send_receipt"'), "tenants": each('"default"'),
-    "keys": "{" + ",".join(f'"key {number}"' for number in range(DUE)) + "}",
-    "available_at": each('"2026-11-30T12:00:00+00:00"'), "expires_seconds": each("NULL"),
-    "deadline_seconds": each("NULL"), "timeouts": each("60"), "priorities": each("0"), "max_attempts": each("3"),
-    "versions": each("1"), "arguments": each('"{}"'), "headers": each('"{}"'), "creators": each('"s"'),
-}  # fmt: skip
 AT = each('"2026-11-30T12:00:00+00:00"')
 
 #: Name, parameters, the most rows of schedules and of the history that may be touched, and indexes of the header that
@@ -56,12 +49,11 @@ STATEMENTS = [
     ("keep_live_runs", {"schedule_id": 7}, 0, 40, set()),
     ("find_occurrences", {"schedule_id": 7, "instants": '{"2026-11-30T11:58Z","2026-11-30T11:59Z"}'}, 0, 2, set()),
     ("find_last_runs", {"ids": IDS}, 0, DUE, set()),
-    ("make_occurrences", {**NEW, **JOBS}, 0, 0, {"schedule_run_occurrence_key"}),
     ("note_occurrences", {**NEW, "states": each("1")}, 0, 0, {"schedule_run_occurrence_key"}),
     (
-        "tie_occurrence",
-        {"schedule_id": 7, "scheduled_for": "2026-11-30T11:59:00+00:00", "job_id": 7, "run_group_id": None},
-        0, 2, set(),
+        "tie_occurrences",
+        {"schedule_ids": IDS, "scheduled_for": AT, "job_ids": IDS, "group_ids": each("NULL")},
+        0, 0, {"schedule_run_occurrence_key"},
     ),
     (
         "advance_schedules",

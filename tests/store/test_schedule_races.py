@@ -10,8 +10,9 @@ from psycopg import errors
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.schedule_plan import plan_schedule
 from django_pgbroker.operations.schedules import scheduling
-from django_pgbroker.operations.schedules.occurrences import describe_new
+from django_pgbroker.operations.schedules.occurrences import describe_new, make_plain
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
+from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.schedules import occurrences as store
 from tests.fixtures.schedules import JOB, NOON
 from tests.maintenance.waiting import wait_until
@@ -27,11 +28,21 @@ def due(schedules):
     return schedules.add(cron="* * * * *")
 
 
+class Borrowed(Gateway):
+    """Lets the enqueue pipeline run on a plain connection, so that a test can hold two."""
+
+    fetch_guarded = Gateway.fetch
+    all_or_nothing = Gateway.transaction
+
+    def __init__(self, gateway):
+        super().__init__(gateway.connection)
+
+
 def make(gateway, held):
     """What a tick stores, without its locks."""
     plan = plan_schedule(held)
     new = [describe_new(plan.schedule, plan.spec, planned) for planned in plan.occurrences]
-    return store.make_occurrences(gateway, new), plan
+    return make_plain(Borrowed(gateway), new), plan
 
 
 def add_names(rows):
@@ -93,9 +104,9 @@ def test_an_occurrence_that_two_store_at_once_gets_one_job_without_any_lock(gate
         thread.start()
         wait_until(rows.has_lock_waiter, "the second insert waits for the first")
     thread.join(60)
-    assert list(made) == [0]
-    assert answers == [{0: None}]
-    assert schedules.runs(due)[0].job_id == made[0]
+    assert len(made) == 1
+    assert answers == [[]]
+    assert schedules.runs(due)[0].job_id == made[0].id
     assert [rows.one(f"select count(*) from pgbroker.{table}") for table in ("job", "job_payload", "job_name")] == [
         1
     ] * 3
@@ -127,7 +138,7 @@ def test_a_run_that_began_meanwhile_is_seen_by_the_one_who_gets_the_schedule_nex
         assert held.has_live_run is False
         plan = plan_schedule(held)
         [first] = [planned for planned in plan.occurrences if planned.is_made]
-        made = store.make_occurrences(rival, [describe_new(held, plan.spec, first)])
+        made = make_plain(Borrowed(rival), [describe_new(held, plan.spec, first)])
         assert made[0]
         made_at, following = first.scheduled_for, first.scheduled_for + timedelta(seconds=1)
         store.advance_schedules(rival, [store.Advance(schedule, made_at, following, made_at, 1, 0, 0, 0)])

@@ -8,7 +8,6 @@ from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.options import Instant
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.store.enqueue import enqueue_job
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids, find_tenant_name
 from django_pgbroker.store.lookup import find_job
@@ -17,6 +16,7 @@ from django_pgbroker.store.reclaim import find_claims_of_worker, find_recorded_c
 from django_pgbroker.store.renew import renew_leases
 from django_pgbroker.store.unknown_types import park_unknown_jobs, wake_known_jobs
 from django_pgbroker.store.workflows.dependants import read_released, send_release_dependants
+from tests.factories import insert_job
 from tests.maintenance.rows import Rows
 from tests.store.jobs import Shop, completed, verdict
 
@@ -70,7 +70,7 @@ def test_every_id_key_and_token_column_is_a_bigint_and_every_sequence_too(rows):
 
 def test_a_job_lives_its_whole_life_beyond_32_bits(gateway, rival, wide):
     caller = CallerGateway()
-    ids = [enqueue_job(caller, spec(), "{}") for _ in range(5)]
+    ids = [insert_job(caller, spec(), "{}") for _ in range(5)]
     assert max(ids) > LAST_NARROW
     assert find_queue_ids(gateway, ["default"]) == {"default": wide.queue}
     assert find_job_type_ids(gateway, ["shop.send_receipt"]) == {"shop.send_receipt": wide.job_type}
@@ -121,7 +121,7 @@ def test_an_edge_beyond_32_bits_is_released(gateway, wide):
 
 
 def test_a_job_of_an_unknown_type_beyond_32_bits_is_parked_and_comes_back(gateway, wide):
-    job_id = enqueue_job(CallerGateway(), spec(), "{}")
+    job_id = insert_job(CallerGateway(), spec(), "{}")
     stranger = wide.rows.worker(knows=[])
     park_unknown_jobs(gateway, 10)
     assert wide.live(job_id)["parked_on"] == -wide.job_type

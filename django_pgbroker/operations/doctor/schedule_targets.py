@@ -14,8 +14,8 @@ from django_pgbroker.domain.presence import Presence
 from django_pgbroker.models import JobType, Queue, Schedule, Worker
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
-from django_pgbroker.operations.enqueue import decide
 from django_pgbroker.operations.overview import presence_of
+from django_pgbroker.operations.pipeline.prepare import decide
 from django_pgbroker.registry import registry
 
 #: Schedules that the figures name, of each obstacle.

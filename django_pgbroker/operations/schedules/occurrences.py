@@ -3,13 +3,13 @@
 import json
 from collections.abc import Sequence
 from contextlib import suppress
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
-from django_pgbroker.conf import Settings, get_settings
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import GroupNotFound, JobFinished, JobNotFound, PgbrokerError, VerbRefused
-from django_pgbroker.domain.job_spec import JobSpec
-from django_pgbroker.domain.options import LONGEST_TEXT, Instant, JobOptions
+from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.domain.options import LONGEST_TEXT, JobOptions
 from django_pgbroker.domain.own_headers import SCHEDULE_HEADER
 from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.schedules.group_template import GroupTemplate
@@ -22,25 +22,23 @@ from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, Links, TargetKind, read_links
 from django_pgbroker.domain.workflows.dependency_states import Callback
 from django_pgbroker.operations.cancel import cancel_job
-from django_pgbroker.operations.enqueue import collect_headers, decide, store_job
+from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
+from django_pgbroker.operations.pipeline.run import send_job_enqueued, store_jobs
 from django_pgbroker.operations.signatures import Signature
 from django_pgbroker.operations.workflows.group_verbs import cancel_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group, store_callback
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.new_names import ageing_of
-from django_pgbroker.signals import job_enqueued
-from django_pgbroker.store.errors import EnqueueConflict
+from django_pgbroker.runtime.new_names import missing_names
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.names import Names, add_names
+from django_pgbroker.store.names import add_names
 from django_pgbroker.store.schedules.occurrences import (
-    NewOccurrence,
     NotedOccurrence,
     keep_live_runs,
-    make_occurrences,
     note_occurrences,
-    tie_occurrence,
+    tie_occurrences,
 )
 
 _LATER = frozenset({Overlap.QUEUE_BEHIND, Overlap.CANCEL_PREVIOUS})
@@ -49,20 +47,20 @@ _LATER = frozenset({Overlap.QUEUE_BEHIND, Overlap.CANCEL_PREVIOUS})
 _BY_HAND = frozenset({Cause.MANUAL, Cause.BACKFILL})
 
 
-class MadeJob(NamedTuple):
-    """A job that an occurrence has got.
+class NewOccurrence(NamedTuple):
+    """An occurrence of a plain schedule, and its job."""
 
-    Args:
-        id: of the job.
-        schedule_id: whose occurrence it is.
-        scheduled_for: the instant of the occurrence.
-        spec: of the job.
-    """
+    noted: NotedOccurrence
+    job: NewJob
+
+
+class MadeJob(NamedTuple):
+    """The stored job of an occurrence."""
 
     id: int
     schedule_id: int
     scheduled_for: datetime
-    spec: JobSpec
+    job: NewJob
 
 
 def is_plain(spec: ScheduleSpec) -> bool:
@@ -87,7 +85,12 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
         UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption: as ``enqueue``.
     """
     settings = get_settings()
-    return frozenset(_decide(plan, tenant, name, settings)[0].queue for plan in _plans_of(spec))
+    queues = set()
+    for plan in _plans_of(spec):
+        signature = _sign(plan, tenant, name)
+        encode_arguments(signature.arguments, settings.payload_limit_bytes)
+        queues.add(decide(signature.job_type, signature.options, settings).queue)
+    return frozenset(queues)
 
 
 def find_queues(spec: ScheduleSpec) -> frozenset[str]:
@@ -112,68 +115,48 @@ def describe_new(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) ->
     Raises:
         UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption: as ``enqueue``.
     """
-    assert isinstance(spec.target, JobPlan)
-    settings = get_settings()
-    decided, arguments = _decide(spec.target, schedule.tenant, schedule.name, settings)
-    decided = decided._replace(available=Instant(at=_start_of(schedule, spec, planned)))
-    return NewOccurrence(
-        schedule.id,
-        planned.scheduled_for,
-        planned.cause,
-        _describe(planned),
-        decided,
-        name_occurrence(schedule.id, planned.scheduled_for),
-        arguments,
-        collect_headers(settings, None, _own_headers(schedule, planned)) or "{}",
-    )
+    return NewOccurrence(describe_noted(schedule.id, planned), _prepare_single(None, schedule, spec, planned, ()))
 
 
 def make_named(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> tuple[list[MadeJob], list[NewOccurrence]]:
-    """Store plain occurrences in the transaction that is open; those that are there already get no job.
-
-    Answers those too whose queue, job type or tenant has no row yet: nothing has been stored of them.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
-    stored = make_occurrences(gateway, new)
-    made = [
-        MadeJob(job_id, new[position].schedule_id, new[position].scheduled_for, new[position].spec)
-        for position, job_id in sorted(stored.items())
-        if job_id is not None
-    ]
-    return made, [each for position, each in enumerate(new) if position not in stored]
+    """Store the occurrences whose queue, job type and tenant exist. Return their jobs and the other occurrences."""
+    missing = missing_names(gateway, [each.job.spec for each in new])
+    named: list[NewOccurrence] = []
+    nameless: list[NewOccurrence] = []
+    for each in new:
+        spec = each.job.spec
+        lacks = spec.queue in missing.queues or spec.job_type in missing.job_types or spec.tenant in missing.tenants
+        (nameless if lacks else named).append(each)
+    return _make(gateway, named), nameless
 
 
 def make_plain(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]:
-    """As ``make_named``, and the names that are missing are stored before.
+    """Store occurrences and return their jobs. Missing names are created in the same transaction."""
+    if names := missing_names(gateway, [each.job.spec for each in new]):
+        add_names(gateway, names)
+    return _make(gateway, new)
 
-    Raises:
-        EnqueueConflict: a name that has just been created is not seen.
-        django.db.DatabaseError: as the server answered.
-    """
-    made, nameless = make_named(gateway, new)
-    if nameless:
-        _add_names(gateway, [each.spec for each in nameless])
-        more, nameless = make_named(gateway, nameless)
-        made += more
-    if nameless:
-        raise EnqueueConflict(
-            "A queue, job type or tenant was created after this transaction took its snapshot. Roll back and retry "
-            "the transaction."
-        )
+
+def _make(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]:
+    """Store occurrences in the open transaction. An occurrence that already exists gets no job."""
+    if not new:
+        return []
+    noted = note_occurrences(gateway, [each.noted for each in new])
+    fresh = {(schedule_id, time.astimezone(UTC)) for schedule_id, time in noted}
+    new = [each for each in new if (each.noted.schedule_id, each.noted.scheduled_for.astimezone(UTC)) in fresh]
+    if not new:
+        return []
+    ids = store_jobs(gateway, [each.job for each in new])
+    made = [
+        MadeJob(job_id, row.schedule_id, row.scheduled_for, job) for job_id, (row, job) in zip(ids, new, strict=True)
+    ]
+    tie_occurrences(gateway, [(each.schedule_id, each.scheduled_for, each.id, None) for each in made])
     return made
 
 
 def signal_enqueued(alias: str, made: Sequence[MadeJob]) -> None:
     """Send ``job_enqueued`` for plain occurrences."""
-    if not job_enqueued.receivers:
-        return
-    for each in made:
-        job_enqueued.send_robust(
-            registry.find(each.spec.job_type), job_id=each.id, job_type=each.spec.job_type, queue=each.spec.queue,
-            tenant=each.spec.tenant, attempt=0, using=alias,
-        )  # fmt: skip
+    send_job_enqueued(alias, [each.job for each in made], [each.id for each in made])
 
 
 def make_tied(
@@ -188,20 +171,13 @@ def make_tied(
     if not note(gateway, schedule.id, planned):
         return None
     after = _wait_for_earlier(gateway, schedule, spec.overlap) if spec.overlap in _LATER else ()
-    handle: JobHandle | RunGroupHandle
     if isinstance(spec.target, JobPlan):
-        handle = _store_job(gateway, schedule, spec, planned, after)
-    else:
-        handle = _store_group(gateway, schedule, spec, planned, after)
-    is_job = isinstance(handle, JobHandle)
-    tie_occurrence(
-        gateway,
-        schedule.id,
-        planned.scheduled_for,
-        job_id=handle.id if is_job else None,
-        group_id=None if is_job else handle.id,
-    )
-    return handle
+        [job] = enqueue_jobs([_prepare_single(gateway.alias, schedule, spec, planned, after)])
+        tie_occurrences(gateway, [(schedule.id, planned.scheduled_for, job.id, None)])
+        return job
+    group = _store_group(gateway, schedule, spec, planned, after)
+    tie_occurrences(gateway, [(schedule.id, planned.scheduled_for, None, group.id)])
+    return group
 
 
 def note(gateway: CallerGateway, schedule_id: int, planned: Planned) -> bool:
@@ -224,29 +200,6 @@ def _describe(planned: Planned) -> str | None:
 
 def _own_headers(schedule: DueSchedule, planned: Planned) -> dict[str, Any]:
     return {SCHEDULE_HEADER: write_occurrence(schedule.name, planned.scheduled_for, planned.cause, planned.missed)}
-
-
-def _decide(plan: JobPlan, tenant: str, name: str, settings: Settings) -> tuple[JobSpec, str]:
-    """The job, and its arguments as JSON text."""
-    job_type = registry.get(plan.job)
-    arguments = encode_arguments(job_type.bind((), plan.arguments), settings.payload_limit_bytes)
-    return decide(job_type, _options(plan, tenant, name), settings), arguments
-
-
-def _options(plan: JobPlan, tenant: str, schedule: str, /, **more: Any) -> JobOptions:
-    return plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:LONGEST_TEXT], **more)
-
-
-def _add_names(gateway: CallerGateway, specs: Sequence[JobSpec]) -> None:
-    settings = get_settings()
-    add_names(
-        gateway,
-        Names(
-            queues={each.queue: ageing_of(each.queue, settings) for each in specs},
-            job_types={each.job_type for each in specs},
-            tenants={each.tenant for each in specs},
-        ),
-    )
 
 
 def _wait_for_earlier(gateway: CallerGateway, schedule: DueSchedule, overlap: Overlap) -> tuple[Dependency, ...]:
@@ -292,31 +245,22 @@ def _start_of(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> da
     return planned.scheduled_for + spec.recurrence.delay_of(planned.scheduled_for, key)
 
 
-def _store_job(
-    gateway: CallerGateway, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
-) -> JobHandle:
+def _prepare_single(
+    alias: str | None, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
+) -> NewJob:
     assert isinstance(spec.target, JobPlan)
     more = {
         "run_at": _start_of(schedule, spec, planned),
         "key": name_occurrence(schedule.id, planned.scheduled_for),
         "depends_on": after or None,
     }
-    return _store(gateway, spec.target, schedule, planned, more)
+    return _prepare(alias, spec.target, schedule, planned, more)
 
 
-def _store(
-    gateway: CallerGateway, plan: JobPlan, schedule: DueSchedule, planned: Planned, more: dict[str, Any]
-) -> JobHandle:
-    job_type = registry.get(plan.job)
-    options = _options(plan, schedule.tenant, schedule.name, **more)
-    return store_job(
-        job_type,
-        job_type.bind((), plan.arguments),
-        options,
-        gateway.alias,
-        _link(options),
-        own_headers=_own_headers(schedule, planned),
-    )
+def _prepare(alias: str | None, plan: JobPlan, schedule: DueSchedule, planned: Planned, more: dict[str, Any]) -> NewJob:
+    job = _sign(plan, schedule.tenant, schedule.name, **more)
+    headers = _own_headers(schedule, planned)
+    return prepare_job(job.job_type, job.arguments, job.options, alias, _link(job.options), own_headers=headers)
 
 
 def _link(options: JobOptions) -> Links:
@@ -340,18 +284,23 @@ def _store_group(
         tenant=schedule.tenant,
         created_by=f"schedule {schedule.name}"[:LONGEST_TEXT],
     )
-    callbacks = read_callbacks(**{name: _sign(plan, schedule) for name, plan in template.callbacks.items()})
+    callbacks = read_callbacks(
+        **{name: _sign(plan, schedule.tenant, schedule.name) for name, plan in template.callbacks.items()}
+    )
     run_at = _start_of(schedule, spec, planned)
     with fill_group(read, {}, gateway.alias, None) as group:
         for ending, signature in callbacks.items():
             store_callback(group, ending, signature, _own_headers(schedule, planned))
+        jobs = []
         for member in template.jobs:
             within = tuple(Dependency({"kind": "job", "name": name}, member.on_failure) for name in member.depends_on)
             more = {"run_at": run_at, "group": group, "name": member.name, "depends_on": within or after or None}
-            _store(gateway, member.job, schedule, planned, more)
+            jobs.append(_prepare(gateway.alias, member.job, schedule, planned, more))
+        enqueue_jobs(jobs)
     return group
 
 
-def _sign(plan: JobPlan, schedule: DueSchedule) -> Signature:
+def _sign(plan: JobPlan, tenant: str, schedule: str, /, **more: Any) -> Signature:
     job_type = registry.get(plan.job)
-    return Signature(job_type, job_type.bind((), plan.arguments), _options(plan, schedule.tenant, schedule.name))
+    options = plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:LONGEST_TEXT], **more)
+    return Signature(job_type, job_type.bind((), plan.arguments), options)

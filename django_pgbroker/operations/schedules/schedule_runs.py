@@ -205,7 +205,7 @@ def _make_plain(
     made = make_plain(gateway, [describe_new(due, spec, each) for each in planned])
     signal_enqueued(gateway.alias, made)
     if get_settings().listen:
-        for queue in sorted({each.spec.queue for each in made}):
+        for queue in sorted({each.job.spec.queue for each in made}):
             announce_on_commit(gateway.alias, queue, gateway.connection)
     return [JobHandle(each.id, gateway.alias) for each in made]
 

@@ -12,6 +12,7 @@ from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.domain.schedules.schedule_plan import DueSchedule, SchedulePlan, plan_schedule
 from django_pgbroker.operations.schedules.occurrences import (
     MadeJob,
+    NewOccurrence,
     count_jobs,
     describe_new,
     describe_noted,
@@ -25,7 +26,6 @@ from django_pgbroker.operations.schedules.tick_report import FailedSchedule, Mis
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules.occurrences import (
     Advance,
-    NewOccurrence,
     advance_schedules,
     fail_schedules,
     note_occurrences,
@@ -115,7 +115,7 @@ class TickWork:
             django.db.DatabaseError: as the server answered.
         """
         self._made, nameless = make_named(self._gateway, self._new) if self._new else ([], [])
-        left = dict.fromkeys(each.schedule_id for each in nameless)
+        left = dict.fromkeys(each.noted.schedule_id for each in nameless)
         self._plans = [plan for plan in self._plans if plan.schedule.id not in left]
         self._note()
         return list(left)
@@ -162,7 +162,7 @@ class TickWork:
         """Add what is committed by now to the answer of the tick."""
         tick.has_more |= self._is_cut or any(plan.is_due_again for plan in self._plans)
         tick.made += len(self._made) + sum(sum(each) for each in self._tied.values())
-        tick.woken_queues |= {each.spec.queue for each in self._made}
+        tick.woken_queues |= {each.job.spec.queue for each in self._made}
         tick.failed += self._failed
         tick.missed += [
             MissedOccurrences(plan.schedule.name, plan.schedule.tenant, planned.missed, planned.is_made)

@@ -1,7 +1,8 @@
 """``chain``, ``group`` and ``chord``: the usual shapes of a workflow, stored at once as jobs with dependencies."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
+from itertools import groupby
 from typing import Any
 from uuid import uuid4
 
@@ -9,10 +10,13 @@ from asgiref.sync import sync_to_async
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import describe_unknown
-from django_pgbroker.domain.workflows.dependencies import Dependency, read_policy
+from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, read_policy
 from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.pipeline.prepare import prepare_job
 from django_pgbroker.operations.signatures import Chainable, Signature, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group
@@ -269,26 +273,41 @@ class _Storing:
                 return self._store_group(step, after, within)
             case Chord():
                 return self._store_chain((step.header, step.body), step.on_failure, after, within)
-        return self._store_job(step, after, within)
+        return enqueue_jobs([self._prepare(step, after, within)])[0]
 
     def _store_chain(
         self, steps: Sequence[Step], on_failure: str, after: tuple[Dependency, ...], within: RunGroupHandle | None
     ) -> Tail:
         *earlier, last = steps
-        if within is None or on_failure == "release" or not earlier:
-            for each in earlier:
-                after = self._follow(each, self.store(each, after), on_failure, after)
+        if within is None:
+            return self._store_in_order(steps, on_failure, after, None)[0]
+        if on_failure == "release" or not earlier:
+            if earlier:
+                _, after = self._store_in_order(earlier, on_failure, after, None)
             return self.store(last, after, within)
         spec = read_group(f"chain:{uuid4()}", parent=within)._replace(is_chain=True)
         with fill_group(spec, {}, self.alias, within) as handle:
-            for each in steps:
-                after = self._follow(each, self.store(each, after, handle), on_failure, after)
+            self._store_in_order(steps, on_failure, after, handle)
         return handle
 
-    def _follow(self, step: Step, tail: Tail, on_failure: str, after: tuple[Dependency, ...]) -> tuple[Dependency, ...]:
-        """What the next step waits for; an empty group is complete at once, so what is before it still counts."""
-        is_empty = isinstance(step, Group) and not step.steps
-        return (*(after if is_empty else ()), Dependency(tail, on_failure))
+    def _store_in_order(
+        self, steps: Sequence[Step], on_failure: str, after: tuple[Dependency, ...], within: RunGroupHandle | None
+    ) -> tuple[Tail, tuple[Dependency, ...]]:
+        """Store steps that run one after another. Return the last handle and the dependencies of a further step."""
+        tail: Tail
+        for part in _join_signatures(steps):
+            if isinstance(part, list):
+                jobs = [self._prepare(part[0], after, within)]
+                for step in part[1:]:
+                    job = self._prepare(step, (), within)
+                    jobs.append(job._replace(links=job.links or NO_LINKS, follows=read_policy(on_failure)))
+                tail = enqueue_jobs(jobs)[-1]
+            else:
+                tail = self.store(part, after, within)
+            # An empty group completes immediately, so the next step must also wait for the step before it.
+            is_empty = isinstance(part, Group) and not part.steps
+            after = (*(after if is_empty else ()), Dependency(tail, on_failure))
+        return tail, after
 
     def _store_group(self, step: Group, after: tuple[Dependency, ...], within: RunGroupHandle | None) -> RunGroupHandle:
         options = dict(step.options)
@@ -302,11 +321,14 @@ class _Storing:
         spec = read_group(name, **_choose(options, _GROUP_OPTIONS))
         callbacks = read_callbacks(**_choose(options, _CALLBACKS))
         with fill_group(spec, callbacks, self.alias, options.get("parent")) as handle:
-            for each in step.steps:
-                self.store(each, after, handle)
+            for part in _join_signatures(step.steps):
+                if isinstance(part, list):
+                    enqueue_jobs([self._prepare(each, after, handle) for each in part])
+                else:
+                    self.store(part, after, handle)
         return handle
 
-    def _store_job(self, step: Signature, after: tuple[Dependency, ...], within: RunGroupHandle | None) -> JobHandle:
+    def _prepare(self, step: Signature, after: tuple[Dependency, ...], within: RunGroupHandle | None) -> NewJob:
         if within is not None and step.options.group is not None:
             raise InvalidOption(
                 "A step of group() cannot set group= because it already belongs to that run group. Remove group=."
@@ -314,7 +336,16 @@ class _Storing:
         changes: dict[str, Any] = {"group": within} if within is not None else {}
         if after:
             changes["depends_on"] = (*_read_own(step.options.depends_on), *after)
-        return replace(step.using_options(**changes), using=self.alias).enqueue()
+        return prepare_job(step.job_type, step.arguments, replace(step.options, **changes), self.alias)
+
+
+def _join_signatures(steps: Iterable[Step]) -> Iterator[list[Signature] | Step]:
+    """Yield the steps, with consecutive signatures as one list so that they are enqueued together."""
+    for is_signature, run in groupby(steps, lambda step: isinstance(step, Signature)):
+        if is_signature:
+            yield [step for step in run if isinstance(step, Signature)]
+        else:
+            yield from run
 
 
 def _read_own(depends_on: Any) -> tuple[Any, ...]:

@@ -19,8 +19,9 @@ from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.domain.workflows.parent_results import MOST_RESULTS, ParentResults, collect_results
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.enqueue import NO_ARGUMENTS, enqueue
+from django_pgbroker.operations.enqueue import enqueue
 from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS
 from django_pgbroker.operations.signatures import Signature, show_step
 from django_pgbroker.registry import JobType
 from django_pgbroker.store.errors import wrap_database_error

@@ -22,7 +22,8 @@ from django_pgbroker.domain.workflows.completion import Completion, read_complet
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind, read_links
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callback
 from django_pgbroker.operations.databases import is_same_database, open_caller_gateway
-from django_pgbroker.operations.enqueue import NO_ARGUMENTS, store_job
+from django_pgbroker.operations.enqueue import enqueue_jobs
+from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS, prepare_job
 from django_pgbroker.operations.signatures import Signature, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.runtime.new_names import create_missing_tenant
@@ -299,6 +300,7 @@ def store_callback(
     links = read_links(signature.options) or NO_LINKS
     edge = Edge(Target(TargetKind.GROUP, group.id), callback=ending)
     links = links._replace(edges=(*links.edges, edge), tenant=group.tenant, using=group.using)
-    store_job(
+    job = prepare_job(
         signature.job_type, signature.arguments, signature.options, signature.using, links, own_headers=own_headers
     )
+    enqueue_jobs([job])

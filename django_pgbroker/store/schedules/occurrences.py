@@ -4,7 +4,6 @@ from collections.abc import Collection, Sequence
 from datetime import datetime
 from typing import Any, NamedTuple
 
-from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.schedule_plan import DueSchedule
 from django_pgbroker.store.arrays import array_of_integers, array_of_moments, array_of_numbers, array_of_texts
@@ -24,31 +23,8 @@ class DueSchedules(NamedTuple):
     tied: list[int]
 
 
-class NewOccurrence(NamedTuple):
-    """One occurrence with its job, as it is to be stored.
-
-    Args:
-        schedule_id: whose it is.
-        scheduled_for: its instant.
-        cause: why it is made.
-        details: what the history is to tell, as JSON text.
-        spec: the job; its expiry and deadline are spans, its start an instant.
-        key: of the job within its tenant.
-        arguments, headers: of the job, as JSON text.
-    """
-
-    schedule_id: int
-    scheduled_for: datetime
-    cause: Cause
-    details: str | None
-    spec: JobSpec
-    key: str
-    arguments: str
-    headers: str
-
-
 class NotedOccurrence(NamedTuple):
-    """One occurrence that gets no job from the same statement.
+    """One row of a schedule's history.
 
     Args:
         schedule_id: whose it is.
@@ -145,43 +121,6 @@ def keep_live_runs(gateway: CallerGateway, schedule_id: int) -> list[tuple[int |
     return [(job_id, group_id) for job_id, group_id in gateway.fetch("keep_live_runs", {"schedule_id": schedule_id})]
 
 
-def make_occurrences(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> dict[int, int | None]:
-    """Store occurrences and their jobs.
-
-    Returns:
-        The id of the job by the position of the occurrence; None where the occurrence was there already. Those whose
-        queue, job type or tenant does not exist are left out.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
-    specs = [each.spec for each in new]
-    rows = gateway.fetch(
-        "make_occurrences",
-        {
-            "schedule_ids": array_of_integers(each.schedule_id for each in new),
-            "scheduled_for": array_of_moments(each.scheduled_for for each in new),
-            "causes": array_of_integers(each.cause for each in new),
-            "details": array_of_texts(each.details for each in new),
-            "queues": array_of_texts(each.queue for each in specs),
-            "job_types": array_of_texts(each.job_type for each in specs),
-            "tenants": array_of_texts(each.tenant for each in specs),
-            "keys": array_of_texts(each.key for each in new),
-            "available_at": array_of_moments(each.available.at for each in specs),
-            "expires_seconds": array_of_numbers(each.expires.seconds for each in specs),
-            "deadline_seconds": array_of_numbers(each.deadline.seconds for each in specs),
-            "timeouts": array_of_integers(each.timeout_seconds for each in specs),
-            "priorities": array_of_integers(each.priority for each in specs),
-            "max_attempts": array_of_integers(each.max_attempts for each in specs),
-            "versions": array_of_integers(each.version for each in specs),
-            "arguments": array_of_texts(each.arguments for each in new),
-            "headers": array_of_texts(each.headers for each in new),
-            "creators": array_of_texts(each.created_by for each in specs),
-        },
-    )
-    return {position - 1: job_id for position, job_id in rows}
-
-
 def note_occurrences(gateway: CallerGateway, noted: Sequence[NotedOccurrence]) -> frozenset[tuple[int, datetime]]:
     """Store occurrences without jobs, and answer which were not there yet, by schedule and instant.
 
@@ -201,18 +140,16 @@ def note_occurrences(gateway: CallerGateway, noted: Sequence[NotedOccurrence]) -
     return frozenset((schedule_id, scheduled_for) for schedule_id, scheduled_for in rows)
 
 
-def tie_occurrence(
-    gateway: CallerGateway, schedule_id: int, scheduled_for: datetime, *, job_id: int | None, group_id: int | None
-) -> None:
-    """Say which job or run group an occurrence has made.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
-    gateway.execute(
-        "tie_occurrence",
-        {"schedule_id": schedule_id, "scheduled_for": scheduled_for, "job_id": job_id, "run_group_id": group_id},
-    )
+def tie_occurrences(gateway: CallerGateway, ties: Sequence[tuple[int, datetime, int | None, int | None]]) -> None:
+    """Record the job or run group of occurrences, given as (schedule ID, time, job ID, run group ID)."""
+    schedule_ids, times, job_ids, group_ids = zip(*ties, strict=True)
+    params = {
+        "schedule_ids": array_of_integers(schedule_ids),
+        "scheduled_for": array_of_moments(times),
+        "job_ids": array_of_numbers(job_ids),
+        "group_ids": array_of_numbers(group_ids),
+    }
+    gateway.execute("tie_occurrences", params)
 
 
 def advance_schedules(gateway: CallerGateway, advances: Collection[Advance]) -> None:

@@ -1,10 +1,13 @@
--- purpose: say which of a job's three names the caller's transaction can see
--- params:  queue, job_type, tenant text
--- returns: has_queue, has_job_type, has_tenant bool; one row
+-- purpose: find the names that the caller's transaction cannot see
+-- params:  queues, job_types, tenants text[]
+-- returns: the missing queues, job_types, tenants text[]; one row
 -- moves:
 -- locks:   none
 -- index:   queue_name_key
 select
-    exists (select from pgbroker.queue where name = %(queue)s) as has_queue,
-    exists (select from pgbroker.job_type where name = %(job_type)s) as has_job_type,
-    exists (select from pgbroker.tenant where name = %(tenant)s) as has_tenant;
+    array(select given from unnest(%(queues)s::text[]) as given
+          where not exists (select from pgbroker.queue where name = given offset 0)),
+    array(select given from unnest(%(job_types)s::text[]) as given
+          where not exists (select from pgbroker.job_type where name = given offset 0)),
+    array(select given from unnest(%(tenants)s::text[]) as given
+          where not exists (select from pgbroker.tenant where name = given offset 0));

@@ -11,7 +11,7 @@
 -- Whoever was cancelled because of it is told, and comes back.
 with taken as materialized (
     delete from pgbroker.archived_job
-    where id = any (%(ids)s::bigint[]) and state in (11, 12, 13)
+    where id = any (%(ids)s::bigint[]) and state in ({{ job.cancelled }}, {{ job.expired }}, {{ job.dead }})
     returning id, tenant_id, queue_id, job_type_id, run_group_id, created_at, timeout_seconds, priority, attempt,
               max_attempts, deaths, interruptions, version, arguments, headers, correlation_id, created_by, fingerprint,
               case when %(is_revival)s::boolean then greatest(available_at, pgbroker.clock())
@@ -39,38 +39,33 @@ uncounted as (
     insert into pgbroker.error_delta (fingerprint, tenant_id, queue_id, job_type_id, seen, died, occurred_at, job_id)
     select fingerprint, tenant_id, queue_id, job_type_id, 0, -count(*), pgbroker.clock(), max(id)
     from taken
-    where former_state = 13 and fingerprint > 0
+    where former_state = {{ job.dead }} and fingerprint > 0
     group by 1, 2, 3, 4
 ),
 grouped as (
     insert into pgbroker.run_group_delta (run_group_id, failed, cancelled, expired)
     select
-        run_group_id, -count(*) filter (where former_state = 13), -count(*) filter (where former_state = 11),
-        -count(*) filter (where former_state = 12)
+        run_group_id, -count(*) filter (where former_state = {{ job.dead }}), -count(*) filter (where former_state = {{ job.cancelled }}),
+        -count(*) filter (where former_state = {{ job.expired }})
     from taken
     where run_group_id is not null
     group by run_group_id
 ),
-paid as (
-    insert into pgbroker.job_payload (job_id, version, arguments, headers, correlation_id, created_by)
-    select id, version, arguments, headers, correlation_id, created_by
+new_job as materialized (
+    select
+        row_number() over (order by id) as position, id, tenant_id, queue_id, job_type_id, run_group_id, created_at,
+        available_at, (select ageing_seconds from pgbroker.queue where queue.id = taken.queue_id),
+        null::timestamptz as expires_at, null::timestamptz as deadline_at,
+        coalesce(timeout_seconds, %(timeout_seconds)s::int) as timeout_seconds, unmet, priority,
+        case when kept then least(attempt, 999) else 0 end as attempt,
+        case when kept then greatest(max_attempts, least(attempt, 999) + 1) else max_attempts end as max_attempts,
+        case when kept then deaths else 0 end as deaths,
+        case when kept then interruptions else 0 end as interruptions,
+        exists (select from pgbroker.job_step where job_step.job_id = taken.id) as is_tracked,
+        version, arguments, headers, correlation_id, created_by
     from taken
-)
-insert into pgbroker.job (
-    id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, claim_order, timeout_seconds, state,
-    unmet, priority, attempt, max_attempts, deaths, interruptions, is_tracked
-)
-overriding system value
-select
-    id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at,
-    available_at
-        - priority * (select ageing_seconds from pgbroker.queue where queue.id = taken.queue_id) * interval '1 second',
-    coalesce(timeout_seconds, %(timeout_seconds)s::int),
-    case when unmet > 0 then 3 when available_at > pgbroker.clock() then 2 else 0 end, unmet, priority,
-    case when %(keep_attempts)s::boolean then least(attempt, 999) else 0 end,
-    case when %(keep_attempts)s::boolean then greatest(max_attempts, least(attempt, 999) + 1) else max_attempts end,
-    case when %(keep_attempts)s::boolean then deaths else 0 end,
-    case when %(keep_attempts)s::boolean then interruptions else 0 end,
-    exists (select from pgbroker.job_step where job_step.job_id = taken.id)
-from taken
-returning id, state, (select name from pgbroker.queue where queue.id = queue_id), run_group_id
+    cross join (select %(keep_attempts)s::boolean) as attempts (kept)
+),
+{{ insert_jobs(system) }}
+select id, state, (select name from pgbroker.queue where queue.id = queue_id), run_group_id
+from inserted

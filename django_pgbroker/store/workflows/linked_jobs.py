@@ -1,16 +1,15 @@
-"""Store jobs that wait for others, and read what they wait for. Called by ``operations.linked_jobs`` and a duty."""
+"""Store jobs that wait for others, and read what they wait for. Called by the enqueue pipeline and maintenance."""
 
 from collections.abc import Collection, Iterable, Sequence
-from datetime import datetime
 from typing import NamedTuple
 
-from django_pgbroker.domain.job_spec import JobSpec
+from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import NOT_GIVEN, Instant
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.dependencies import Links, Target, TargetKind
+from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Target, TargetKind
 from django_pgbroker.domain.workflows.dependency_states import Callback, GroupState, OnFailure
-from django_pgbroker.store.arrays import array_of_booleans, array_of_integers, array_of_numbers, array_of_texts
-from django_pgbroker.store.enqueue import enqueue_params, time_params
+from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
+from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: How ``find_parents`` numbers a signal; jobs and run groups are ``TargetKind.JOB`` and ``GROUP``.
@@ -71,7 +70,7 @@ class StoredEdge(NamedTuple):
     """One edge as it is stored; of the targets exactly one is given.
 
     Args:
-        job_id, group_id, signal, wanted: what it waits for; ``wanted`` is a reference as JSON text, resolved later.
+        job_id, group_id, signal, wanted: what it waits for; ``wanted`` is a reference that is resolved later.
         is_satisfied: whether that has happened already.
         on_failure, deadline, callback: as in ``Edge``.
     """
@@ -79,18 +78,11 @@ class StoredEdge(NamedTuple):
     job_id: int | None = None
     group_id: int | None = None
     signal: str | None = None
-    wanted: str | None = None
+    wanted: dict[str, str | None] | None = None
     is_satisfied: bool = False
     on_failure: OnFailure = OnFailure.CANCEL
     deadline: Instant = NOT_GIVEN
     callback: Callback | None = None
-
-
-class StoredJob(NamedTuple):
-    """A job that has just been stored."""
-
-    id: int
-    state: JobState
 
 
 def find_named_parents(
@@ -219,53 +211,40 @@ def find_cycle(
     return None
 
 
-def enqueue_linked_job(  # noqa: PLR0917
-    gateway: CallerGateway,
-    spec: JobSpec,
-    arguments: str,
-    headers: str | None,
-    links: Links,
-    edges: Sequence[StoredEdge],
-    failed: Collection[Target],
-) -> StoredJob | None:
-    """Store a job with its edges and names; ``None`` when the queue, job type or tenant does not exist.
+def link_jobs(
+    gateway: CallerGateway, jobs: Iterable[tuple[int, NewJob, Sequence[StoredEdge]]], failed: Collection[Target]
+) -> None:
+    """Store the dependencies, names and run group memberships of new jobs.
 
     Args:
-        gateway: in a transaction that holds what the job waits for.
-        spec, arguments, headers: as for ``enqueue_job``.
-        links: its group and its names.
-        edges: what it waits for.
-        failed: those of its parents that have ended without satisfying it at once; a duty settles their edges.
+        gateway: in the transaction that inserted the jobs and locked their parents.
+        jobs: the ID, the job and its edges.
+        failed: parents that have finished without satisfying an edge. A maintenance task applies their outcome.
 
     Raises:
-        django.db.IntegrityError: a name is taken; the constraint says which.
-        django.db.DatabaseError: as the server answered.
+        django.db.IntegrityError: a name or key is taken; the constraint says which.
     """
+    edges, names, member_of = [], [], []
+    for job_id, job, own_edges in jobs:
+        links, tenant = job.links or NO_LINKS, job.spec.tenant
+        for edge in own_edges:
+            row = edge._asdict()
+            row["deadline_in"], row["deadline_at"] = row.pop("deadline")
+            edges.append({**row, "child_id": job_id, "tenant": tenant})
+        for group_id, name in ((links.group_id, links.name), (None, links.key)):
+            if name is not None:
+                names.append({"job_id": job_id, "tenant": tenant, "group_id": group_id, "name": name})
+        if links.group_id is not None:
+            member_of.append(links.group_id)
     params = {
-        **enqueue_params(spec, arguments, headers),
-        **time_params(spec),
-        "group_id": links.group_id,
-        "name": links.name,
-        "key": links.key,
-        "edge_job_ids": array_of_numbers(each.job_id for each in edges),
-        "edge_group_ids": array_of_numbers(each.group_id for each in edges),
-        "edge_signals": array_of_texts(each.signal for each in edges),
-        "edge_wanted": array_of_texts(each.wanted for each in edges),
-        "edge_satisfied": array_of_booleans(each.is_satisfied for each in edges),
-        "edge_on_failure": array_of_integers(each.on_failure for each in edges),
-        "edge_callbacks": array_of_numbers(None if each.callback is None else int(each.callback) for each in edges),
-        "edge_deadline_seconds": array_of_numbers(each.deadline.seconds for each in edges),
-        "edge_deadlines_at": array_of_texts(_show_time(each.deadline.at) for each in edges),
+        "edges": write_json(edges),
+        "names": write_json(names),
+        "member_of": array_of_integers(member_of),
         "failed_job_ids": _ids_of(TargetKind.JOB, failed),
         "failed_group_ids": _ids_of(TargetKind.GROUP, failed),
     }
-    rows = gateway.fetch("enqueue_linked_job", params)
-    return StoredJob(int(rows[0][0]), JobState(rows[0][1])) if rows else None
+    gateway.execute("link_jobs", params)
 
 
 def _ids_of(kind: TargetKind, targets: Collection[Target]) -> str:
     return array_of_numbers(sorted(each.id for each in targets if each.kind is kind and each.id is not None))
-
-
-def _show_time(moment: datetime | None) -> str | None:
-    return None if moment is None else moment.isoformat()

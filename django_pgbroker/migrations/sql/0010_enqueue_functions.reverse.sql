@@ -1,0 +1,2 @@
+drop function pgbroker.enqueue;
+drop function pgbroker.insert_job_v1;

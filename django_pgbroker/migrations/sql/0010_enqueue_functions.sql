@@ -1,0 +1,120 @@
+-- Both functions run with the caller's privileges.
+
+-- Internal. The body is the expansion of store/fragments/insert_one_job.sql. A changed body gets a new version number, so
+-- that processes of the previous release keep working during a rolling deploy.
+create function pgbroker.insert_job_v1(specs jsonb, job_arguments jsonb, job_headers jsonb) returns bigint
+language plpgsql volatile
+set plan_cache_mode = force_generic_plan
+as $$
+declare
+    new_job_id bigint;
+begin
+    with new_job as materialized (
+        select spec.*, 1 as position, job_arguments as arguments, job_headers as headers
+        from (
+            select
+                given.*, queue.id as queue_id, queue.ageing_seconds, job_type.id as job_type_id, tenant.id as tenant_id,
+                pgbroker.clock() as created_at,
+                greatest(pgbroker.clock(), start_at, pgbroker.clock() + make_interval(secs => start_in)) as available_at,
+                least(expire_at, pgbroker.clock() + make_interval(secs => expire_in)) as expires_at,
+                least(finish_at, pgbroker.clock() + make_interval(secs => finish_in)) as deadline_at,
+                null::bigint as id, 0 as attempt, 0 as deaths, 0 as interruptions, false as is_tracked
+            from rows from (
+                jsonb_to_recordset(specs) as (
+                    queue text, job_type text, tenant text, version int, priority int, max_attempts int, timeout_seconds int,
+                    start_in float8, start_at timestamptz, expire_in float8, expire_at timestamptz, finish_in float8,
+                    finish_at timestamptz, correlation_id text, created_by text, run_group_id bigint, unmet int
+                )
+            ) with ordinality as given
+            cross join lateral (select id, ageing_seconds from pgbroker.queue where name = given.queue offset 0) as queue
+            cross join lateral (select id from pgbroker.job_type where name = given.job_type offset 0) as job_type
+            cross join lateral (select id from pgbroker.tenant where name = given.tenant offset 0) as tenant
+        ) as spec
+    ),
+    inserted as (
+        insert into pgbroker.job (
+            id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, claim_order, expires_at,
+            deadline_at, timeout_seconds, state, unmet, priority, attempt, max_attempts, deaths, interruptions, is_tracked
+        )
+        overriding user value
+        select
+            id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at,
+            (available_at) - make_interval(secs => (priority) * (ageing_seconds)),
+            coalesce(least(expires_at, deadline_at), 'infinity'), deadline_at, timeout_seconds,
+            case
+                when unmet > 0 then 3
+                when available_at > pgbroker.clock() then 2
+                else 0
+            end,
+            unmet, priority, attempt, max_attempts, deaths, interruptions, is_tracked
+        from new_job
+        order by position
+        returning id, state, queue_id, run_group_id
+    ),
+    inserted_payload as (
+        insert into pgbroker.job_payload (job_id, version, arguments, headers, correlation_id, created_by)
+        select (array(select id from inserted order by id))[position], version, arguments, headers, correlation_id, created_by
+        from new_job
+    )
+    select id from inserted into new_job_id;
+    return new_job_id;
+end
+$$;
+
+-- Public, for producers that are not written in Python. See docs/how-to/enqueue-from-sql.md.
+create function pgbroker.enqueue(
+    job_type text,
+    arguments jsonb default '{}',
+    queue text default 'default',
+    priority integer default 0,
+    run_at timestamptz default null,
+    max_attempts integer default 3,
+    timeout_seconds integer default 300,
+    tenant text default 'default',
+    correlation_id text default null,
+    created_by text default null,
+    version integer default 1
+) returns bigint
+language plpgsql volatile
+as $$
+declare
+    problem text := case
+        when jsonb_typeof(arguments) is distinct from 'object' then 'arguments must be a JSON object.'
+        when (priority between -100 and 100) is not true then 'priority must be between -100 and 100.'
+        when not isfinite(run_at) or run_at > pgbroker.clock() + interval '100 years'
+            then 'run_at must be at most 100 years in the future.'
+        when (max_attempts between 1 and 1000) is not true then 'max_attempts must be between 1 and 1,000.'
+        when (timeout_seconds between 1 and 2592000) is not true then 'timeout_seconds must be between 1 and 2,592,000.'
+        when length(correlation_id) not between 1 and 200 then 'correlation_id must have 1 to 200 characters.'
+        when length(created_by) not between 1 and 200 then 'created_by must have 1 to 200 characters.'
+        when (version between 1 and 32767) is not true then 'version must be between 1 and 32,767.'
+    end;
+    new_job_id bigint;
+begin
+    if problem is not null then
+        raise invalid_parameter_value using message = problem;
+    end if;
+    new_job_id := pgbroker.insert_job_v1(
+        jsonb_build_array(jsonb_build_object(
+            'queue', queue, 'job_type', job_type, 'tenant', tenant, 'version', version, 'priority', priority,
+            'max_attempts', max_attempts, 'timeout_seconds', timeout_seconds, 'start_at', run_at,
+            'correlation_id', correlation_id, 'created_by', created_by, 'unmet', 0
+        )),
+        arguments,
+        null
+    );
+    if new_job_id is null then
+        raise undefined_object using
+            message = case
+                when not exists (select from pgbroker.job_type as known where known.name = enqueue.job_type)
+                    then format('Unknown job type %L.', job_type)
+                when not exists (select from pgbroker.queue as known where known.name = enqueue.queue)
+                    then format('Unknown queue %L.', queue)
+                else format('Unknown tenant %L.', tenant)
+            end,
+            hint = 'Declare job types and queues in the Django project and run `manage.py migrate`. '
+                'A tenant exists once the project has enqueued a job for it.';
+    end if;
+    return new_job_id;
+end
+$$;

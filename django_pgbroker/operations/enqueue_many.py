@@ -1,0 +1,64 @@
+"""Enqueue many jobs with a few statements."""
+
+from collections.abc import Callable, Iterable, Mapping
+
+from asgiref.sync import sync_to_async
+
+from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, show_value
+from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.operations.enqueue import enqueue_jobs
+from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.pipeline.prepare import prepare_job
+from django_pgbroker.operations.signatures import Signature, show_step
+
+
+def enqueue_many(signatures: Iterable[Signature], *, using: str | None = None) -> list[JobHandle]:
+    """Enqueue many jobs, of any types, and return their handles in the same order.
+
+    The jobs are stored in your current transaction, if there is one. Jobs with the same queue, priority and start time
+    are claimed in the order given. If an item is invalid, nothing is stored, and the exception's message and `index`
+    attribute give its position. Raises the same exceptions as `enqueue()`.
+
+    Args:
+        signatures: Any iterable of signatures, such as `handler.s(...)` or `handler.using(...).s(...)`.
+        using: The database alias for signatures that do not set one. All jobs must use the same alias.
+
+    Examples:
+        ```python
+        enqueue_many([charge.s(order_id=42), send_receipt.using(delay=60).s(order_id=42)])
+        ```
+    """
+
+    def prepare(item: Signature) -> NewJob:
+        if not isinstance(item, Signature):
+            raise InvalidOption(f"Expected a signature, such as handler.s(...), got {show_step(item)}.")
+        return prepare_job(item.job_type, item.arguments, item.options, item.using or using)
+
+    return enqueue_each(signatures, prepare)
+
+
+async def aenqueue_many(signatures: Iterable[Signature], *, using: str | None = None) -> list[JobHandle]:
+    """Async version of `enqueue_many()`."""
+    return await sync_to_async(enqueue_many, thread_sensitive=True)(signatures, using=using)
+
+
+def enqueue_each[T](items: Iterable[T], prepare: Callable[[T], NewJob]) -> list[JobHandle]:
+    """Prepare all items, then enqueue them together. An error names the index of its item."""
+    if isinstance(items, Mapping | str | bytes) or not isinstance(items, Iterable):
+        raise InvalidOption(
+            f"enqueue_many() requires a list or another iterable, got {show_value(items)}. For one job, use enqueue()."
+        )
+    jobs: list[NewJob] = []
+    for index, item in enumerate(items):
+        try:
+            job = prepare(item)
+            if jobs and job.using != jobs[0].using:
+                raise InvalidOption(
+                    f"This job uses database {job.using!r}, but the first uses {jobs[0].using!r}. Call enqueue_many() "
+                    "once for each database."
+                )
+        except PgbrokerError as error:
+            error.index = index
+            raise
+        jobs.append(job._replace(item=index))
+    return enqueue_jobs(jobs)

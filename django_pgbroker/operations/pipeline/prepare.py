@@ -1,0 +1,165 @@
+"""Validate a job and apply the defaults of its job type and the settings."""
+
+from collections.abc import Mapping
+from dataclasses import replace
+from fnmatch import fnmatchcase
+from functools import lru_cache
+from types import MappingProxyType
+from typing import Any
+
+from django.core.signals import setting_changed
+
+from django_pgbroker.conf import LONGEST_ATOMIC_SECONDS, LONGEST_TIMEOUT_SECONDS, MOST_ATTEMPTS, Settings, get_settings
+from django_pgbroker.domain.errors import InvalidPayload, UnknownQueue
+from django_pgbroker.domain.failures.backoff import RetryPolicy
+from django_pgbroker.domain.failures.stored_policy import write_retry
+from django_pgbroker.domain.job_spec import JobSpec, NewJob
+from django_pgbroker.domain.names import DEFAULT_TENANT, check_queue_name, check_tenant_name, suggest
+from django_pgbroker.domain.options import (
+    NO_OPTIONS,
+    NOT_GIVEN,
+    Duration,
+    Instant,
+    JobOptions,
+    read_duration,
+    read_moment,
+    read_seconds,
+    read_text,
+    read_time,
+    read_whole,
+)
+from django_pgbroker.domain.own_headers import OWN_HEADERS, RETRY_HEADER
+from django_pgbroker.domain.payload import encode_arguments
+from django_pgbroker.domain.priorities import resolve_priority
+from django_pgbroker.domain.workflows.dependencies import Links, read_links
+from django_pgbroker.plugins import capture_headers
+from django_pgbroker.registry import JobType
+
+NO_ARGUMENTS: Mapping[str, object] = MappingProxyType({})
+
+
+def prepare_job(
+    job_type: JobType,
+    arguments: Mapping[str, object],
+    options: JobOptions,
+    using: str | None,
+    links: Links | None = None,
+    *,
+    own_headers: Mapping[str, Any] = NO_ARGUMENTS,
+) -> NewJob:
+    """Return a job that is ready to be stored.
+
+    Args:
+        arguments: already bound to the handler's signature.
+        links: replaces the dependencies, run group and names in ``options``.
+        own_headers: headers that django_pgbroker adds itself.
+    """
+    settings = get_settings()
+    if links is None and options is not NO_OPTIONS:
+        links = read_links(options)
+    if links is not None:
+        using = using or links.using
+        options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
+    spec = _decide_by_defaults(job_type) if options is NO_OPTIONS else decide(job_type, options, settings)
+    text = encode_arguments(arguments, settings.payload_limit_bytes)
+    headers = None
+    if settings.middleware or options.retry is not None or own_headers:
+        headers = _collect_headers(settings, options.retry, own_headers)
+    return NewJob(spec, text, headers, using or settings.database, links)
+
+
+def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping[str, Any]) -> str | None:
+    """Return the headers of the middleware and of django_pgbroker itself as JSON text."""
+    headers = capture_headers(settings.middleware) or {}
+    place = "headers of PGBROKER['MIDDLEWARE']"
+    for name in OWN_HEADERS:
+        if name in headers:
+            raise InvalidPayload(
+                f"{place}[{name!r}]", "This header name is reserved by django_pgbroker. Use a different name."
+            )
+    if retry is not None:
+        headers[RETRY_HEADER] = write_retry(retry)
+    headers |= own
+    try:
+        return encode_arguments(headers, settings.payload_limit_bytes) if headers else None
+    except InvalidPayload as error:
+        raise InvalidPayload(error.path.replace("arguments", place, 1), error.hint) from None
+
+
+@lru_cache(maxsize=1024)
+def _decide_by_defaults(job_type: JobType) -> JobSpec:
+    return decide(job_type, NO_OPTIONS, get_settings())
+
+
+def _forget_defaults(**_: object) -> None:
+    _decide_by_defaults.cache_clear()
+
+
+setting_changed.connect(_forget_defaults)
+
+
+def decide(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpec:
+    """Return a job's stored options: the caller's, then the job type's, then those in the settings."""
+    return JobSpec(
+        queue=_decide_queue(job_type, options.queue, settings),
+        job_type=job_type.name,
+        tenant=DEFAULT_TENANT if options.tenant is None else check_tenant_name(options.tenant),
+        version=job_type.version,
+        priority=_decide_priority(job_type, options.priority, settings),
+        max_attempts=read_whole(
+            "max_attempts",
+            _first(options.max_attempts, job_type.max_attempts, settings.default_max_attempts),
+            1,
+            MOST_ATTEMPTS,
+        ),
+        timeout_seconds=_decide_timeout(job_type, options.timeout, settings),
+        available=_decide_start(options),
+        expires=read_moment("expires", options.expires),
+        deadline=read_moment("deadline", options.deadline),
+        correlation_id=read_text("correlation_id", options.correlation_id),
+        created_by=read_text("created_by", options.created_by),
+    )
+
+
+def _decide_timeout(job_type: JobType, asked: Duration | None, settings: Settings) -> int:
+    longest, default = LONGEST_TIMEOUT_SECONDS, settings.default_timeout_seconds
+    if job_type.is_atomic:
+        longest, default = LONGEST_ATOMIC_SECONDS, settings.atomic_timeout_seconds
+    return read_seconds("timeout", _first(asked, job_type.timeout_seconds, default), 1, longest)
+
+
+def _decide_queue(job_type: JobType, asked: str | None, settings: Settings) -> str:
+    queue = check_queue_name(
+        _first(asked, _find_route(job_type.name, settings), job_type.queue, settings.default_queue)
+    )
+    if settings.queues is not None and queue not in settings.queues:
+        raise UnknownQueue(
+            f"The queue {queue!r} is not declared in PGBROKER['QUEUES']. {suggest(queue, settings.queues)}".rstrip()
+        )
+    return queue
+
+
+def _decide_priority(job_type: JobType, asked: int | str | None, settings: Settings) -> int:
+    declared = settings.default_priority if job_type.priority is None else job_type.priority
+    return resolve_priority(declared if asked is None else asked, settings.priority_levels)
+
+
+def _find_route(name: str, settings: Settings) -> str | None:
+    if not settings.routes:
+        return None
+    if name in settings.routes:
+        return settings.routes[name]
+    return next((queue for pattern, queue in settings.routes.items() if fnmatchcase(name, pattern)), None)
+
+
+def _decide_start(options: JobOptions) -> Instant:
+    if options.delay is not None:
+        return Instant(seconds=read_duration("delay", options.delay))
+    return NOT_GIVEN if options.run_at is None else Instant(at=read_time("run_at", options.run_at))
+
+
+def _first[T](*candidates: T | None) -> T:
+    for candidate in candidates:
+        if candidate is not None:
+            return candidate
+    raise LookupError("The last candidate must not be None.")

@@ -1,0 +1,135 @@
+"""Admit and insert prepared jobs in the caller's transaction, then notify workers."""
+
+from collections.abc import Iterator, Sequence
+
+from django.core.exceptions import SynchronousOnlyOperation
+from django.db import DatabaseError, IntegrityError, InterfaceError
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.pipeline.admit import admit, explain_taken_name, scope_of
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.announcer import announce_on_commit
+from django_pgbroker.runtime.new_names import create_missing_names
+from django_pgbroker.signals import job_enqueued
+from django_pgbroker.store.enqueue import insert_jobs
+from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.workflows.linked_jobs import StoredEdge, link_jobs
+
+#: The limits of one insert statement.
+BATCH_JOBS = 5_000
+BATCH_CHARACTERS = 32 * 1024 * 1024
+
+
+def run_pipeline(jobs: Sequence[NewJob]) -> list[int]:
+    """Store all jobs or none, in the database of the first, and return their IDs in order."""
+    if not jobs:
+        return []
+    gateway = open_caller_gateway(jobs[0].using)
+    try:
+        ids = store_jobs(gateway, jobs)
+    except SynchronousOnlyOperation as error:
+        name = "aenqueue" if jobs[0].item is None else "aenqueue_many"
+        raise SynchronousOnlyOperation(f"{error} In async code, use 'await {name}(...)'.") from error
+    except BrokerDatabaseError:
+        raise
+    except (DatabaseError, InterfaceError) as error:
+        what = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
+        raise wrap_database_error(error, f"enqueue {what}") from error
+    if get_settings().listen:
+        for queue in {job.spec.queue for job in jobs}:
+            announce_on_commit(gateway.alias, queue, gateway.connection)
+    send_job_enqueued(gateway.alias, jobs, ids)
+    return ids
+
+
+def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) -> None:
+    """Send the ``job_enqueued`` signal for each stored job."""
+    if not job_enqueued.receivers:
+        return
+    for (spec, *_), job_id in zip(jobs, ids, strict=True):
+        job_enqueued.send_robust(
+            registry.find(spec.job_type), job_id=job_id, job_type=spec.job_type, queue=spec.queue, tenant=spec.tenant,
+            attempt=0, using=alias,
+        )  # fmt: skip
+
+
+def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]:
+    """Admit and insert all jobs or none, and return their IDs. An error leaves the caller's transaction usable."""
+    batches = list(_split(jobs))
+    if len(batches) == 1 and all(job.links is None for job in jobs):
+        return _insert(gateway, jobs, guarded=True)
+    ids: list[int] = []
+    try:
+        with gateway.all_or_nothing():
+            for batch in batches:
+                if batch[0].follows is not None:
+                    batch[0] = _depend_on(batch[0], ids[-1])
+                ids += _store_batch(gateway, batch)
+    except IntegrityError as error:
+        refusal = explain_taken_name(gateway, find_constraint(error), jobs)
+        if refusal is None:
+            raise
+        raise refusal from error
+    return ids
+
+
+def _split(jobs: Sequence[NewJob]) -> Iterator[list[NewJob]]:
+    """Split jobs into batches that have the same effect as enqueueing their jobs one at a time.
+
+    A job starts a new batch if it refers to a name given in the current one, or has a different scope. Either way, its
+    checks must see the earlier jobs in the database.
+    """
+    batch: list[NewJob] = []
+    names: set[str | None] = set()
+    scope, size = None, 0
+    for job in jobs:
+        is_cut = len(batch) == BATCH_JOBS or size > BATCH_CHARACTERS
+        own_scope = scope_of(job)
+        if own_scope is not None:
+            is_cut |= scope not in (None, own_scope)
+            is_cut |= any(edge.target.name and edge.target.name in names for edge in (job.links or NO_LINKS).edges)
+            if job.follows is not None:
+                is_cut |= (scope_of(batch[-1]) or (batch[-1].spec.tenant, None)) != own_scope
+        if is_cut:
+            yield batch
+            batch, names, scope, size = [], set(), None, 0
+        batch.append(job)
+        scope = own_scope or scope
+        size += len(job.arguments) + len(job.headers or "")
+        if job.links is not None:
+            names |= {job.links.name, job.links.key}
+    if batch:
+        yield batch
+
+
+def _depend_on(job: NewJob, previous_id: int) -> NewJob:
+    assert job.follows is not None
+    links = job.links or NO_LINKS
+    edge = Edge(Target(TargetKind.JOB, previous_id), job.follows)
+    return job._replace(links=links._replace(edges=(*links.edges, edge)), follows=None)
+
+
+def _store_batch(gateway: CallerGateway, batch: Sequence[NewJob]) -> list[int]:
+    jobs, edges, failed = admit(gateway, batch)
+    ids = _insert(gateway, jobs, guarded=False)
+    for position, job in enumerate(jobs):
+        if job.follows is not None:
+            edges[position].append(StoredEdge(job_id=ids[position - 1], on_failure=job.follows))
+    if any(job.links is not None for job in jobs):
+        link_jobs(gateway, zip(ids, jobs, edges, strict=True), failed)
+    return ids
+
+
+def _insert(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool) -> list[int]:
+    if ids := insert_jobs(gateway, jobs, guarded=guarded):
+        return ids
+    names = create_missing_names(gateway, {job.spec for job in jobs})
+    if ids := insert_jobs(gateway, jobs, guarded=guarded):
+        return ids
+    raise EnqueueConflict(
+        f"This transaction took its snapshot before {names} existed. Roll back and retry the transaction."
+    )

@@ -1,0 +1,75 @@
+"""The SQL functions that enqueue a job."""
+
+import re
+from datetime import UTC, datetime
+
+import psycopg
+import pytest
+
+from django_pgbroker import JobHandle, JobState
+from django_pgbroker.models import Job, JobPayload
+from django_pgbroker.store.statement import expand, statement
+from operations.jobs import add
+
+
+def test_the_function_that_enqueue_calls_has_the_current_definition_of_inserting(observer):
+    [name] = re.findall(r"pgbroker\.(\w+)", statement("insert_job").text)
+    source = observer.value(f"select prosrc from pg_proc where proname = '{name}'")
+
+    assert " ".join(expand("{{ insert_one_job }}").split()) in " ".join(source.split())
+
+
+@pytest.mark.parametrize(
+    ("call", "options"),
+    [
+        ("", {}),
+        (
+            ", queue => 'mail', priority => 5, run_at => '2090-01-01Z', max_attempts => 9, timeout_seconds => 7, "
+            "tenant => 'acme', correlation_id => 'c', created_by => 'billing'",
+            {
+                "queue": "mail", "priority": 5, "run_at": datetime(2090, 1, 1, tzinfo=UTC), "max_attempts": 9,
+                "timeout": 7, "tenant": "acme", "correlation_id": "c", "created_by": "billing",
+            },
+        ),
+    ],
+)  # fmt: skip
+def test_the_public_function_stores_the_same_job_as_python(observer, call, options):
+    ids = [add.using(**options).enqueue(1).id]
+    ids.append(observer.value(f"""select pgbroker.enqueue('tests.add', '{{"left": 1}}'{call})"""))
+
+    def columns(job_id):
+        row = Job.objects.values().get(id=job_id) | JobPayload.objects.values().get(job_id=job_id)
+        row["claim_order"] -= row["available_at"]
+        varying = {"id", "job_id", "created_at"} | (set() if options else {"available_at"})
+        return {name: value for name, value in row.items() if name not in varying}
+
+    assert columns(ids[0]) == columns(ids[1])
+    assert JobHandle(ids[1]).status() is (JobState.SCHEDULED if options else JobState.PENDING)
+
+
+@pytest.mark.parametrize(
+    ("call", "sqlstate", "named"),
+    [
+        ("'tests.ad'", "42704", "tests.ad"),
+        ("null", "42704", "job type"),
+        ("'tests.add', queue => 'nowhere'", "42704", "nowhere"),
+        ("'tests.add', tenant => 'nobody'", "42704", "nobody"),
+        ("'tests.add', '[1]'", "22023", "arguments"),
+        ("'tests.add', null", "22023", "arguments"),
+        ("'tests.add', priority => 101", "22023", "priority"),
+        ("'tests.add', run_at => 'infinity'", "22023", "run_at"),
+        ("'tests.add', max_attempts => null", "22023", "max_attempts"),
+        ("'tests.add', timeout_seconds => 0", "22023", "timeout_seconds"),
+        ("'tests.add', correlation_id => ''", "22023", "correlation_id"),
+        ("'tests.add', created_by => repeat('x', 201)", "22023", "created_by"),
+        ("'tests.add', version => 0", "22023", "version"),
+    ],
+)
+def test_the_public_function_refuses_bad_input(observer, call, sqlstate, named):
+    known = add.enqueue(1)
+
+    with pytest.raises(psycopg.Error, match=named) as raised:
+        observer.value(f"select pgbroker.enqueue({call})")
+
+    assert raised.value.sqlstate == sqlstate
+    assert observer.job_ids() == [known.id]
