@@ -204,7 +204,7 @@ def test_only_the_gateway_opens_cursors_and_only_it_and_the_runtime_connect():
 
 
 @pytest.mark.parametrize(
-    "name", [f"{PACKAGE}.worker.{each}" for each in ("pools.threads", "handlers.executor", "handlers.context")]
+    "name", [f"{PACKAGE}.worker.{each}" for each in ("pools.thread", "handlers.executor", "handlers.context")]
 )
 def test_what_runs_handlers_knows_no_statement(name):
     assert not {each for each in own_imports_of(name) if part_of(each) == "store"}

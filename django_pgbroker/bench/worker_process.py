@@ -23,9 +23,9 @@ from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.maintenance.duties import DUTIES
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.worker.cycle import CycleReport
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.session import Session
-from django_pgbroker.worker.turn import TurnReport
 from django_pgbroker.worker.worker import Worker
 
 #: Registers the job type of the child processes when it is imported, here and there.
@@ -93,11 +93,11 @@ class TellingWorker(Worker):
         super().__init__(options)
         self._tell_claim = tell
 
-    def _note_turn(self, session: Session, report: TurnReport, recorded: Sequence[Any]) -> None:
+    def _note_cycle(self, session: Session, report: CycleReport, recorded: Sequence[Any]) -> None:
         for found in report.found:
             if found.claims:
                 self._tell_claim(max(claim.claim_seconds for claim in found.claims))
-        super()._note_turn(session, report, recorded)
+        super()._note_cycle(session, report, recorded)
 
 
 def _run(worker: Worker, assignment: Assignment) -> None:

@@ -6,8 +6,7 @@ from typing import Any, NamedTuple
 
 from django.core.management.base import CommandError
 
-from django_pgbroker.worker.health import HealthServer, require_address
-from django_pgbroker.worker.vitals import Vitals
+from django_pgbroker.worker.health import HealthServer, HealthState, require_address
 
 _LAST_PORT = 65_535
 
@@ -49,7 +48,7 @@ def read_health_place(number: int, *, health_port: int | None, health_host: str,
 
 
 @contextmanager
-def answering(place: HealthPlace | None, vitals: Vitals, show: Callable[[str], None]) -> Iterator[None]:
+def answering(place: HealthPlace | None, health: HealthState, show: Callable[[str], None]) -> Iterator[None]:
     """Answer probes within this block, where there is a place for it.
 
     Args:
@@ -64,7 +63,7 @@ def answering(place: HealthPlace | None, vitals: Vitals, show: Callable[[str], N
         yield
         return
     with _refusing(*place):
-        server = HealthServer(vitals, *place)
+        server = HealthServer(health, *place)
     server.start()
     host = f"[{place.host}]" if ":" in place.host else place.host
     show(f"http://{host}:{server.port}")

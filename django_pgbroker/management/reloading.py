@@ -33,7 +33,9 @@ class ReloadingSupervisor:
     def __init__(self, command: Sequence[str], *, until_empty: bool) -> None:
         self._command = list(command)
         self._supervisor = Supervisor(
-            1, lambda number, leash: [*self._command, "--process", f"{number}/1:{leash}"], until_empty=until_empty
+            1,
+            lambda number, control_pipe: [*self._command, "--process", f"{number}/1:{control_pipe}"],
+            until_empty=until_empty,
         )
         self._has_changed = False
 

@@ -7,8 +7,7 @@ from functools import cache
 from time import perf_counter
 
 from django_pgbroker.middleware.around import NOTHING, AroundMiddleware
-from django_pgbroker.worker.handlers.context import JobContext
-from django_pgbroker.worker.handlers.job_logging import LOGGER_PREFIX
+from django_pgbroker.worker.handlers.context import LOGGER_PREFIX, JobContext
 
 
 class LoggingMiddleware(AroundMiddleware):

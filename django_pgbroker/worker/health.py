@@ -1,17 +1,89 @@
-"""``/livez`` and ``/readyz`` of a worker over HTTP, in threads beside it. For ``pgbroker_worker --health-port``."""
+"""What a worker knows of its own health: noted by its main loop, asked by the health server in other threads."""
 
 import json
 import socket
 import threading
+import time
+from collections.abc import Callable
+from dataclasses import dataclass, field
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from socketserver import TCPServer
 from typing import Any
 
-from django_pgbroker.worker.vitals import Vitals
+from django_pgbroker.worker.leases import LeaseKeeper
+
+#: A main loop that has not come round for so long is stuck: no wait in it is longer than its bounds for the database.
+LOOP_LIMIT_SECONDS = 60.0
 
 #: A client that says nothing for so long is cut off.
 _CLIENT_SECONDS = 5.0
+
+
+@dataclass
+class HealthState:
+    """Signs of life of one worker.
+
+    Args:
+        name: of the worker.
+        is_draining: answers whether it is asked to stop.
+        is_database_away: answers whether its last turn failed for want of the database.
+        loop_limit_seconds: how long the main loop may take for one round.
+    """
+
+    name: str
+    is_draining: Callable[[], bool]
+    is_database_away: Callable[[], bool]
+    loop_limit_seconds: float = LOOP_LIMIT_SECONDS
+    worker_id: int | None = None
+    _keeper: LeaseKeeper | None = None
+    _running_ids: Callable[[], set[int]] = set
+    _iterated_at: float = field(default_factory=time.monotonic)
+    _cycle_at: float | None = None
+
+    def attach(self, worker_id: int, keeper: LeaseKeeper, running_ids: Callable[[], set[int]]) -> None:
+        """The worker is registered."""
+        self._keeper, self._running_ids, self.worker_id = keeper, running_ids, worker_id
+
+    def note_iteration(self) -> None:
+        """The main loop comes round."""
+        self._iterated_at = time.monotonic()
+
+    def note_cycle(self) -> None:
+        """A turn has gone well."""
+        self._cycle_at = time.monotonic()
+
+    def liveness_failure(self) -> str | None:
+        """Why this process should be killed and started anew; None while it lives."""
+        silence = time.monotonic() - self._iterated_at
+        if silence > self.loop_limit_seconds:
+            return f"the main loop has been stalled for {silence:.0f}s"
+        # an idle worker that waits for its database is as good as a fresh one would be
+        if self._keeper and self._keeper.is_renewal_overdue and self._running_ids():
+            return "the leases of running jobs cannot be renewed"
+        return None
+
+    def readiness_failure(self) -> str | None:
+        """Why this worker takes no new jobs; None while it does."""
+        if self._keeper is None:
+            return "not registered yet"
+        if self.is_draining():
+            return "draining"
+        if self.is_database_away() or self._keeper.is_renewal_overdue:
+            return "the database is unavailable"
+        return self.liveness_failure()
+
+    def describe(self) -> dict[str, Any]:
+        """What both answers show."""
+        now = time.monotonic()
+        return {
+            "worker": self.name,
+            "worker_id": self.worker_id,
+            "running": len(self._running_ids()),
+            "seconds_since_last_turn": None if self._cycle_at is None else round(now - self._cycle_at, 3),
+            "seconds_since_last_renewal": round(self._keeper.seconds_since_renewal, 3) if self._keeper else None,
+            "draining": self.is_draining(),
+        }
 
 
 class HealthServer:
@@ -26,8 +98,8 @@ class HealthServer:
         OSError: the address cannot be had.
     """
 
-    def __init__(self, vitals: Vitals, host: str, port: int) -> None:
-        self._server = _Server((host, port), _make_handler(vitals))
+    def __init__(self, health: HealthState, host: str, port: int) -> None:
+        self._server = _Server((host, port), _make_handler(health))
         self._thread = threading.Thread(
             target=self._server.serve_forever, kwargs={"poll_interval": 0.2}, name="pgbroker-health", daemon=True
         )
@@ -76,7 +148,7 @@ class _Server(ThreadingHTTPServer):
         """A client that goes away in the middle is no news."""
 
 
-def _make_handler(vitals: Vitals) -> type[BaseHTTPRequestHandler]:
+def _make_handler(health: HealthState) -> type[BaseHTTPRequestHandler]:
     class Handler(BaseHTTPRequestHandler):
         timeout = _CLIENT_SECONDS
         server_version = "pgbroker"
@@ -85,9 +157,9 @@ def _make_handler(vitals: Vitals) -> type[BaseHTTPRequestHandler]:
         def do_GET(self) -> None:
             match self.path.partition("?")[0]:
                 case "/livez":
-                    self._judge(vitals.find_deadly())
+                    self._judge(health.liveness_failure())
                 case "/readyz":
-                    self._judge(vitals.find_unready())
+                    self._judge(health.readiness_failure())
                 case _:
                     self._answer(HTTPStatus.NOT_FOUND, {"status": "not found", "paths": ["/livez", "/readyz"]})
 
@@ -95,10 +167,10 @@ def _make_handler(vitals: Vitals) -> type[BaseHTTPRequestHandler]:
 
         def _judge(self, reason: str | None) -> None:
             if reason is None:
-                self._answer(HTTPStatus.OK, {"status": "ok", **vitals.describe()})
+                self._answer(HTTPStatus.OK, {"status": "ok", **health.describe()})
             else:
                 self._answer(
-                    HTTPStatus.SERVICE_UNAVAILABLE, {"status": "failing", "reason": reason, **vitals.describe()}
+                    HTTPStatus.SERVICE_UNAVAILABLE, {"status": "failing", "reason": reason, **health.describe()}
                 )
 
         def _answer(self, status: HTTPStatus, body: dict[str, Any]) -> None:

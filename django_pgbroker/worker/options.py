@@ -2,14 +2,15 @@
 
 import os
 import socket
+from collections.abc import Sequence
 from dataclasses import dataclass, field
+from fnmatch import fnmatchcase
 
 from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.executor_kinds import ExecutorKind, choose_executor
-from django_pgbroker.domain.names import check_queue_name
+from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.worker.type_choice import choose_names
 
 MOST_SLOTS = 1000
 MOST_COROUTINES = 10_000
@@ -17,7 +18,7 @@ MOST_CHILDREN = 64
 MOST_WEIGHT = 1000
 
 #: How many handlers a pool of each kind can run at once at most.
-MOST_PLACES = {
+MAX_CAPACITY = {
     ExecutorKind.THREAD: MOST_SLOTS,
     ExecutorKind.ASYNC: MOST_COROUTINES,
     ExecutorKind.PROCESS: MOST_CHILDREN,
@@ -174,3 +175,43 @@ def parse_queues(text: str) -> tuple[QueueShare, ...]:
     if repeated := {name for name in names if names.count(name) > 1}:
         raise InvalidOption(f"Each queue can be listed only once. Duplicates: {', '.join(sorted(repeated))}.")
     return tuple(shares)
+
+
+def parse_patterns(text: str) -> tuple[str, ...]:
+    """Read ``mail.*,shop.charge``: names of job types, or patterns with ``*``, separated by commas.
+
+    Raises:
+        InvalidOption: there is none.
+    """
+    patterns = tuple(filter(None, (part.strip() for part in text.split(","))))
+    if not patterns:
+        raise InvalidOption("No job type was given. Use names or patterns, for example 'mail.*,shop.charge'.")
+    return patterns
+
+
+def choose_names(types: Sequence[str], exclude_types: Sequence[str]) -> list[str]:
+    """The names and aliases of the job types that a worker takes.
+
+    Args:
+        types: patterns as the setting ``ROUTES`` has them; none means all job types. A pattern that fits one name of a
+            job type fits its aliases too.
+        exclude_types: patterns of those that are left out, whatever ``types`` says.
+
+    Raises:
+        InvalidOption: a pattern fits no job type, or nothing is left.
+    """
+    known = registry.all()
+    for pattern in (*types, *exclude_types):
+        if not any(_fits(job_type, pattern) for job_type in known):
+            raise InvalidOption(f"No job type matches {pattern!r}. {suggest(pattern, registry.names())}".rstrip())
+    chosen = {
+        job_type for job_type in known if (not types or _fits(job_type, *types)) and not _fits(job_type, *exclude_types)
+    }
+    if exclude_types and not chosen:
+        raise InvalidOption(f"No job types are left after excluding {', '.join(exclude_types)}.")
+    return [name for name in registry.names() if registry.get(name) in chosen]
+
+
+def _fits(job_type: JobType, *patterns: str) -> bool:
+    names = (job_type.name, *job_type.aliases)
+    return any(fnmatchcase(name, pattern) for name in names for pattern in patterns)

@@ -21,15 +21,9 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.failures.breakers import declare_breakers
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids, find_tenant_name
-from django_pgbroker.store.workers import (
-    end_backend,
-    end_worker,
-    find_left_types,
-    has_unfinished_work,
-    register_worker,
-)
-from django_pgbroker.worker.handlers.executor import Directory
-from django_pgbroker.worker.lane import Lane
+from django_pgbroker.store.workers import end_backend, end_worker, find_left_types, has_unfinished_work, register_worker
+from django_pgbroker.worker.fetching.poller import QueuePoller
+from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import WorkerOptions
 
 VERSION = "0.1.0"
@@ -61,7 +55,7 @@ class Session:
     gateway: Gateway
     worker_id: int
     directory: Directory
-    lanes: list[Lane]
+    pollers: list[QueuePoller]
     clock: DatabaseClock
     breakers: list[StoredBreaker] = field(default_factory=list)
 
@@ -98,16 +92,16 @@ class Session:
 
     def expect(self, queue_id: int, due_at: float) -> None:
         """A job of this queue will be due at this monotonic time."""
-        for lane in self.lanes:
-            if lane.queue_id == queue_id:
-                lane.expect(due_at)
+        for poller in self.pollers:
+            if poller.queue_id == queue_id:
+                poller.expect(due_at)
 
-    def name_tenants(self, claims: Iterable[ClaimedJob]) -> None:
+    def load_tenant_names(self, claims: Iterable[ClaimedJob]) -> None:
         """Learn the names of tenants that these jobs are the first of."""
         for tenant_id in {claim.tenant_id for claim in claims} - self.directory.tenants.keys():
             self.directory.tenants[tenant_id] = find_tenant_name(self.gateway, tenant_id)
 
-    def has_strangers(self, claims: Iterable[ClaimedJob]) -> bool:
+    def has_unknown_tenants(self, claims: Iterable[ClaimedJob]) -> bool:
         """Whether ``name_tenants`` would have to ask for one of these jobs."""
         return not {claim.tenant_id for claim in claims} <= self.directory.tenants.keys()
 
@@ -116,7 +110,7 @@ class Session:
         types = self.directory.job_types
         return any(has_unfinished_work(self.gateway, queue_id, types) for queue_id in self.directory.queues)
 
-    def tell_left_jobs(self) -> None:
+    def log_remaining_jobs(self) -> None:
         """Log what stays in the queues although nothing in them is for this worker."""
         for queue_id, name in self.directory.queues.items():
             if job_types := find_left_types(self.gateway, queue_id):
@@ -157,7 +151,7 @@ def open_session(options: WorkerOptions) -> Session:
         tenants={},
         database=options.database,
     )
-    lanes = _make_lanes(options, directory, queue_ids)
+    pollers = _make_pollers(options, directory, queue_ids)
     declared = list_declared_breakers()
     breakers = declare_breakers(gateway, declared) if declared else []
     clock = DatabaseClock()
@@ -169,7 +163,7 @@ def open_session(options: WorkerOptions) -> Session:
         version=VERSION,
         queues={share.name: share.weight for share in options.queues},
         job_type_ids=type_ids.values(),
-        concurrency=sum(options.capacity_of(kind) for kind in {lane.kind for lane in lanes}),
+        concurrency=sum(options.capacity_of(kind) for kind in {poller.kind for poller in pollers}),
         heartbeat_seconds=options.settings.heartbeat_seconds,
     )
     clock.learn(epoch_seconds)
@@ -177,10 +171,10 @@ def open_session(options: WorkerOptions) -> Session:
         message = "No job types are registered. Check that each app with a jobs.py is in INSTALLED_APPS."
         telemetry.warning("worker.no_job_types", message, worker=worker_id)
     telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=len(type_ids))
-    return Session(options, gateway, worker_id, directory, lanes, clock, breakers)
+    return Session(options, gateway, worker_id, directory, pollers, clock, breakers)
 
 
-def _make_lanes(options: WorkerOptions, directory: Directory, queue_ids: Mapping[str, int]) -> list[Lane]:
+def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mapping[str, int]) -> list[QueuePoller]:
     """A lane for each queue and each kind of pool that runs some of its jobs; where nothing is known, threads look.
 
     A type whose handler takes several jobs has lanes of its own: they fill a slot with many claims.
@@ -196,7 +190,7 @@ def _make_lanes(options: WorkerOptions, directory: Directory, queue_ids: Mapping
     shares = {share.name: position for position, share in enumerate(options.queues)}
     kinds = list(ExecutorKind)
     return [
-        Lane(
+        QueuePoller(
             name, options.queues[shares[name]].weight, queue_ids[name], settings.poll_min_seconds,
             settings.poll_max_seconds, kind=kind, job_type_ids=array_of_integers(type_ids),
             retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(chunked, 1),

@@ -22,20 +22,19 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.one_job import JobStanding, claim_one_job, find_job_standing, promote_one_job
-from django_pgbroker.worker.children.worker_link import WorkerLink
-from django_pgbroker.worker.doubt import settle_doubt
+from django_pgbroker.worker.claims import InFlightJobs
+from django_pgbroker.worker.control import WorkerLink
+from django_pgbroker.worker.cycle import run_cycle_safely
+from django_pgbroker.worker.handlers.events import send_outcome_signals
 from django_pgbroker.worker.handlers.executor import Executor
-from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
 from django_pgbroker.worker.handlers.interruption import Interruptible
-from django_pgbroker.worker.handlers.job_signals import tell_ended
+from django_pgbroker.worker.handlers.link import HandlerHeartbeats, StopRequests
 from django_pgbroker.worker.handlers.middleware import require_middleware
-from django_pgbroker.worker.handlers.progress_board import ProgressBoard
-from django_pgbroker.worker.handlers.stops import Stops
-from django_pgbroker.worker.holdings import Holdings
-from django_pgbroker.worker.lease_keeper import LeaseKeeper
+from django_pgbroker.worker.handlers.progress import ProgressBuffer
+from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
+from django_pgbroker.worker.recovery import recover_commit
 from django_pgbroker.worker.session import Session, open_session
-from django_pgbroker.worker.turn import take_safe_turn
 
 #: How long to try to record the verdict, when the database is away or somebody holds the row.
 _RECORD_SECONDS = 30.0
@@ -77,9 +76,9 @@ class SingleRun:
         self._tell = tell
         self._stopping = Stopping()
         self._region = Interruptible()
-        self._stops = Stops()
-        self._board = ProgressBoard()
-        self._holdings = Holdings()
+        self._stops = StopRequests()
+        self._board = ProgressBuffer()
+        self._in_flight = InFlightJobs()
 
     def run(self) -> Ended:
         """Claim the job, run its handler in this thread, the main one, and record the verdict.
@@ -89,7 +88,7 @@ class SingleRun:
             ConfigurationError: the settings do not fit.
             psycopg.Error, django.db.Error: the database cannot be used.
         """
-        standing = self._look()
+        standing = self._check_job()
         options = replace(self._options, queues=(QueueShare(standing.queue),), types=(standing.job_type,))
         require_middleware(options.job_type_names())
         session = open_session(options)
@@ -104,7 +103,7 @@ class SingleRun:
                 session.end(reason)
             session.close()
 
-    def _look(self) -> JobStanding:
+    def _check_job(self) -> JobStanding:
         """Refuse what can be refused before a worker is registered."""
         if not 0 < self._job_id <= LARGEST_ID:
             raise CannotClaim(f"Job {self._job_id} does not exist. IDs are between 1 and {LARGEST_ID:,}.")
@@ -135,8 +134,8 @@ class SingleRun:
         if claim is None:
             standing = find_job_standing(gateway, self._job_id)
             raise CannotClaim(_explain(self._job_id, standing) if standing else f"Job {self._job_id} was just deleted.")
-        session.name_tenants([claim])
-        self._holdings.add([claim])
+        session.load_tenant_names([claim])
+        self._in_flight.add([claim])
         return claim
 
     def _run_claimed(self, session: Session, claim: ClaimedJob) -> Ended:
@@ -145,7 +144,7 @@ class SingleRun:
         heartbeats = HandlerHeartbeats(clock=lambda: 0.0)
         link = WorkerLink(
             stops=self._stops,
-            holdings=self._holdings,
+            in_flight=self._in_flight,
             heartbeats=heartbeats,
             stopping=self._stopping,
             keeper=keeper,
@@ -176,10 +175,10 @@ class SingleRun:
             self._options.name,
             lease_seconds=settings.lease_seconds,
             heartbeat_seconds=settings.heartbeat_seconds,
-            held=lambda: self._holdings.claims,
+            held=lambda: self._in_flight.claims,
             capacity=lambda: 1,
             running_ids=lambda: {claim.id},
-            on_lost=self._holdings.note_lost,
+            on_lost=self._in_flight.note_lost,
             on_cancelled=lambda token: self._stop_gently(token, Stop(StopKind.CANCELLED, "cancelled while running")),
             on_orders=self._obey,
             clock=session.clock,
@@ -222,15 +221,15 @@ class SingleRun:
         until = time.monotonic() + _RECORD_SECONDS
         is_lost_connection = False
         # renewals are over: one that came after the acknowledge would find the claim lost
-        self._holdings.clear()
+        self._in_flight.clear()
         while True:
             try:
                 if is_lost_connection:
                     session.reconnect()
-                    if claim.id in settle_doubt(session, [claim], [verdict]):
+                    if claim.id in recover_commit(session, [claim], [verdict]):
                         return True
                     is_lost_connection = False
-                report = take_safe_turn(
+                report = run_cycle_safely(
                     session,
                     [] if verdict.is_recorded else [verdict],
                     (),
@@ -245,7 +244,9 @@ class SingleRun:
             if time.monotonic() > until:
                 return False
             time.sleep(_PAUSE_SECONDS)
-        tell_ended([(verdict, claim)], session.directory, refused=report.acknowledged.stale, stops=self._stops)
+        send_outcome_signals(
+            [(verdict, claim)], session.directory, refused=report.acknowledged.stale, stops=self._stops
+        )
         queues = set(report.woken_queues)
         if verdict.next_state is JobState.PENDING:
             queues.add(session.directory.queues[claim.queue_id])

@@ -8,6 +8,7 @@ import os
 import select
 import signal
 import subprocess
+import threading
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -16,8 +17,7 @@ from dataclasses import dataclass, field
 from django_pgbroker import telemetry
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.worker.children.leash import ABORT, DRAIN
-from django_pgbroker.worker.recycling import RECYCLED
+from django_pgbroker.worker.shutdown import RECYCLED
 
 MOST_PROCESSES = 64
 
@@ -30,9 +30,12 @@ _SETTLED_SECONDS = 60.0
 _FIRST_WAIT_SECONDS = 1.0
 _LONGEST_WAIT_SECONDS = 30.0
 
+DRAIN = b"d"
+ABORT = b"a"
+
 
 @dataclass
-class Post:
+class WorkerSlot:
     """The place of one worker process, from one to the next.
 
     Args:
@@ -41,7 +44,7 @@ class Post:
 
     number: int
     process: subprocess.Popen[bytes] | None = None
-    leash: int = -1
+    control_pipe: int = -1
     started_at: float = 0.0
     due_at: float = 0.0
     status: int = 0
@@ -65,7 +68,7 @@ class Supervisor:
         self.stopping = Stopping()
         self._command = command
         self._until_empty = until_empty
-        self._posts = [Post(number) for number in range(1, processes + 1)]
+        self._slots = [WorkerSlot(number) for number in range(1, processes + 1)]
         self._told: set[bytes] = set()
 
     def run(self) -> int:
@@ -79,63 +82,63 @@ class Supervisor:
             ValueError: not called in the main thread.
         """
         with self.stopping.on_signals(), _woken_by_signals() as woken:
-            telemetry.info("supervisor.started", "Starting worker processes.", processes=len(self._posts))
+            telemetry.info("supervisor.started", "Starting worker processes.", processes=len(self._slots))
             while self._is_busy():
-                self._fill_posts()
+                self._fill_slots()
                 _wait(woken, self._seconds_to_next_start())
                 self._pass_on_orders()
                 self._reap()
-        status = max(post.status for post in self._posts)
+        status = max(slot.status for slot in self._slots)
         telemetry.info("supervisor.stopped", "All worker processes have exited.", status=status)
         return status
 
     def _is_busy(self) -> bool:
         is_draining = self.stopping.drain.is_set()
-        return any(post.process or not (post.is_over or is_draining) for post in self._posts)
+        return any(slot.process or not (slot.is_over or is_draining) for slot in self._slots)
 
-    def _vacant_posts(self) -> list[Post]:
+    def _vacant_slots(self) -> list[WorkerSlot]:
         if self.stopping.drain.is_set():
             return []
-        return [post for post in self._posts if not (post.process or post.is_over)]
+        return [slot for slot in self._slots if not (slot.process or slot.is_over)]
 
     def _seconds_to_next_start(self) -> float | None:
-        vacant = self._vacant_posts()
-        return max(0.0, min(post.due_at for post in vacant) - time.monotonic()) if vacant else None
+        vacant = self._vacant_slots()
+        return max(0.0, min(slot.due_at for slot in vacant) - time.monotonic()) if vacant else None
 
     # -------------------------------------------------------------------------------------------- start
 
-    def _fill_posts(self) -> None:
-        for post in self._vacant_posts():
-            if post.due_at <= time.monotonic():
-                self._start(post)
+    def _fill_slots(self) -> None:
+        for slot in self._vacant_slots():
+            if slot.due_at <= time.monotonic():
+                self._start(slot)
 
-    def _start(self, post: Post) -> None:
-        post.started_at = time.monotonic()
+    def _start(self, slot: WorkerSlot) -> None:
+        slot.started_at = time.monotonic()
         try:
             reader, writer = os.pipe()
         except OSError as error:
-            self._start_again(post, f"Could not start a worker process: {error}", status=1)
+            self._start_again(slot, f"Could not start a worker process: {error}", status=1)
             return
         try:
             # a group of its own: Ctrl-C at a terminal is for the supervisor alone
-            post.process = subprocess.Popen(  # noqa: S603 - the command line of this process
-                self._command(post.number, reader), stdin=subprocess.DEVNULL, pass_fds=[reader], process_group=0
+            slot.process = subprocess.Popen(  # noqa: S603 - the command line of this process
+                self._command(slot.number, reader), stdin=subprocess.DEVNULL, pass_fds=[reader], process_group=0
             )
-            post.leash = writer
+            slot.control_pipe = writer
         except OSError as error:
             os.close(writer)
-            self._start_again(post, f"Could not start a worker process: {error}", status=1)
+            self._start_again(slot, f"Could not start a worker process: {error}", status=1)
         finally:
             os.close(reader)
 
-    def _start_again(self, post: Post, what: str, status: int) -> None:
+    def _start_again(self, slot: WorkerSlot, what: str, status: int) -> None:
         now = time.monotonic()
-        if now - post.started_at >= _SETTLED_SECONDS:
-            post.backoff.reset()
-        wait = post.backoff.next_seconds()
-        post.status, post.due_at = status, now + wait
+        if now - slot.started_at >= _SETTLED_SECONDS:
+            slot.backoff.reset()
+        wait = slot.backoff.next_seconds()
+        slot.status, slot.due_at = status, now + wait
         level = logging.WARNING if status else logging.INFO
-        telemetry.emit(level, "supervisor.worker_restarted", f"{what}. Restarting in {wait:.1f}s.", process=post.number)
+        telemetry.emit(level, "supervisor.worker_restarted", f"{what}. Restarting in {wait:.1f}s.", process=slot.number)
 
     # -------------------------------------------------------------------------------------------- orders and ends
 
@@ -143,33 +146,33 @@ class Supervisor:
         for order, flag in ((DRAIN, self.stopping.drain), (ABORT, self.stopping.abort)):
             if flag.is_set() and order not in self._told:
                 self._told.add(order)
-                for post in self._posts:
-                    if post.process:
+                for slot in self._slots:
+                    if slot.process:
                         with suppress(BrokenPipeError):
-                            os.write(post.leash, order)
+                            os.write(slot.control_pipe, order)
 
     def _reap(self) -> None:
-        for post in self._posts:
-            if post.process and (code := post.process.poll()) is not None:
-                os.close(post.leash)
-                post.process = None
-                self._note_end(post, code)
+        for slot in self._slots:
+            if slot.process and (code := slot.process.poll()) is not None:
+                os.close(slot.control_pipe)
+                slot.process = None
+                self._note_end(slot, code)
 
-    def _note_end(self, post: Post, code: int) -> None:
+    def _note_end(self, slot: WorkerSlot, code: int) -> None:
         if code == ORDERED_AWAY:
-            post.status, post.is_over = 0, True
+            slot.status, slot.is_over = 0, True
         elif code == RECYCLED:
             # it did its work; where all are to stop, no other one follows
-            post.status, post.due_at, post.is_over = 0, 0.0, self.stopping.drain.is_set()
-            what = "A worker process reached its limit and exited." if post.is_over else "Replacing a worker process."
-            telemetry.info("supervisor.worker_recycled", what, process=post.number)
+            slot.status, slot.due_at, slot.is_over = 0, 0.0, self.stopping.drain.is_set()
+            what = "A worker process reached its limit and exited." if slot.is_over else "Replacing a worker process."
+            telemetry.info("supervisor.worker_recycled", what, process=slot.number)
         elif self.stopping.drain.is_set():
             # a signal to all processes may come before this one was ready to handle it: it held nothing
-            post.status, post.is_over = 0 if code == -signal.SIGTERM else _exit_status(code), True
+            slot.status, slot.is_over = 0 if code == -signal.SIGTERM else _exit_status(code), True
         elif code == 0 and self._until_empty:
-            post.status, post.is_over = 0, True
+            slot.status, slot.is_over = 0, True
         else:
-            self._start_again(post, f"A worker process exited with status {code}", _exit_status(code))
+            self._start_again(slot, f"A worker process exited with status {code}", _exit_status(code))
 
 
 def _exit_status(code: int) -> int:
@@ -199,3 +202,26 @@ def _wait(woken: int, seconds: float | None) -> None:
     with suppress(BlockingIOError):
         while os.read(woken, 4096):
             pass
+
+
+def follow_control_pipe(reader: int, stopping: Stopping) -> None:
+    """Obey what comes by the pipe, in a thread that lasts as long as the process.
+
+    Args:
+        reader: file descriptor of the reading end.
+        stopping: of the worker; a supervisor that is gone lets it drain.
+
+    Raises:
+        OSError: the descriptor is none.
+    """
+    os.set_inheritable(reader, False)
+    threading.Thread(target=_read_control_pipe, args=(reader, stopping), name="pgbroker-leash", daemon=True).start()
+
+
+def _read_control_pipe(reader: int, stopping: Stopping) -> None:
+    while order := os.read(reader, 1):
+        if order == ABORT:
+            stopping.request_abort()
+        else:
+            stopping.request_drain()
+    stopping.request_drain()

@@ -1,42 +1,220 @@
-"""The worker: a main thread that takes turns with the database, and slots that run handlers. For pgbroker_worker."""
+"""How soon a turn asks again for job rows that others hold. Used by the worker's main thread."""
 
 import time
 from collections.abc import Callable, Iterable, Sequence
+from dataclasses import dataclass
 
 import django.db
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.records import ClaimedJob, Orders, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.announcer import announce
+from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.runtime.listener import Listener, make_listener
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.worker.busy_pace import BusyPace
-from django_pgbroker.worker.doubt import LateTurns, settle_doubt
-from django_pgbroker.worker.drain import hand_back_waiting
-from django_pgbroker.worker.group_endings import GroupEndings
-from django_pgbroker.worker.handlers.forks import protect_forks
-from django_pgbroker.worker.handlers.job_signals import tell_ended, tell_refused
+from django_pgbroker.worker.breakers import BreakerMonitor
+from django_pgbroker.worker.claims import release_waiting
+from django_pgbroker.worker.control import LocalOrders, News, WorkerLink
+from django_pgbroker.worker.cycle import CycleReport, PollResult, run_cycle_safely
+from django_pgbroker.worker.fetching.fetcher import Dispatcher, make_dispatcher
+from django_pgbroker.worker.fetching.poller import Poll
+from django_pgbroker.worker.handlers.events import call_lost_hooks, send_outcome_signals
+from django_pgbroker.worker.handlers.executor import AsyncExecutor
+from django_pgbroker.worker.handlers.hygiene import protect_forks
 from django_pgbroker.worker.handlers.middleware import require_middleware
-from django_pgbroker.worker.lane import Look
-from django_pgbroker.worker.lease_trust import LEASES_NOT_KEPT
-from django_pgbroker.worker.mailbox import TURN_LIMIT, Wake
+from django_pgbroker.worker.health import HealthState
+from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper, LeaseTrust, LeaseWatchdog
 from django_pgbroker.worker.options import WorkerOptions
-from django_pgbroker.worker.outage import Outage
-from django_pgbroker.worker.parts import Callbacks, Parts, Shared
-from django_pgbroker.worker.recycling import RECYCLED, Recycling
+from django_pgbroker.worker.pools.base import Pools
+from django_pgbroker.worker.pools.factory import make_pools
+from django_pgbroker.worker.recovery import LateCommitRecovery, Outage, recover_commit
+from django_pgbroker.worker.run_groups import RunGroupUpdater
 from django_pgbroker.worker.session import Session, open_session
-from django_pgbroker.worker.turn import Found, TurnReport, take_safe_turn
-from django_pgbroker.worker.vitals import Vitals
+from django_pgbroker.worker.shutdown import RECYCLED, Drain, Recycler
+from django_pgbroker.worker.state import CYCLE_LIMIT, Wake, WorkerState
+from django_pgbroker.worker.timeouts import TimeoutMonitor
+
+_FIRST_SECONDS = 0.005
+_LONGEST_SECONDS = 0.5
 
 #: How long the main thread waits at most before it looks around.
-_GLANCE_SECONDS = 1.0
+_CHECK_SECONDS = 1.0
 
 #: Transactional jobs that have ended are counted after so long at the latest.
 _COUNT_SECONDS = 0.05
 
 _CONNECTION_ERRORS = (psycopg.OperationalError, psycopg.InterfaceError)
+
+
+class BusyRowBackoff:
+    """At once, as most rows are free in a moment, and then less and less often: somebody may hold one for hours."""
+
+    def __init__(self) -> None:
+        self._backoff = BackoffTimer(_FIRST_SECONDS, _LONGEST_SECONDS)
+        self.seconds = _FIRST_SECONDS
+        self.is_busy = False
+
+    def learn(self, is_busy: bool) -> None:
+        """Take in whether the last turn found a row that somebody holds."""
+        self.is_busy = is_busy
+        if is_busy:
+            self.seconds = self._backoff.next_seconds()
+        else:
+            self._backoff.reset()
+            self.seconds = _FIRST_SECONDS
+
+
+@dataclass(frozen=True)
+class Callbacks:
+    """What the parts ask of the worker: see ``Worker`` for the first two; whether a claim may begin."""
+
+    on_beat: Callable[[int, bool], None]
+    on_expiry: Callable[[], object]
+    may_begin: Callable[[ClaimedJob], bool]
+
+
+class Parts:
+    """Made, not started.
+
+    Args:
+        session: of the worker.
+        options: of the worker.
+        shared: with the main thread.
+        callbacks: to the worker.
+
+    Raises:
+        ConfigurationError: child processes are needed and cannot be made.
+    """
+
+    def __init__(self, session: Session, options: WorkerOptions, shared: WorkerState, callbacks: Callbacks) -> None:
+        settings = options.settings
+        self.news = News(
+            in_flight=shared.in_flight,
+            stops=shared.stops,
+            inbox=shared.inbox,
+            stopping=shared.stopping,
+            job_types=session.directory.job_types,
+            beat_now=self._beat_now,
+            check_now=self._check_now,
+            note_orders=self._note_orders,
+        )
+        self._gates = shared.gates
+        self.keeper = self._make_keeper(session, options, shared, callbacks)
+        link = WorkerLink(
+            stops=shared.stops,
+            in_flight=shared.in_flight,
+            heartbeats=shared.heartbeats,
+            stopping=shared.stopping,
+            keeper=self.keeper,
+            clock=session.clock,
+            board=shared.board,
+        )
+        executor = AsyncExecutor(
+            session.directory,
+            settings.result_limit_bytes,
+            link,
+            shared.heartbeats,
+            is_muted=shared.gates.is_muted,
+        )
+        self.pools: Pools = make_pools(
+            session,
+            options,
+            executor=executor,
+            heartbeats=shared.heartbeats,
+            link=link,
+            may_begin=callbacks.may_begin,
+            deliver=shared.inbox.put,
+        )
+        self.stations: Dispatcher = make_dispatcher(session, options, self.pools)
+        self.orders = LocalOrders(session.pollers, self.stations, self.pools, shared.in_flight, self._beat_now)
+        self.minder = BreakerMonitor(session, shared.gates, self.pools, shared.in_flight, self._beat_now)
+        self.overseer = TimeoutMonitor(
+            self.pools,
+            shared.stops,
+            session.clock,
+            grace_seconds=settings.stop_grace_seconds,
+            judge=executor.judge_abandoned,
+            deliver=shared.inbox.put,
+        )
+        self.trust = LeaseTrust(self.keeper, settings.heartbeat_seconds)
+        self.watchdog = LeaseWatchdog(self.keeper, self.pools.running_ids, callbacks.on_expiry)
+        self.drain = Drain(
+            shared.stopping,
+            shared.in_flight,
+            self.pools,
+            self.keeper,
+            seconds=settings.drain_seconds,
+            most_interruptions=lambda claim: session.directory.job_types[claim.job_type_id].max_interruptions,
+        )
+        self.listener: Listener | None = make_listener(settings, options.database, options.name, self.news.hear)
+
+    def _make_keeper(
+        self, session: Session, options: WorkerOptions, shared: WorkerState, callbacks: Callbacks
+    ) -> LeaseKeeper:
+        settings = options.settings
+        return LeaseKeeper(
+            options.database,
+            session.worker_id,
+            options.name,
+            lease_seconds=settings.lease_seconds,
+            heartbeat_seconds=settings.heartbeat_seconds,
+            held=lambda: shared.heartbeats.leave_out_stalled(shared.in_flight.claims),
+            running_ids=self._running_ids,
+            capacity=self._capacity,
+            on_lost=self.news.note_lost,
+            on_cancelled=self.news.note_cancelled,
+            on_orders=self.news.obey,
+            clock=session.clock,
+            is_draining=shared.stopping.drain.is_set,
+            on_beat=callbacks.on_beat,
+        )
+
+    def _beat_now(self) -> None:
+        self.keeper.beat_now()
+
+    def _check_now(self) -> None:
+        self.overseer.check_now()
+
+    def _note_orders(self, orders: Orders) -> bool:
+        has_orders = self.orders.note(orders)
+        return self._gates.note(orders.gates) or has_orders
+
+    def _running_ids(self) -> set[int]:
+        return self.pools.running_ids()
+
+    def _capacity(self) -> int:
+        return self.pools.capacity
+
+    def start(self) -> None:
+        """Start the threads and the child processes."""
+        self.pools.start()
+        self.overseer.start()
+        self.keeper.start()
+        self.watchdog.start()
+        if self.listener:
+            self.listener.start()
+
+    def stop(self, patience_seconds: float) -> int:
+        """Stop them; nothing is held any more.
+
+        Args:
+            patience_seconds: how long to wait for the lease keeper.
+
+        Returns:
+            How many handlers have not ended.
+        """
+        self.keeper.stop()
+        if self.listener:
+            self.listener.stop()
+        self.overseer.stop()
+        self.pools.close(timeout_seconds=1.0)
+        left = len(self.pools.running_ids()) + self.pools.hung_count
+        self.keeper.join(patience_seconds)
+        self.watchdog.stop()
+        return left
 
 
 class Worker:
@@ -52,25 +230,25 @@ class Worker:
         self,
         options: WorkerOptions,
         on_beat: Callable[[int, bool], None] = lambda _running, _is_draining: None,
-        on_lapse: Callable[[], object] = lambda: None,
+        on_expiry: Callable[[], object] = lambda: None,
     ) -> None:
         self.options = options
         self._on_beat = on_beat
-        self._on_lapse = on_lapse
+        self._on_expiry = on_expiry
         self.stopping = Stopping(on_change=self._note_stopping)
-        self._shared = Shared(self.stopping)
-        self._mailbox, self._holdings, self._gates = self._shared.mailbox, self._shared.holdings, self._shared.gates
+        self._state = WorkerState(self.stopping)
+        self._inbox, self._in_flight, self._gates = self._state.inbox, self._state.in_flight, self._state.gates
         #: Claims of the last turn that this process has not taken in yet.
-        self._found: list[Found] = []
+        self._found: list[PollResult] = []
         self._outage = Outage()
-        self._turned_at = time.monotonic()
-        self._late_turns = LateTurns()
-        self._busy_pace = BusyPace()
-        self._group_endings = GroupEndings()
-        self._recycling = Recycling(
+        self._cycled_at = time.monotonic()
+        self._late_commits = LateCommitRecovery()
+        self._busy_backoff = BusyRowBackoff()
+        self._run_groups = RunGroupUpdater()
+        self._recycler = Recycler(
             options.max_jobs, options.max_memory_mb, options.max_hung or max(1, options.concurrency // 2)
         )
-        self.vitals = Vitals(options.name, self.stopping.drain.is_set, lambda: self._outage.is_on)
+        self.health = HealthState(options.name, self.stopping.drain.is_set, lambda: self._outage.is_on)
         self._session: Session | None = None
         #: Handlers that had not ended when ``run`` returned; their jobs have been handed back.
         self.left_running = 0
@@ -107,7 +285,7 @@ class Worker:
             return LEASES_NOT_KEPT
         if self.stopping.abort.is_set() or self._drain.has_left_something:
             return 1
-        return RECYCLED if self._recycling.reason else 0
+        return RECYCLED if self._recycler.reason else 0
 
     # -------------------------------------------------------------------------------------------- start and end
 
@@ -120,12 +298,17 @@ class Worker:
         return None
 
     def _start(self, session: Session) -> Parts:
-        callbacks = Callbacks(self._on_beat, self._on_lapse, self._may_begin)
+        callbacks = Callbacks(self._on_beat, self._on_expiry, self._may_begin)
         self._session = session
-        self._parts = parts = Parts(session, self.options, self._shared, callbacks)
-        self._keeper, self._pools, self._stations = parts.keeper, parts.pools, parts.stations
-        self._trust, self._drain, self._orders, self._minder = parts.trust, parts.drain, parts.orders, parts.minder
-        self.vitals.attach(session.worker_id, parts.keeper, parts.pools.running_ids)
+        self._parts = parts = Parts(session, self.options, self._state, callbacks)
+        self._keeper, self._pools, self._dispatcher = parts.keeper, parts.pools, parts.stations
+        self._trust, self._drain, self._orders, self._breaker_monitor = (
+            parts.trust,
+            parts.drain,
+            parts.orders,
+            parts.minder,
+        )
+        self.health.attach(session.worker_id, parts.keeper, parts.pools.running_ids)
         protect_forks()
         parts.start()
         return parts
@@ -133,7 +316,7 @@ class Worker:
     def _finish(self, session: Session, parts: Parts) -> None:
         patience = 1.0 if self._outage.is_on else 5.0
         self.left_running = parts.stop(patience)
-        tell_refused(self._holdings.take_refused(), session.directory)
+        call_lost_hooks(self._in_flight.take_refused(), session.directory)
         try:
             session.end("aborted" if self.stopping.abort.is_set() else "stopped")
         except psycopg.Error:
@@ -144,18 +327,18 @@ class Worker:
         telemetry.info("worker.stopped", "Worker stopped.", worker=session.worker_id)
 
     def _is_done(self, session: Session) -> bool:
-        if self._found or not self._holdings.is_empty:
+        if self._found or not self._in_flight.is_empty:
             return False
         if self.stopping.drain.is_set():
             return True
-        if self._group_endings.seconds_left is not None:
+        if self._run_groups.seconds_left is not None:
             return False
-        if not self.options.until_empty or not all(lane.is_empty or lane.is_paused for lane in session.lanes):
+        if not self.options.until_empty or not all(poller.is_empty or poller.is_paused for poller in session.pollers):
             return False
         try:
             if session.has_unfinished_work():
                 return False
-            session.tell_left_jobs()
+            session.log_remaining_jobs()
         except psycopg.Error as error:
             self._recover(session, error)
             return False
@@ -164,78 +347,78 @@ class Worker:
     # -------------------------------------------------------------------------------------------- the loop
 
     def _work_once(self, session: Session) -> None:
-        self.vitals.note_move()
-        verdicts, wakes = self._mailbox.read(self._patience())
+        self.health.note_iteration()
+        verdicts, wakes = self._inbox.read(self._patience())
         verdicts = self._gates.divert(verdicts)
-        self._holdings.accept(verdicts)
-        tell_refused(self._holdings.take_refused(), session.directory)
+        self._in_flight.accept(verdicts)
+        call_lost_hooks(self._in_flight.take_refused(), session.directory)
         self._orders.carry_out()
         for wake in wakes:
             self._wake(session, wake)
-        self._stations.measure(verdicts, self._holdings)
+        self._dispatcher.measure(verdicts, self._in_flight)
         try:
             self._check_leases(session)
             if self.stopping.drain.is_set():
                 self._take_in(session)
-                until = self._keeper.last_moment if self._trust.is_given_up else None
-                self._drain.step(is_busy=self._busy_pace.is_busy, until=until)
-            self._mind_gates(self._found)
-            self._run_turn(session)
+                until = self._keeper.stop_deadline if self._trust.is_given_up else None
+                self._drain.step(is_busy=self._busy_backoff.is_busy, until=until)
+            self._sync_breakers(self._found)
+            self._run_cycle(session)
             self._settle_groups(session)
             self._check_recycling()
-            if self._late_turns.is_due:
+            if self._late_commits.is_due:
                 self._take_in(session)
-                self._late_turns.settle(session, self._holdings.claims)
+                self._late_commits.settle(session, self._in_flight.claims)
         except psycopg.Error as error:
             self._recover(session, error)
 
     def _patience(self) -> float:
         if self._found or self._gates.has_news:
             return 0.0
-        if self._holdings.has_verdicts:
-            return self._busy_pace.seconds
-        glance = min(_GLANCE_SECONDS, self.options.settings.heartbeat_seconds / 4)
-        if self._holdings.has_recorded:
-            glance = _COUNT_SECONDS
-        if (until_settled := self._group_endings.seconds_left) is not None:
-            glance = min(glance, until_settled)
+        if self._in_flight.has_verdicts:
+            return self._busy_backoff.seconds
+        check = min(_CHECK_SECONDS, self.options.settings.heartbeat_seconds / 4)
+        if self._in_flight.has_recorded:
+            check = _COUNT_SECONDS
+        if (until_settled := self._run_groups.seconds_left) is not None:
+            check = min(check, until_settled)
         if seconds_left := self._drain.seconds_left:
-            return min(glance, seconds_left)
-        if not self._may_claim() or not self._stations.has_room(self._holdings, self._found):
-            return glance
-        return min(glance, self._stations.seconds_to_next_look(time.monotonic()))
+            return min(check, seconds_left)
+        if not self._may_claim() or not self._dispatcher.has_room(self._in_flight, self._found):
+            return check
+        return min(check, self._dispatcher.seconds_to_next_poll(time.monotonic()))
 
-    def _run_turn(self, session: Session) -> None:
+    def _run_cycle(self, session: Session) -> None:
         """Send what is due, and take in the claims of the turn before while the server works on it."""
-        verdicts = self._holdings.begin_turn(TURN_LIMIT)
-        reports = self._shared.board.take(verdicts)
+        verdicts = self._in_flight.begin_cycle(CYCLE_LIMIT)
+        reports = self._state.board.take(verdicts)
         recorded: list[tuple[Verdict, ClaimedJob]] = []
         try:
             if not verdicts:
                 self._take_in(session)
-            looks = self._plan_looks()
-            if not (verdicts or looks or reports or self._is_count_due()):
+            polls = self._plan_polls()
+            if not (verdicts or polls or reports or self._is_count_due()):
                 return
-            recorded = self._holdings.take_recorded()
-            report = take_safe_turn(
+            recorded = self._in_flight.take_recorded()
+            report = run_cycle_safely(
                 session,
                 verdicts,
-                looks,
+                polls,
                 lambda: self._take_in(session, is_free=False),
                 reports,
                 [verdict for verdict, _ in recorded],
             )
         except BaseException:
-            self._holdings.abandon_turn()
-            self._holdings.put_back_recorded(recorded)
-            self._shared.board.put_back()
+            self._in_flight.abandon_cycle()
+            self._in_flight.put_back_recorded(recorded)
+            self._state.board.put_back()
             raise
-        self._shared.board.settle(report.progressed)
-        self._note_turn(session, report, recorded)
-        self._mind_gates([*self._found, *report.found])
+        self._state.board.settle(report.progressed)
+        self._note_cycle(session, report, recorded)
+        self._sync_breakers([*self._found, *report.found])
         self._take_in(session)
         self._found = report.found
-        if not self._mailbox.has_items:
+        if not self._inbox.has_items:
             self._take_in(session)
 
     def _is_count_due(self) -> bool:
@@ -243,44 +426,46 @@ class Worker:
 
         Each turn is a commit of its own, and theirs wait for the same disk.
         """
-        return self._holdings.has_recorded and time.monotonic() - self._turned_at > _COUNT_SECONDS
+        return self._in_flight.has_recorded and time.monotonic() - self._cycled_at > _COUNT_SECONDS
 
-    def _plan_looks(self) -> list[Look]:
+    def _plan_polls(self) -> list[Poll]:
         if not self._may_claim():
             return []
-        return self._stations.plan(self._holdings, self._found, time.monotonic())
+        return self._dispatcher.plan(self._in_flight, self._found, time.monotonic())
 
     def _may_claim(self) -> bool:
         """Not while this worker drains or has done its part, nor while it cannot keep a lease."""
-        return not (self.stopping.drain.is_set() or self._keeper.is_trust_over or self._recycling.is_spent)
+        return not (self.stopping.drain.is_set() or self._keeper.is_renewal_overdue or self._recycler.is_exhausted)
 
-    def _note_turn(self, session: Session, report: TurnReport, recorded: Sequence[tuple[Verdict, ClaimedJob]]) -> None:
+    def _note_cycle(
+        self, session: Session, report: CycleReport, recorded: Sequence[tuple[Verdict, ClaimedJob]]
+    ) -> None:
         self._outage.end()
-        self._turned_at = time.monotonic()
-        self.vitals.note_turn()
+        self._cycled_at = time.monotonic()
+        self.health.note_cycle()
         now = time.monotonic()
-        self._busy_pace.learn(bool(report.acknowledged.busy))
+        self._busy_backoff.learn(bool(report.acknowledged.busy))
         woken = set(report.woken_queues)
-        ended = [*self._holdings.end_turn(report.acknowledged), *recorded]
-        self._minder.note_ended(ended, report.acknowledged.stale)
-        self._group_endings.note(ended, report.untold)
-        self._recycling.note_ended(sum(verdict.outcome is not Outcome.RELEASED for verdict, _ in ended))
-        tell_ended(ended, session.directory, refused=report.acknowledged.stale, stops=self._shared.stops)
-        tell_refused(self._holdings.take_refused(), session.directory)
+        ended = [*self._in_flight.end_cycle(report.acknowledged), *recorded]
+        self._breaker_monitor.note_ended(ended, report.acknowledged.stale)
+        self._run_groups.note(ended, report.untold)
+        self._recycler.note_ended(sum(verdict.outcome is not Outcome.RELEASED for verdict, _ in ended))
+        send_outcome_signals(ended, session.directory, refused=report.acknowledged.stale, stops=self._state.stops)
+        call_lost_hooks(self._in_flight.take_refused(), session.directory)
         for verdict, claim in ended:
-            self._shared.stops.forget(claim.lease_token)
+            self._state.stops.forget(claim.lease_token)
             if verdict.next_state < JobState.COMPLETED:
                 session.expect(claim.queue_id, now + verdict.delay_seconds)
             if verdict.next_state is JobState.PENDING:
                 woken.add(session.directory.queues[claim.queue_id])
-        self._tell_woken(session, woken)
+        self._wake_queues(session, woken)
 
     def _settle_groups(self, session: Session) -> None:
         """What ended in groups, and what waited for jobs that failed, between two turns."""
-        is_idle = self._holdings.is_empty and not self._found
-        self._tell_woken(session, self._group_endings.settle(session.gateway, is_idle=is_idle))
+        is_idle = self._in_flight.is_empty and not self._found
+        self._wake_queues(session, self._run_groups.settle(session.gateway, is_idle=is_idle))
 
-    def _tell_woken(self, session: Session, queues: Iterable[str]) -> None:
+    def _wake_queues(self, session: Session, queues: Iterable[str]) -> None:
         for name in queues:
             self._wake(session, Wake(name))
             if self.options.settings.listen:
@@ -297,41 +482,41 @@ class Worker:
         waiting, self._found = self._found, []
         for found in waiting:
             if is_free:
-                session.name_tenants(found.claims)
-            elif session.has_strangers(found.claims):
+                session.load_tenant_names(found.claims)
+            elif session.has_unknown_tenants(found.claims):
                 self._found.append(found)
                 continue
-            found.look.lane.learn(found.look, found.claims, found.promotion, now)
-            self._holdings.add(found.claims)
-            self._stations.give(found.look.lane, found.claims)
+            found.poll.poller.learn(found.poll, found.claims, found.promotion, now)
+            self._in_flight.add(found.claims)
+            self._dispatcher.give(found.poll.poller, found.claims)
 
     # -------------------------------------------------------------------------------------------- asked by others
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Whether a claim may begin: not where others may have it, nor while its handler would find no database."""
-        if self._outage.is_on or self._keeper.is_trust_over or self._holdings.is_lost(claim.lease_token):
+        if self._outage.is_on or self._keeper.is_renewal_overdue or self._in_flight.is_lost(claim.lease_token):
             return False
-        return self._orders.may_begin(claim) and self._gates.may_begin(claim) and self._recycling.may_begin()
+        return self._orders.may_begin(claim) and self._gates.may_begin(claim) and self._recycler.may_begin()
 
-    def _mind_gates(self, found: Sequence[Found]) -> None:
+    def _sync_breakers(self, found: Sequence[PollResult]) -> None:
         """Tell what failed, and hear what is barred, before any claim that is found begins."""
-        self._minder.tell()
+        self._breaker_monitor.flush()
         if self._gates.has_news:
-            self._minder.adopt([claim for each in found for claim in each.claims])
+            self._breaker_monitor.adopt([claim for each in found for claim in each.claims])
 
     # -------------------------------------------------------------------------------------------- wakes
 
     def _wake(self, session: Session, wake: Wake) -> None:
         now = time.monotonic()
-        for lane in session.lanes:
-            if wake.queue is None or wake.queue == lane.name:
-                lane.wake(now)
+        for poller in session.pollers:
+            if wake.queue is None or wake.queue == poller.name:
+                poller.wake(now)
 
     def _note_stopping(self) -> None:
         """In a signal handler or the lease keeper: a turn that hangs must not outlast the drain."""
         if self._session:
             self._session.hurry()
-        self._mailbox.wake()
+        self._inbox.wake()
 
     # -------------------------------------------------------------------------------------------- a lost database
 
@@ -342,9 +527,9 @@ class Worker:
 
     def _check_recycling(self) -> None:
         """Make room for a fresh process when this one has done its part; the drain records what it did."""
-        if self._recycling.is_spent:
-            hand_back_waiting(self._pools, self._holdings)
-        if self._recycling.check(self._pools.hung_count, holds_nothing=self._holdings.is_empty and not self._found):
+        if self._recycler.is_exhausted:
+            release_waiting(self._pools, self._in_flight)
+        if self._recycler.check(self._pools.hung_count, holds_nothing=self._in_flight.is_empty and not self._found):
             self.stopping.request_drain()
 
     def _recover(self, session: Session, error: Exception) -> None:
@@ -357,8 +542,8 @@ class Worker:
             session.reconnect()
             if self.stopping.drain.is_set():
                 session.hurry()
-            self._holdings.forget(settle_doubt(session, self._holdings.claims, self._holdings.verdicts))
-            self._late_turns.expect(session)
+            self._in_flight.forget(recover_commit(session, self._in_flight.claims, self._in_flight.verdicts))
+            self._late_commits.expect(session)
         except psycopg.Error as again:
             self._outage.note(again)
             if self._drain.is_over:
@@ -367,6 +552,6 @@ class Worker:
     def _wait_for_database(self, error: Exception) -> None:
         """Wait before the next try, but go on taking in verdicts and be woken by a signal."""
         self._outage.note(error)
-        self.vitals.note_move()
-        verdicts, _ = self._mailbox.read(self._outage.next_wait_seconds())
-        self._holdings.accept(verdicts)
+        self.health.note_iteration()
+        verdicts, _ = self._inbox.read(self._outage.next_wait_seconds())
+        self._in_flight.accept(verdicts)

@@ -241,7 +241,7 @@ CASES: dict[str, Case] = {
         (
             _ODD_RESULTS,
             "cases/test_b066_values.py::test_b066_nul_in_an_error_is_stored_in_a_form_that_can_be_read",
-            "worker/test_doubt.py::test_one_verdict_that_cannot_be_stored_is_recorded_bare_and_its_neighbours_whole",
+            "worker/test_recovery.py::test_one_verdict_that_cannot_be_stored_is_recorded_bare_and_its_neighbours_whole",
         ),
         "progress of jobs",
     ),

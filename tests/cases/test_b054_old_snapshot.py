@@ -46,7 +46,7 @@ def count_blocks(gateway, shop, floor):
 
 
 def test_b054_a_claim_that_begins_where_the_last_one_ended_touches_no_more_than_the_first(gateway, rival, shop):
-    """As the lanes of a worker do once their claims have become dear (tests/worker/test_lane.py)."""
+    """As the lanes of a worker do once their claims have become dear (tests/worker/test_poller.py)."""
     shop.fill(6_000)
     first = count_blocks(gateway, shop, NO_FLOOR)
     with old_snapshot(rival):

@@ -134,9 +134,7 @@ def call_from(module, call):
     return names["run"]
 
 
-@pytest.mark.parametrize(
-    "caller", ["handlers.executor", "handlers.async_executor", "pools.threads", "pools.event_loop"]
-)
+@pytest.mark.parametrize("caller", ["handlers.executor", "pools.thread", "pools.asyncio", "pools.sync_threads"])
 def test_whoever_called_the_handler_does_not_count(caller):
     def own_middleware():
         return call_from("django_pgbroker.worker.handlers.middleware", partial(divide, 1))()

@@ -8,7 +8,7 @@ from django_pgbroker.maintenance.group_folder import GroupFolder
 from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
-from django_pgbroker.worker.group_endings import GroupEndings
+from django_pgbroker.worker.run_groups import RunGroupUpdater
 from tests.management.commands import follow
 from tests.messages import mentions
 from tests.store.workflow_scene import Workflow
@@ -87,7 +87,7 @@ def test_a_failed_group_that_holds_is_told(flow, tick):
 def test_a_worker_tells_of_what_it_holds(flow, rows, caplog):
     parent = flow.job()
     held = flow.child(parent, on_failure=OnFailure.HOLD)
-    endings = GroupEndings()
+    endings = RunGroupUpdater()
     endings.note([], [flow.kill(parent)])
     endings.settle(rows.gateway, is_idle=True)
     assert [line.fields for line in caplog.records] == [{"job": held, "jobs": 1}]

@@ -9,7 +9,7 @@ from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.registry import JobType
-from django_pgbroker.worker.handlers.verdict_log import tell_verdict
+from django_pgbroker.worker.handlers.events import log_outcome
 from tests.domain.test_verdicts import claim
 from tests.factories import BreakerFactory, JobTypeFactory
 from tests.management.commands import follow, jobs, make
@@ -43,7 +43,7 @@ def test_the_log_warns_of_a_job_that_killed_its_workers(deadly, rows, caplog):
 
 def test_the_log_warns_of_a_job_that_killed_its_child_processes(caplog):
     verdict = judge_child_death(claim(), "with status 9", 500, Constant(30), quarantine_after=1)
-    tell_verdict(JobType("tests.deadly", lambda: 1), claim(), verdict)
+    log_outcome(JobType("tests.deadly", lambda: 1), claim(), verdict)
     [line] = caplog.records
     assert (line.levelname, line.event) == ("WARNING", "job.quarantined")
     assert "with status 9" in line.getMessage()

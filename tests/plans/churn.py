@@ -7,7 +7,7 @@ from typing import Any
 
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.claim import NO_FLOOR
-from django_pgbroker.worker.lane import Lane, Look
+from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from tests.maintenance.rows import Rows
 
 #: The producer fills up to here, so that a claim never finds less than it asks for.
@@ -18,14 +18,14 @@ _A_TIME = 500
 def record_claims(monkeypatch: Any) -> list[bool]:
     """Return a growing list that says, for each claim in this process, whether it started at the head of the index."""
     from_head = []
-    learn = Lane.learn
+    learn = QueuePoller.learn
 
-    def learn_and_record(lane: Lane, look: Look, claims: Any, promotion: Any, now: float) -> None:
+    def learn_and_record(lane: QueuePoller, look: Poll, claims: Any, promotion: Any, now: float) -> None:
         if claims:
             from_head.append(look.floor == NO_FLOOR)
         learn(lane, look, claims, promotion, now)
 
-    monkeypatch.setattr(Lane, "learn", learn_and_record)
+    monkeypatch.setattr(QueuePoller, "learn", learn_and_record)
     return from_head
 
 

@@ -11,12 +11,12 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import Verdict
 from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.store.claim import claim_jobs
-from django_pgbroker.worker import doubt
-from django_pgbroker.worker.doubt import LateTurns, settle_doubt
-from django_pgbroker.worker.fetcher import Look
+from django_pgbroker.worker import recovery
+from django_pgbroker.worker.cycle import run_cycle
+from django_pgbroker.worker.fetching.fetcher import Poll
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
+from django_pgbroker.worker.recovery import LateCommitRecovery, recover_commit
 from django_pgbroker.worker.session import open_session
-from django_pgbroker.worker.turn import take_turn
 from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -38,7 +38,7 @@ def session(noop, behind):
 
 def claim_one(session):
     [claimed] = claim_jobs(
-        session.gateway, queue_id=session.lanes[0].queue_id, job_type_ids=list(session.directory.job_types), batch=1,
+        session.gateway, queue_id=session.pollers[0].queue_id, job_type_ids=list(session.directory.job_types), batch=1,
         lease_seconds=60, worker_id=session.worker_id,
     )  # fmt: skip
     return claimed
@@ -54,10 +54,10 @@ def lose_turn(session, rows):
 
         def take():
             try:
-                take_turn(
+                run_cycle(
                     session,
                     [verdict],
-                    [Look(session.lanes[0], 10, 0, float("-inf"), promote_floor=None, is_woken=False)],
+                    [Poll(session.pollers[0], 10, 0, float("-inf"), promote_floor=None, is_woken=False)],
                 )
             except psycopg.Error as error:
                 errors.append(error)
@@ -85,16 +85,16 @@ def locked(rows):
 def test_what_a_late_turn_has_claimed_is_found_by_a_later_look_and_goes_back_uncounted(
     session, noop, locked, lose_turn, monkeypatch
 ):
-    monkeypatch.setattr(doubt, "_LATE_SECONDS", (0, 0))
+    monkeypatch.setattr(recovery, "_LATE_SECONDS", (0, 0))
     noop.enqueue()
     claimed = claim_one(session)
     second = noop.enqueue()
     verdict = Verdict(claimed.id, claimed.lease_token, Outcome.COMPLETED, JobState.COMPLETED)
-    late = LateTurns()
+    late = LateCommitRecovery()
 
     lose_turn(verdict)
     session.reconnect()
-    assert settle_doubt(session, [claimed], [verdict]) == set(), "not yet"
+    assert recover_commit(session, [claimed], [verdict]) == set(), "not yet"
     late.expect(session)
     late.settle(session, [claimed])
     assert second.status() is JobState.PENDING
@@ -105,16 +105,16 @@ def test_what_a_late_turn_has_claimed_is_found_by_a_later_look_and_goes_back_unc
     assert second.status() is JobState.PENDING
     assert Job.objects.get(pk=second.id).attempt == 0
 
-    assert take_turn(session, [verdict], ()).acknowledged.stale == {claimed.id}
+    assert run_cycle(session, [verdict], ()).acknowledged.stale == {claimed.id}
     assert Execution.objects.filter(job_id=claimed.id).count() == 1
     assert ArchivedJob.objects.get(pk=claimed.id).state == JobState.COMPLETED
 
 
 def test_looks_have_an_end_and_never_take_what_the_worker_holds(session, noop, monkeypatch):
-    monkeypatch.setattr(doubt, "_LATE_SECONDS", (0,))
+    monkeypatch.setattr(recovery, "_LATE_SECONDS", (0,))
     held, stray = noop.enqueue(), None
     claimed = claim_one(session)
-    late = LateTurns()
+    late = LateCommitRecovery()
     session.reconnect()
     late.expect(session)
     late.settle(session, [claimed])
@@ -127,12 +127,12 @@ def test_looks_have_an_end_and_never_take_what_the_worker_holds(session, noop, m
 
 
 def test_a_direct_connection_needs_no_later_look(noop, broker_database, monkeypatch):
-    monkeypatch.setattr(doubt, "_LATE_SECONDS", (0,))
+    monkeypatch.setattr(recovery, "_LATE_SECONDS", (0,))
     direct = open_session(WorkerOptions(parse_queues("default")))
     try:
         stray = noop.enqueue()
         claim_one(direct)
-        late = LateTurns()
+        late = LateCommitRecovery()
         late.expect(direct)
         late.settle(direct, [])
         assert stray.status() is JobState.RUNNING

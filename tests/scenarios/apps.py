@@ -7,8 +7,8 @@ class ScenariosConfig(AppConfig):
     name = "tests.scenarios"
 
     def ready(self):
-        from django_pgbroker.worker import lease_keeper
+        from django_pgbroker.worker import leases
 
         # Three missed heartbeats take 1.5 seconds here, which a busy machine can cause. Only the lease limits these
         # workers. tests/worker/test_renewals.py covers the limit on missed heartbeats.
-        lease_keeper._MOST_MISSED = 1_000
+        leases._MOST_MISSED = 1_000

@@ -7,7 +7,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution, Job, Worker
-from django_pgbroker.worker.recycling import RECYCLED
+from django_pgbroker.worker.shutdown import RECYCLED
 from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 

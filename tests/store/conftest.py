@@ -8,7 +8,7 @@ from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.worker.handlers.executor import Directory
+from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.session import Session
 from tests.maintenance.connections import gateway, rival, rows

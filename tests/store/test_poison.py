@@ -9,8 +9,8 @@ from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import judge_error, judge_result
 from django_pgbroker.store.acknowledge import acknowledge_jobs
-from django_pgbroker.worker.lane import Lane
-from django_pgbroker.worker.turn import acknowledge_apart, take_turn
+from django_pgbroker.worker.cycle import acknowledge_separately, run_cycle
+from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.store.jobs import ERROR, completed, verdict
 
 POISONS = {
@@ -26,7 +26,7 @@ POISONS = {
 
 @pytest.fixture
 def lane(session, shop):
-    return Lane("default", 1, shop.queue, 0.05, 5.0, job_type_ids=f"{{{shop.job_type}}}")
+    return QueuePoller("default", 1, shop.queue, 0.05, 5.0, job_type_ids=f"{{{shop.job_type}}}")
 
 
 @pytest.mark.parametrize("poison", POISONS)
@@ -34,21 +34,21 @@ def test_a_batch_with_a_poisoned_verdict_records_nothing_and_the_connection_goes
     """The same connection, with its prepared statements, in pipelines."""
     shop.fill(40)
     for _ in range(6):  # the statements are prepared, and planned for good
-        claims = take_turn(session, [], [lane.look(5, 0.0)]).found[0].claims
-        take_turn(session, [completed(claim) for claim in claims], [])
-    claims = take_turn(session, [], [lane.look(5, 0.0)]).found[0].claims
+        claims = run_cycle(session, [], [lane.poll(5, 0.0)]).found[0].claims
+        run_cycle(session, [completed(claim) for claim in claims], [])
+    claims = run_cycle(session, [], [lane.poll(5, 0.0)]).found[0].claims
     verdicts = [completed(claim) for claim in claims]
     verdicts[2] = verdicts[2]._replace(**POISONS[poison])
     before = shop.everything()
 
     with pytest.raises(psycopg.DataError):
-        take_turn(session, verdicts, [lane.look(5, 0.0)])
+        run_cycle(session, verdicts, [lane.poll(5, 0.0)])
     assert shop.everything() == before
 
     for _ in range(3):
-        report = take_turn(session, [], [lane.look(1, 0.0)])
+        report = run_cycle(session, [], [lane.poll(1, 0.0)])
         [claim] = report.found[0].claims
-        assert not any(take_turn(session, [completed(claim)], []).acknowledged)
+        assert not any(run_cycle(session, [completed(claim)], []).acknowledged)
 
 
 @pytest.mark.parametrize("poison", POISONS)
@@ -59,7 +59,7 @@ def test_the_others_of_the_batch_are_recorded_and_the_culprit_bare(session, shop
     verdicts[4] = verdicts[4]._replace(**POISONS[poison])
 
     with caplog.at_level(logging.ERROR, "django_pgbroker"):
-        report = acknowledge_apart(session, verdicts)
+        report = acknowledge_separately(session, verdicts)
 
     assert not any(report.acknowledged)
     archived = [shop.archived(claim.id) for claim in claims]
@@ -75,7 +75,7 @@ def test_the_others_of_the_batch_are_recorded_and_the_culprit_bare(session, shop
 def test_a_poisoned_failure_is_still_a_failure(session, shop):
     claim = shop.claim_one(session.gateway)
     poisoned = verdict(claim, Outcome.FAILED, JobState.SCHEDULED, error=ERROR._replace(traceback="\x00"))
-    acknowledge_apart(session, [poisoned])
+    acknowledge_separately(session, [poisoned])
     assert shop.rows.state_of(claim.id) is JobState.SCHEDULED
     assert [row["outcome"] for row in shop.executions(claim.id)] == [Outcome.FAILED]
 

@@ -11,10 +11,9 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.verdicts import Verdict
 from django_pgbroker.registry import registry
-from django_pgbroker.worker.children.children_brief import write_brief
-from django_pgbroker.worker.handlers.executor import Directory
-from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
-from django_pgbroker.worker.pools.children import ChildPool
+from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats
+from django_pgbroker.worker.pools.process.pool import ProcessPool
+from django_pgbroker.worker.pools.process.spawner import make_child_config
 from tests.maintenance.waiting import wait_until
 from tests.worker import child_jobs
 from tests.worker.claims import make_claim
@@ -44,7 +43,7 @@ class TrialLink(LooseLink):
 class Trial:
     """A pool, the stops that its worker would tell, and a file in which handlers write what they do."""
 
-    def __init__(self, path, capacity, **brief):
+    def __init__(self, path, capacity, **config):
         self.path = path
         self.stops = {}
         self.clock = ManualClock()
@@ -53,9 +52,11 @@ class Trial:
         directory = Directory(
             {IDS[name.removeprefix("children.")]: registry.get(name) for name in NAMES}, {1: "default"}, {1: "acme"}
         )
-        self.pool = ChildPool(
+        self.pool = ProcessPool(
             capacity,
-            write_brief(directory, get_settings())._replace(**{"settings_module": "tests.worker_settings", **brief}),
+            make_child_config(directory, get_settings())._replace(
+                **{"settings_module": "tests.worker_settings", **config}
+            ),
             directory,
             self.heartbeats,
             link=TrialLink(self.stops),
@@ -64,7 +65,7 @@ class Trial:
             deliver=self.delivered.put,
         )
         self.pool.start()
-        if "settings_module" not in brief:
+        if "settings_module" not in config:
             wait_until(lambda: len(self.pids()) == capacity and all(self.ready()), "all are ready", seconds=60)
 
     def ready(self):
@@ -105,8 +106,8 @@ class Trial:
 def make_trial(broker_database, tmp_path):
     made = []
 
-    def make_trial(capacity=1, **brief):
-        made.append(Trial(tmp_path / "notes", capacity, **brief))
+    def make_trial(capacity=1, **config):
+        made.append(Trial(tmp_path / "notes", capacity, **config))
         return made[-1]
 
     yield make_trial

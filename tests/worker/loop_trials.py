@@ -7,10 +7,9 @@ from django.db import connection
 
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.registry import JobType
-from django_pgbroker.worker.handlers.async_executor import AsyncExecutor
-from django_pgbroker.worker.handlers.executor import Directory
-from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
-from django_pgbroker.worker.pools.event_loop import EventLoopPool
+from django_pgbroker.worker.handlers.executor import AsyncExecutor
+from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats
+from django_pgbroker.worker.pools.asyncio import AsyncioPool
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink
 
@@ -26,7 +25,7 @@ class Trial:
         directory = Directory({1: JobType("tests.handler", handler)}, {1: "default"}, {1: "acme"})
         executor = AsyncExecutor(directory, 1000, self.link, HandlerHeartbeats())
         self.delivered = SimpleQueue()
-        self.pool = EventLoopPool(capacity, sync_threads, executor.execute_async, self.delivered.put)
+        self.pool = AsyncioPool(capacity, sync_threads, executor.execute_async, self.delivered.put)
         self.pool.start()
 
     def give(self, *numbers, **arguments):

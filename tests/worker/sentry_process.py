@@ -7,9 +7,9 @@ import django
 django.setup()
 
 from django_pgbroker.registry import JobType  # noqa: E402 - after the setup
-from django_pgbroker.worker.handlers.executor import Directory, Executor  # noqa: E402
-from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats  # noqa: E402
+from django_pgbroker.worker.handlers.executor import Executor  # noqa: E402
 from django_pgbroker.worker.handlers.interruption import Interruptible  # noqa: E402
+from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats  # noqa: E402
 from tests.worker.claims import make_claim  # noqa: E402
 from tests.worker.links import LooseLink  # noqa: E402
 

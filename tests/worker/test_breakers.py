@@ -234,7 +234,7 @@ def test_a_worker_runs_on_while_an_operator_holds_the_type_of_a_death_and_counts
     with rows.gateway.transaction():
         rows.run(held)
         # as when a child process dies under a handler
-        worker.worker._minder._deaths.append("tests.work")
+        worker.worker._breaker_monitor._deaths.append("tests.work")
         handles = [work.enqueue() for _ in range(20)]
         wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in handles), "all are done")
         assert JobType.objects.get(name="tests.work").death_count == 0

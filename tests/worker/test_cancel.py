@@ -11,7 +11,7 @@ from django.db import connection, transaction
 from django_pgbroker import CancelResult, JobFinished, JobState, JobStopped, Snooze, StopKind, cancel_job
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
-from django_pgbroker.worker.pools import statements
+from django_pgbroker.worker.handlers import interruption
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
 from tests.worker.timing import LONG_GRACE_SECONDS
@@ -113,7 +113,7 @@ def test_a_request_to_end_a_statement_that_comes_late_spares_the_next_job(
             is_time.wait(60)
             super().run()
 
-    monkeypatch.setattr(statements, "threading", SimpleNamespace(Thread=LateThread, get_ident=threading.get_ident))
+    monkeypatch.setattr(interruption, "threading", SimpleNamespace(**vars(threading) | {"Thread": LateThread}))
 
     @declare()
     def patient(ctx):

@@ -6,9 +6,9 @@ from asgiref.sync import sync_to_async
 
 from django_pgbroker.registry import JobType
 from django_pgbroker.worker.handlers.context import JobContext, current_job
-from django_pgbroker.worker.handlers.executor import Directory, Executor
-from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.interruption import Interruptible
+from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink
 

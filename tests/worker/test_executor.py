@@ -13,9 +13,9 @@ from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.registry import JobType
-from django_pgbroker.worker.handlers.executor import Directory, Executor
-from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.interruption import Interruptible
+from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats
 from tests.messages import mentions
 from tests.worker.claims import make_claim
 from tests.worker.links import LooseLink

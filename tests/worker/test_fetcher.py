@@ -6,23 +6,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.records import Promotion
-from django_pgbroker.worker.fetcher import Fetcher, share_by_weight
-from django_pgbroker.worker.lane import Lane
+from django_pgbroker.worker.fetching.fetcher import Fetcher, share_by_weight
+from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.worker.claims import make_claim
 
 weights = st.lists(st.integers(1, 1000), min_size=1, max_size=8)
 
 
-def lane(name="default", weight=1):
-    return Lane(name, weight, 1, 0.01, 5.0)
+def poller(name="default", weight=1):
+    return QueuePoller(name, weight, 1, 0.01, 5.0)
 
 
-def fetcher(*lanes, concurrency=4, prefetch_limit=100, is_strict=False):
-    return Fetcher(lanes or [lane()], concurrency, prefetch_limit, is_strict=is_strict)
+def fetcher(*pollers, concurrency=4, prefetch_limit=100, is_strict=False):
+    return Fetcher(pollers or [poller()], concurrency, prefetch_limit, is_strict=is_strict)
 
 
 def batches(made, held=0, now=0.0):
-    return {look.lane.name: look.batch for look in made.plan(held, now)}
+    return {poll.poller.name: poll.batch for poll in made.plan(held, now)}
 
 
 @given(st.integers(0, 2000), weights)
@@ -117,23 +117,23 @@ def test_a_claim_for_a_few_jobs_waits_while_all_slots_have_work():
 
 
 def test_only_queues_that_are_due_share_the_room():
-    busy, idle = lane("busy", 1), lane("idle", 1)
-    idle.learn(idle.look(4, now=0.0), [], Promotion(0, None), now=0.0)
-    assert idle.next_look_at > 0
+    busy, idle = poller("busy", 1), poller("idle", 1)
+    idle.learn(idle.poll(4, now=0.0), [], Promotion(0, None), now=0.0)
+    assert idle.next_poll_at > 0
     assert batches(fetcher(busy, idle), now=0.0) == {"busy": 4}
     assert batches(fetcher(busy, idle), now=60.0) == {"busy": 2, "idle": 2}
 
 
 def test_the_next_look_is_that_of_the_queue_that_is_due_first():
-    first, second = lane("first"), lane("second")
-    first.next_look_at, second.next_look_at = 12.0, 10.5
+    first, second = poller("first"), poller("second")
+    first.next_poll_at, second.next_poll_at = 12.0, 10.5
     made = fetcher(first, second)
-    assert made.seconds_to_next_look(10.0) == 0.5
-    assert made.seconds_to_next_look(11.0) == 0.0
+    assert made.seconds_to_next_poll(10.0) == 0.5
+    assert made.seconds_to_next_poll(11.0) == 0.0
 
 
 def test_free_slots_are_given_to_the_looks_in_their_order_and_the_rest_is_claimed_ahead():
-    made = fetcher(lane("first"), lane("second"), concurrency=4, prefetch_limit=100)
+    made = fetcher(poller("first"), poller("second"), concurrency=4, prefetch_limit=100)
     for _ in range(40):
         made.measure(calls=100, run_seconds=4)
     assert made.target == 14
@@ -143,32 +143,32 @@ def test_free_slots_are_given_to_the_looks_in_their_order_and_the_rest_is_claime
 
 
 def test_while_a_job_needs_a_free_slot_nothing_is_claimed_ahead():
-    only = lane()
+    only = poller()
     made = fetcher(only, concurrency=4, prefetch_limit=100)
     for _ in range(30):
         made.measure(calls=5000, run_seconds=4)
     assert made.plan(held=4, now=0.0)
-    only.learn(only.look(100, 0.0, begin=0), [make_claim(left_behind=1)], None, 0.0)
+    only.learn(only.poll(100, 0.0, begin=0), [make_claim(left_behind=1)], None, 0.0)
     assert not made.plan(held=4, now=0.0)
-    [look] = made.plan(held=3, now=60.0)
-    assert look.begin == 1
-    only.learn(look, [make_claim(left_behind=0)], None, 60.0)
+    [poll] = made.plan(held=3, now=60.0)
+    assert poll.begin == 1
+    only.learn(poll, [make_claim(left_behind=0)], None, 60.0)
     assert made.plan(held=4, now=120.0)
 
 
 def asked(made, jobs, now=0.0, held=0):
     """Take one turn in strict order; ``jobs`` says how many jobs each queue still has, and is lowered."""
     names = []
-    for look in made.plan(held, now):
-        found = min(look.batch, jobs.get(look.lane.name, 0))
-        jobs[look.lane.name] = jobs.get(look.lane.name, 0) - found
-        look.lane.learn(look, [make_claim()] * found, Promotion(0, None), now)
-        names.append((look.lane.name, look.batch, found))
+    for poll in made.plan(held, now):
+        found = min(poll.batch, jobs.get(poll.poller.name, 0))
+        jobs[poll.poller.name] = jobs.get(poll.poller.name, 0) - found
+        poll.poller.learn(poll, [make_claim()] * found, Promotion(0, None), now)
+        names.append((poll.poller.name, poll.batch, found))
     return names
 
 
 def strict(*names, concurrency=4):
-    return fetcher(*map(lane, names), concurrency=concurrency, is_strict=True)
+    return fetcher(*map(poller, names), concurrency=concurrency, is_strict=True)
 
 
 def test_in_strict_order_the_first_queue_gets_all_the_room_while_it_has_jobs():
@@ -176,16 +176,16 @@ def test_in_strict_order_the_first_queue_gets_all_the_room_while_it_has_jobs():
     assert asked(made, jobs) == [("first", 4, 4)]
     assert asked(made, jobs) == [("first", 4, 4)]
     assert asked(made, jobs) == [("first", 4, 2)]
-    assert made.seconds_to_next_look(0.0) == 0
+    assert made.seconds_to_next_poll(0.0) == 0
     assert asked(made, jobs, held=2) == [("second", 2, 2)]
 
 
 def test_in_strict_order_an_earlier_queue_is_asked_before_each_look_into_a_later_one():
     made, jobs = strict("first", "second", "third"), {"third": 12}
-    [first, *_] = made.lanes
+    [first, *_] = made.pollers
     one_round = [("first", 4, 0), ("second", 4, 0), ("third", 4, 4)]
     assert [asked(made, jobs) for _ in range(3)] == [[each] for each in one_round]
-    assert first.next_look_at > 0, "it is not due, and asked all the same"
+    assert first.next_poll_at > 0, "it is not due, and asked all the same"
     assert [asked(made, jobs) for _ in range(3)] == [[each] for each in one_round]
     jobs["first"] = 3
     assert asked(made, jobs) == [("first", 4, 3)]
@@ -194,7 +194,7 @@ def test_in_strict_order_an_earlier_queue_is_asked_before_each_look_into_a_later
 def test_in_strict_order_a_queue_that_is_woken_or_full_begins_a_new_round():
     made, jobs = strict("first", "second", "third"), {"second": 4, "third": 4}
     assert [asked(made, jobs)[0][0] for _ in range(3)] == ["first", "second", "first"]
-    made.lanes[0].wake(0.0)
+    made.pollers[0].wake(0.0)
     assert asked(made, jobs)[0][0] == "first"
 
 
@@ -209,4 +209,4 @@ def test_in_strict_order_nothing_is_asked_while_nothing_is_due():
     made, jobs = strict("first", "second"), {}
     assert [asked(made, jobs)[0][0] for _ in range(2)] == ["first", "second"]
     assert asked(made, jobs) == []
-    assert made.seconds_to_next_look(0.0) > 0
+    assert made.seconds_to_next_poll(0.0) > 0

@@ -7,8 +7,7 @@ from http.client import HTTPConnection
 import pytest
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.worker.health import HealthServer
-from django_pgbroker.worker.vitals import Vitals
+from django_pgbroker.worker.health import HealthServer, HealthState
 from tests.maintenance.waiting import wait_until
 from tests.worker.test_outage import altered, cut
 
@@ -16,7 +15,7 @@ from tests.worker.test_outage import altered, cut
 class Keeper:
     """What the vitals ask of the lease keeper."""
 
-    is_trust_over = False
+    is_renewal_overdue = False
     seconds_since_renewal = 0.5
 
 
@@ -25,8 +24,8 @@ def serve():
     """Starts a server for some vitals and asks it."""
     servers = []
 
-    def serve(vitals):
-        server = HealthServer(vitals, "127.0.0.1", 0)
+    def serve(health):
+        server = HealthServer(health, "127.0.0.1", 0)
         server.start()
         servers.append(server)
 
@@ -47,18 +46,18 @@ def serve():
 
 
 @pytest.fixture
-def vitals():
-    return Vitals("web1:7", is_draining=lambda: False, is_database_away=lambda: False)
+def health():
+    return HealthState("web1:7", is_draining=lambda: False, is_database_away=lambda: False)
 
 
-def attach(vitals, running=frozenset(), keeper=None):
-    vitals.attach(3, keeper or Keeper(), lambda: set(running))
+def attach(health, running=frozenset(), keeper=None):
+    health.attach(3, keeper or Keeper(), lambda: set(running))
 
 
-def test_a_worker_that_works_is_alive_and_ready(serve, vitals):
-    attach(vitals, {1, 2})
-    vitals.note_turn()
-    ask = serve(vitals)
+def test_a_worker_that_works_is_alive_and_ready(serve, health):
+    attach(health, {1, 2})
+    health.note_cycle()
+    ask = serve(health)
     status, body = ask("/livez")
     assert (status, body["status"], body["worker"], body["worker_id"], body["running"]) == (200, "ok", "web1:7", 3, 2)
     assert (body["draining"], body["seconds_since_last_renewal"]) == (False, 0.5)
@@ -67,48 +66,48 @@ def test_a_worker_that_works_is_alive_and_ready(serve, vitals):
     assert ask("/livez", "HEAD") == (200, None)
 
 
-def test_one_that_waits_for_its_database_at_the_start_lives_and_is_not_ready(serve, vitals):
-    ask = serve(vitals)
+def test_one_that_waits_for_its_database_at_the_start_lives_and_is_not_ready(serve, health):
+    ask = serve(health)
     assert ask("/livez")[0] == 200
     status, body = ask("/readyz")
     assert (status, body["status"], body["worker_id"]) == (503, "failing", None)
-    assert body["reason"] == vitals.find_unready()
+    assert body["reason"] == health.readiness_failure()
 
 
-def test_one_whose_main_loop_is_stuck_is_to_be_killed(serve, vitals):
-    attach(vitals)
-    vitals.loop_limit_seconds = -1.0
-    status, body = serve(vitals)("/livez")
+def test_one_whose_main_loop_is_stuck_is_to_be_killed(serve, health):
+    attach(health)
+    health.loop_limit_seconds = -1.0
+    status, body = serve(health)("/livez")
     assert (status, body["status"]) == (503, "failing")
     assert body["reason"]
-    vitals.loop_limit_seconds = 60.0
-    vitals.note_move()
-    assert vitals.find_deadly() is None
+    health.loop_limit_seconds = 60.0
+    health.note_iteration()
+    assert health.liveness_failure() is None
 
 
-def test_leases_that_cannot_be_renewed_are_deadly_only_while_something_runs(serve, vitals):
+def test_leases_that_cannot_be_renewed_are_deadly_only_while_something_runs(serve, health):
     keeper = Keeper()
-    keeper.is_trust_over = True
-    attach(vitals, {1}, keeper)
-    ask = serve(vitals)
+    keeper.is_renewal_overdue = True
+    attach(health, {1}, keeper)
+    ask = serve(health)
     status, body = ask("/livez")
-    assert (status, body["reason"]) == (503, vitals.find_deadly())
-    attach(vitals, (), keeper)
+    assert (status, body["reason"]) == (503, health.liveness_failure())
+    attach(health, (), keeper)
     assert ask("/livez")[0] == 200
     status, body = ask("/readyz")
-    assert (status, body["reason"]) == (503, vitals.find_unready())
+    assert (status, body["reason"]) == (503, health.readiness_failure())
 
 
-def test_other_paths_and_methods_are_refused_in_json(serve, vitals):
-    ask = serve(vitals)
+def test_other_paths_and_methods_are_refused_in_json(serve, health):
+    ask = serve(health)
     assert ask("/")[0] == 404
     assert ask("/admin")[1] == {"status": "not found", "paths": ["/livez", "/readyz"]}
     assert ask("/livez", "POST") == (501, {"status": "not implemented"})
     assert ask("/" + "x" * 70_000)[0] == 414
 
 
-def test_nonsense_and_silence_do_not_hold_the_server_up(serve, vitals):
-    ask = serve(vitals)
+def test_nonsense_and_silence_do_not_hold_the_server_up(serve, health):
+    ask = serve(health)
     silent = socket.create_connection(("127.0.0.1", ask.port))
     with socket.create_connection(("127.0.0.1", ask.port)) as rude:
         rude.sendall(b"\x16\x03\x01 nonsense\r\n\r\n")
@@ -124,7 +123,7 @@ def test_a_real_worker_answers_through_its_whole_drain(declare, start, serve, ga
 
     handle = wait.enqueue()
     worker = start()
-    ask = serve(worker.worker.vitals)
+    ask = serve(worker.worker.health)
     gate.wait_until_arrived()
     wait_until(lambda: ask("/readyz")[0] == 200, "it is ready")
     assert ask("/livez")[1]["running"] == 1
@@ -141,7 +140,7 @@ def test_a_real_worker_answers_through_its_whole_drain(declare, start, serve, ga
 
 def test_a_lost_database_makes_it_unready_and_not_dead(declare, start, serve, rival, rows):
     worker = start()
-    ask = serve(worker.worker.vitals)
+    ask = serve(worker.worker.health)
     wait_until(lambda: ask("/readyz")[0] == 200, "it is ready")
     with altered(rows, "default_transaction_read_only = on"):
         cut(rows)

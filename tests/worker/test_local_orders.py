@@ -11,7 +11,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Execution, Job, Worker
 from django_pgbroker.operations.workers import pause_queue_on_worker, resize_worker, resume_queue_on_worker
-from django_pgbroker.worker.options import MOST_PLACES
+from django_pgbroker.worker.options import MAX_CAPACITY
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
 from tests.worker.test_orders import worker_id
@@ -133,7 +133,7 @@ def test_a_worker_without_threads_changes_the_tasks_of_its_loop(declare, start):
 
 
 def test_what_a_worker_can_not_run_at_once_is_cut_and_told(arrivals, start, caplog, monkeypatch):
-    monkeypatch.setitem(MOST_PLACES, ExecutorKind.THREAD, 3)
+    monkeypatch.setitem(MAX_CAPACITY, ExecutorKind.THREAD, 3)
     arrivals.enqueue(5)
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         start(concurrency=1)
@@ -179,10 +179,10 @@ def test_what_it_has_claimed_ahead_of_the_queue_goes_back_uncounted_and_nothing_
     declare, start, gate, monkeypatch
 ):
     # Otherwise a backlog in which nothing moves would be handed back after a second, order or not.
-    monkeypatch.setattr("django_pgbroker.worker.stations._STALL_SECONDS", 3600)
+    monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._STALL_SECONDS", 3600)
     # All are claimed ahead and kept, however long the first handlers happen to take.
-    monkeypatch.setattr("django_pgbroker.worker.fetcher._PREFETCH_SECONDS", 3600)
-    monkeypatch.setattr("django_pgbroker.worker.fetcher._PATIENCE_SECONDS", 3600)
+    monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._PREFETCH_SECONDS", 3600)
+    monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._PATIENCE_SECONDS", 3600)
     ran = []
 
     @declare()

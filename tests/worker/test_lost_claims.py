@@ -12,7 +12,7 @@ from django_pgbroker.models import Execution, Job
 from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.reclaim import reclaim_jobs
-from django_pgbroker.worker.lease_keeper import LeaseKeeper
+from django_pgbroker.worker.leases import LeaseKeeper
 from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -61,7 +61,9 @@ def test_a_verdict_that_waits_for_a_lost_claim_does_not_end_the_next_claim_of_th
         assert [taken.id for taken in reclaim_jobs(rival, batch=10)] == [handle.id]
         rival.connection.execute("update pgbroker.job set state = 0, available_at = now(), claim_order = now()")
         gate.open()
-        wait_until(lambda: worker._busy_pace.seconds > 0.1, "turns are so far apart that each looks for jobs as well")
+        wait_until(
+            lambda: worker._busy_backoff.seconds > 0.1, "turns are so far apart that each looks for jobs as well"
+        )
         # what a turn asks between its acknowledge, which finds the row busy, and its claim, which gets it
         rival.connection.execute("lock table pgbroker.job_dependency in access exclusive mode")
         wait_for_a_turn_at_a_lock(rows)
@@ -138,7 +140,7 @@ def test_a_row_that_somebody_holds_is_not_asked_for_without_pause_nor_waited_for
     with caplog.at_level(logging.INFO, "django_pgbroker"), rival.transaction():
         rival.connection.execute("select 1 from pgbroker.job for update")
         gate.open()
-        wait_until(lambda: worker.worker._busy_pace.seconds > 0.2, "it asks less and less often")
+        wait_until(lambda: worker.worker._busy_backoff.seconds > 0.2, "it asks less and less often")
         assert worker.drain() == 1, "something was left to its lease"
     assert Job.objects.get().state == JobState.RUNNING
     assert "job.left_behind" in events(caplog)

@@ -4,8 +4,7 @@ import pytest
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption
 from django_pgbroker.registry import registry
-from django_pgbroker.worker.options import QueueShare, WorkerOptions, parse_queues
-from django_pgbroker.worker.type_choice import parse_patterns
+from django_pgbroker.worker.options import QueueShare, WorkerOptions, parse_patterns, parse_queues
 from tests.messages import mentioning
 
 

@@ -12,7 +12,7 @@ from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_result
 from django_pgbroker.models import ArchivedJob, Execution, JobProgress
 from django_pgbroker.worker.handlers.context import JobContext
-from django_pgbroker.worker.handlers.progress_board import INTERVAL_SECONDS, ProgressBoard
+from django_pgbroker.worker.handlers.progress import INTERVAL_SECONDS, ProgressBuffer
 from django_pgbroker.worker.handlers.steps import JobMemory
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentions
@@ -86,7 +86,7 @@ def test_the_last_progress_of_a_job_that_has_just_ended_is_kept(declare, run_unt
 
 
 def test_however_often_it_is_told_progress_is_written_once_a_second(declare, start, count_writes, clock, monkeypatch):
-    monkeypatch.setattr(ProgressBoard.__init__, "__defaults__", (clock,))
+    monkeypatch.setattr(ProgressBuffer.__init__, "__defaults__", (clock,))
     finish = threading.Event()
     noop = declare("tests.noop")(lambda: 1)
 
@@ -239,7 +239,7 @@ def clock():
 
 @pytest.fixture
 def board(clock):
-    return ProgressBoard(clock)
+    return ProgressBuffer(clock)
 
 
 def test_only_the_newest_report_of_a_claim_is_taken(board):

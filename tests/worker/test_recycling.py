@@ -9,7 +9,7 @@ from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
-from django_pgbroker.worker.recycling import HUNG_SECONDS, RECYCLED, Recycling, measure_resident_bytes
+from django_pgbroker.worker.shutdown import HUNG_SECONDS, RECYCLED, Recycler, measure_resident_bytes
 from django_pgbroker.worker.worker import Worker
 from tests.messages import mentioning, numbers_in
 
@@ -19,17 +19,17 @@ MEBIBYTE = 1_048_576
 
 
 def test_without_limits_nothing_is_ever_enough():
-    recycling = Recycling(None, None, most_hung=5)
+    recycling = Recycler(None, None, most_hung=5)
     assert all(recycling.may_begin() for _ in range(1000))
     recycling.note_ended(1000)
-    assert not recycling.is_spent
+    assert not recycling.is_exhausted
     assert not recycling.check(4, holds_nothing=True)
 
 
 def test_no_more_begin_than_are_allowed_and_it_is_enough_when_all_of_them_are_recorded():
-    recycling = Recycling(2, None, most_hung=5)
+    recycling = Recycler(2, None, most_hung=5)
     assert [recycling.may_begin() for _ in range(3)] == [True, True, False]
-    assert recycling.is_spent
+    assert recycling.is_exhausted
     assert not recycling.check(0, holds_nothing=False)
     assert recycling.check(0, holds_nothing=True)
     assert set(numbers_in(recycling.reason)) == {2}
@@ -37,7 +37,7 @@ def test_no_more_begin_than_are_allowed_and_it_is_enough_when_all_of_them_are_re
 
 
 def test_memory_counts_after_the_first_job():
-    recycling = Recycling(None, 100, most_hung=5, measure=lambda: 101 * MEBIBYTE)
+    recycling = Recycler(None, 100, most_hung=5, measure=lambda: 101 * MEBIBYTE)
     assert not recycling.check(0, holds_nothing=True)
     recycling.note_ended(1)
     assert recycling.check(0, holds_nothing=False)
@@ -45,7 +45,7 @@ def test_memory_counts_after_the_first_job():
 
 
 def test_memory_below_the_limit_is_fine():
-    recycling = Recycling(None, 100, most_hung=5, measure=lambda: 99 * MEBIBYTE)
+    recycling = Recycler(None, 100, most_hung=5, measure=lambda: 99 * MEBIBYTE)
     recycling.note_ended(1)
     assert not recycling.check(0, holds_nothing=True)
 
@@ -59,7 +59,7 @@ def test_the_memory_of_this_process_is_measured():
 
 def test_too_many_hanging_handlers_are_enough_once_they_have_been_too_many_for_a_while(caplog):
     now = 100.0
-    recycling = Recycling(None, None, most_hung=2, clock=lambda: now)
+    recycling = Recycler(None, None, most_hung=2, clock=lambda: now)
     assert not recycling.check(1, holds_nothing=True)
     assert not recycling.check(2, holds_nothing=False), "they may be about to end"
     now += HUNG_SECONDS - 0.1

@@ -2,7 +2,6 @@
 
 import logging
 import threading
-from types import SimpleNamespace
 
 import pytest
 from django.db.backends.postgresql.base import DatabaseWrapper
@@ -10,8 +9,8 @@ from django.db.backends.postgresql.base import DatabaseWrapper
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.store.reclaim import reclaim_jobs
-from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
-from django_pgbroker.worker.lease_trust import LEASES_NOT_KEPT
+from django_pgbroker.worker.handlers.link import HandlerHeartbeats
+from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.worker import Worker
 from tests.maintenance.waiting import wait_until
@@ -118,12 +117,8 @@ def test_a_worker_without_jobs_ends_too_when_only_its_renewals_fail(start, rows,
 def test_a_worker_that_hangs_in_a_turn_is_ended_from_outside_before_others_run_what_it_runs(  # noqa: PLR0917
     declare, broker_database, gate, rows, rival, break_renewals, monkeypatch
 ):
-    class PollingEvent(threading.Event):
-        def wait(self, timeout):
-            return super().wait(min(timeout, 0.05))
-
     # The watchdog would otherwise sleep through the backdating.
-    monkeypatch.setattr("django_pgbroker.worker.lease_trust.threading", SimpleNamespace(Event=PollingEvent))
+    monkeypatch.setattr("django_pgbroker.worker.leases.LeaseWatchdog._seconds_to_next_check", lambda _self: 0.05)
     ended = threading.Event()
 
     @declare()
@@ -136,7 +131,7 @@ def test_a_worker_that_hangs_in_a_turn_is_ended_from_outside_before_others_run_w
 
     slow.enqueue()
     quick.enqueue()
-    worker = Worker(WorkerOptions(parse_queues("default"), 2), on_lapse=ended.set)
+    worker = Worker(WorkerOptions(parse_queues("default"), 2), on_expiry=ended.set)
     thread = threading.Thread(target=worker.run, daemon=True)
     try:
         with rival.transaction():

@@ -21,7 +21,7 @@ def test_the_rows_of_its_queues_and_job_types_are_there_before_it_registers(decl
         assert set(Queue.objects.values_list("name", flat=True)) >= {"mail", "default"}
         known = JobType.objects.get(name="tests.never_enqueued")
         assert session.directory.job_types[known.id].name == "tests.never_enqueued"
-        assert [(lane.name, lane.weight) for lane in session.lanes] == [("mail", 3), ("default", 1)]
+        assert [(poller.name, poller.weight) for poller in session.pollers] == [("mail", 3), ("default", 1)]
     finally:
         session.end("test")
 

@@ -15,7 +15,7 @@ from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.signal_sender import Sending, SignalSender, flush_signals
-from django_pgbroker.worker.handlers.start_signal import atell_started
+from django_pgbroker.worker.handlers.events import asend_started
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
 from tests.worker.links import make_loose_context
@@ -125,7 +125,7 @@ def test_a_job_that_is_cancelled_while_it_runs(declare, start, heard, gate, rows
     worker = start(settings=quick_heartbeats())
     gate.wait_until_arrived()
     rows.run("update pgbroker.job set cancel_requested_at = now() where id = %s", handle.id)
-    wait_until(lambda: worker.worker._shared.stops._stops, "it is noticed")
+    wait_until(lambda: worker.worker._state.stops._stops, "it is noticed")
     gate.open()
     wait_until(lambda: handle.status() is JobState.CANCELLED, "it ends")
     worker.drain()
@@ -160,7 +160,7 @@ def test_on_an_event_loop_started_is_awaited():
     signals.job_started.connect(receive)
     ctx = make_loose_context(make_claim(number=8))
     job_type = JobType("tests.fetch", fetch)
-    asyncio.run(atell_started(job_type, lambda: ctx))
+    asyncio.run(asend_started(job_type, lambda: ctx))
     assert heard == [(job_type, 8, "acme")]
 
 

@@ -8,7 +8,7 @@ import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import Verdict
-from django_pgbroker.worker.pools.threads import ThreadPool
+from django_pgbroker.worker.pools.thread import ThreadPool
 from tests.maintenance.waiting import wait_until
 from tests.worker.claims import make_claim
 from tests.worker.timing import ManualClock

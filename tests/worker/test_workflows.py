@@ -141,7 +141,7 @@ def test_a_worker_that_runs_until_empty_runs_the_callbacks_too(run_until_empty, 
 
 def test_a_group_that_somebody_holds_for_a_moment_is_folded_when_it_is_free(start, rival, flow, handlers, monkeypatch):
     # however long the moment is on a busy machine: there is no duty here to which the group could be left
-    monkeypatch.setattr("django_pgbroker.worker.group_endings._MOST_TRIES", 100)
+    monkeypatch.setattr("django_pgbroker.worker.run_groups._MOST_TRIES", 100)
     good, _ = handlers
     group = flow.group()
     member = flow.ask(good, group=group)

@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_pgbroker.worker import lease_keeper, overseer
+from django_pgbroker.worker import leases, timeouts
 
 LONG_GRACE_SECONDS = 120
 
@@ -19,12 +19,12 @@ class ManualClock:
 @pytest.fixture
 def tolerate_late_heartbeats(monkeypatch):
     """Keep a worker with a short heartbeat interval from giving up when the machine stalls."""
-    monkeypatch.setattr(lease_keeper, "_MOST_MISSED", 1_000)
+    monkeypatch.setattr(leases, "_MOST_MISSED", 1_000)
 
 
 @pytest.fixture
 def prompt_interrupts(settings, monkeypatch):
     """Skip the first half of a long grace period: a handler is interrupted at once and has a minute to finish."""
     settings.PGBROKER = {**settings.PGBROKER, "STOP_GRACE_SECONDS": LONG_GRACE_SECONDS}
-    pursuit = overseer._Pursuit
-    monkeypatch.setattr(overseer, "_Pursuit", lambda since: pursuit(since - LONG_GRACE_SECONDS / 2))
+    escalation = timeouts._Escalation
+    monkeypatch.setattr(timeouts, "_Escalation", lambda since: escalation(since - LONG_GRACE_SECONDS / 2))

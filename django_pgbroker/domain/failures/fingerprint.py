@@ -23,9 +23,10 @@ _PLUMBING = frozenset({"django_pgbroker", "asgiref", *sys.stdlib_module_names})
 #: What calls handlers: whoever called it, such as a middleware of the project, has nothing to do with the fault.
 _CALLERS = (
     "django_pgbroker.worker.handlers.executor",
-    "django_pgbroker.worker.handlers.async_executor",
     "django_pgbroker.worker.handlers.middleware",
-    "django_pgbroker.worker.pools",
+    "django_pgbroker.worker.pools.thread",
+    "django_pgbroker.worker.pools.asyncio",
+    "django_pgbroker.worker.pools.sync_threads",
 )
 
 _LARGEST = 2**63 - 1

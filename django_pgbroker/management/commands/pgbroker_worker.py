@@ -28,11 +28,9 @@ from django_pgbroker.runtime.announcer import flush_announcements
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.stopping import ignore_signals
 from django_pgbroker.worker.budget import DUTY_PROCESSES
-from django_pgbroker.worker.children.leash import follow_leash
-from django_pgbroker.worker.lease_trust import LEASES_NOT_KEPT
-from django_pgbroker.worker.options import WorkerOptions, count_children, parse_queues
-from django_pgbroker.worker.supervisor import MOST_PROCESSES, ORDERED_AWAY, Supervisor
-from django_pgbroker.worker.type_choice import parse_patterns
+from django_pgbroker.worker.leases import LEASES_NOT_KEPT
+from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns, parse_queues
+from django_pgbroker.worker.supervisor import MOST_PROCESSES, ORDERED_AWAY, Supervisor, follow_control_pipe
 from django_pgbroker.worker.worker import Worker
 
 
@@ -41,13 +39,13 @@ class Place(NamedTuple):
 
     number: int
     processes: int
-    leash: int
+    control_pipe: int
 
     @classmethod
     def parse(cls, text: str) -> "Place":
         """Read ``2/3:7``; ``ValueError`` for all else."""
-        number, processes, leash = map(int, text.replace("/", ":").split(":"))
-        return cls(number, processes, leash)
+        number, processes, control_pipe = map(int, text.replace("/", ":").split(":"))
+        return cls(number, processes, control_pipe)
 
 
 class Command(BaseCommand):
@@ -203,7 +201,7 @@ class Command(BaseCommand):
         set_title(f"pgbroker supervisor: {counted(processes, 'worker')}")
         supervisor = Supervisor(
             processes,
-            lambda number, leash: [*command, "--process", f"{number}/{processes}:{leash}"],
+            lambda number, control_pipe: [*command, "--process", f"{number}/{processes}:{control_pipe}"],
             until_empty=options.until_empty,
         )
         status = supervisor.run()
@@ -229,14 +227,14 @@ class Command(BaseCommand):
             done = "draining, " if is_draining else ""
             set_title(f"{who}: {queues}: {done}{running} of {capacity} running")
 
-        worker = Worker(options, on_beat=show, on_lapse=lambda: os._exit(LEASES_NOT_KEPT))
+        worker = Worker(options, on_beat=show, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
         if place:
-            follow_leash(place.leash, worker.stopping)
+            follow_control_pipe(place.control_pipe, worker.stopping)
         ended = threading.Event()
         runner = MaintenanceRunner(options.database, DUTIES, ended, label=options.name) if with_maintenance else None
         # a supervisor says when to abort: its signal and the leash may come both, and mean the same
         with (
-            answering(self._health, worker.vitals, self._show_health),
+            answering(self._health, worker.health, self._show_health),
             worker.stopping.on_signals(escalates=place is None),
         ):
             if runner:

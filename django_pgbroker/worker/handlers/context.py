@@ -3,7 +3,7 @@
 import json
 import logging
 import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping, MutableMapping
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cached_property
@@ -18,10 +18,11 @@ from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read_occurrence
 from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResults
-from django_pgbroker.worker.handlers.job_logging import JobLogger
 from django_pgbroker.worker.handlers.link import JobLink
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
 from django_pgbroker.worker.handlers.steps import JobMemory, Step
+
+LOGGER_PREFIX = "django_pgbroker.jobs."
 
 
 class JobContext:
@@ -275,3 +276,22 @@ def current_job() -> JobContext | None:
     """Return the `JobContext` of the running job, or `None` outside a handler."""
     get = running_job.get()
     return get() if get else None
+
+
+class JobLogger(logging.LoggerAdapter[logging.Logger]):
+    """Adds ``record.fields``; what the caller gives as ``extra`` stays, and its ``fields`` come beside the ids.
+
+    Args:
+        job_type: the name of the job type, the last part of the logger's name.
+        fields: the ids.
+    """
+
+    def __init__(self, job_type: str, fields: dict[str, Any]) -> None:
+        super().__init__(logging.getLogger(f"{LOGGER_PREFIX}{job_type}"), {"fields": fields})
+        self._fields = fields
+
+    def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:
+        """Called by logging for every record that will be emitted."""
+        extra = kwargs.get("extra") or {}
+        kwargs["extra"] = {"event": None, **extra, "fields": {**self._fields, **extra.get("fields", {})}}
+        return msg, kwargs

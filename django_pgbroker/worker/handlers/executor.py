@@ -2,18 +2,17 @@
 
 import json
 import os
-from collections.abc import Callable, Mapping, Sequence
+from asyncio import CancelledError
+from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
 from contextvars import copy_context
-from dataclasses import dataclass
-from functools import cached_property, partial
+from functools import partial
 from inspect import isawaitable
 from time import perf_counter
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any
 
 from asgiref.sync import async_to_sync
-from django.db import DEFAULT_DB_ALIAS
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
@@ -25,23 +24,20 @@ from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_sto
 from django_pgbroker.registry import JobType, choose_retry_policy
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.worker.handlers.atomic import run_atomic
-from django_pgbroker.worker.handlers.chunk import ChunkJob
-from django_pgbroker.worker.handlers.chunk_run import ChunkJudge
+from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
 from django_pgbroker.worker.handlers.context import JobContext, running_job
-from django_pgbroker.worker.handlers.forks import end_fork
-from django_pgbroker.worker.handlers.handler_heartbeats import HandlerHeartbeats
+from django_pgbroker.worker.handlers.events import asend_started, log_outcome, send_started
 from django_pgbroker.worker.handlers.hygiene import (
     OpenTransaction,
     drop_dead_connections,
+    end_fork,
     settle_asyncio,
     settle_connections,
 )
 from django_pgbroker.worker.handlers.interruption import Region
-from django_pgbroker.worker.handlers.link import JobLink
+from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
-from django_pgbroker.worker.handlers.start_signal import tell_started
 from django_pgbroker.worker.handlers.steps import JobMemory
-from django_pgbroker.worker.handlers.verdict_log import tell_verdict
 
 
 class PayloadMissing(Exception):
@@ -57,21 +53,6 @@ _FORCED = (StopKind.CANCELLED, StopKind.TIMED_OUT)
 
 #: What runs when somebody iterates over it, and not before.
 _LAZY = (GeneratorType, AsyncGeneratorType, map, filter)
-
-
-@dataclass
-class Directory:
-    """Ids to what they stand for, as this worker's database, under this alias, knows them."""
-
-    job_types: Mapping[int, JobType]
-    queues: Mapping[int, str]
-    tenants: dict[int, str]
-    database: str = DEFAULT_DB_ALIAS
-
-    @cached_property
-    def chunks(self) -> dict[int, int]:
-        """How many jobs at most one call takes, of the types whose handlers take several."""
-        return {type_id: job_type.chunk for type_id, job_type in self.job_types.items() if job_type.chunk}
 
 
 class _ContextOnDemand:
@@ -187,7 +168,7 @@ class Executor:
     def _call_chunked(self, job_type: JobType, jobs: Sequence[ChunkJob]) -> None:
         settle_asyncio()
         for job in jobs:
-            tell_started(job_type, partial(getattr, job, "ctx"))
+            send_started(job_type, partial(getattr, job, "ctx"))
         limits = job_type.session_limits
         with limit_sessions(limits) if limits else nullcontext():
             process_id = os.getpid()
@@ -243,7 +224,7 @@ class Executor:
         """Runs in a context of its own: what a handler activates or sets does not reach the next job."""
         arguments, get_context = self._prepare(job_type, claim)
         settle_asyncio()
-        tell_started(job_type, get_context)
+        send_started(job_type, get_context)
         limits = job_type.session_limits
         with limit_sessions(limits) if limits else nullcontext():
             process_id = os.getpid()
@@ -291,13 +272,13 @@ class Executor:
             )
             with suppress(BaseException):  # its traceback shows what the handler raised, too
                 verdict = verdict._replace(error=record_error(broken))
-        self._tell(job_type, claim, verdict, error)
+        self._log(job_type, claim, verdict, error)
         return verdict
 
-    def _tell(self, job_type: JobType, claim: ClaimedJob, verdict: Verdict, error: BaseException | None = None) -> None:
+    def _log(self, job_type: JobType, claim: ClaimedJob, verdict: Verdict, error: BaseException | None = None) -> None:
         is_muted = verdict.error is not None and self._is_muted(verdict.error.fingerprint)
         queue = self._directory.queues.get(claim.queue_id)
-        tell_verdict(job_type, claim, verdict, error, queue=queue, is_muted=is_muted)
+        log_outcome(job_type, claim, verdict, error, queue=queue, is_muted=is_muted)
 
     def _judge_raised(self, job_type: JobType, claim: ClaimedJob, error: BaseException, ran: int) -> Verdict:
         policy = choose_retry_policy(job_type, claim.headers)
@@ -326,7 +307,7 @@ class Executor:
         given_up = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
         verdict = judge_stop(claim, given_up, run_microseconds, policy, job_type=job_type.name)
-        self._tell(job_type, claim, verdict)
+        self._log(job_type, claim, verdict)
         return verdict
 
     def _is_forced(self, claim: ClaimedJob) -> bool:
@@ -370,3 +351,51 @@ def take_value(value: Any) -> Any:
 def microseconds_since(started: float) -> int:
     """How long ago ``perf_counter`` said this."""
     return int((perf_counter() - started) * 1_000_000)
+
+
+class AsyncExecutor(Executor):
+    """Runs handlers that are coroutine functions; it judges as ``Executor`` does.
+
+    Connections are no business of it: sync code runs in threads that keep theirs fit (``pools.sync_threads``).
+    """
+
+    async def execute_async(self, claim: ClaimedJob) -> Verdict:
+        """Run the handler of ``claim`` in the context of the current task and return its verdict. Never raises."""
+        started = perf_counter()
+        job_type = self._directory.job_types[claim.job_type_id]
+        if job_type.heartbeat_timeout_seconds is None:
+            return await self._run_async(job_type, claim, started)
+        self._heartbeats.begin(claim, job_type.heartbeat_timeout_seconds)
+        try:
+            return await self._run_async(job_type, claim, started)
+        finally:
+            self._heartbeats.end(claim.lease_token)
+
+    async def _run_async(self, job_type: JobType, claim: ClaimedJob, started: float) -> Verdict:
+        try:
+            arguments, get_context = self._prepare(job_type, claim)
+            await asend_started(job_type, get_context)
+            process_id = os.getpid()
+            try:
+                if self._chain:
+                    value = await self._chain.arun(job_type, get_context(), arguments)
+                else:
+                    value = await job_type.handler(**arguments)
+            finally:
+                end_fork(process_id)
+            return self._judge_value(job_type, claim, started, take_value(value))
+        except BaseException as error:
+            return self._judge(job_type, claim, self._explain(claim, error), microseconds_since(started))
+
+    def _explain(self, claim: ClaimedJob, error: BaseException) -> BaseException:
+        """A task that ends as cancelled while its job should stop has stopped; any other one has failed."""
+        if _is_end_of_tasks(error) and (stop := self._link.find_stop(claim.lease_token)):
+            return JobStopped(stop).with_traceback(error.__traceback__)
+        return error
+
+
+def _is_end_of_tasks(error: BaseException) -> bool:
+    """Whether nothing else was raised but what ends a task, in the handler or in a group of tasks of it."""
+    if isinstance(error, BaseExceptionGroup):
+        return error.split((CancelledError, JobStopped))[1] is None
+    return isinstance(error, CancelledError)

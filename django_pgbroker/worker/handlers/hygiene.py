@@ -4,10 +4,14 @@ A worker keeps connections open between jobs whatever CONN_MAX_AGE says (opening
 instead is nearly free: is there something to read on an idle socket (then the server has gone), is a transaction open.
 """
 
+import os
 import select
+import sys
+import traceback
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
+from functools import cache
 from typing import Any
 
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
@@ -17,6 +21,9 @@ from psycopg.pq import TransactionStatus
 
 #: A server that does not take the request to end a statement within this time is left alone.
 _CANCEL_SECONDS = 2.0
+
+#: What a fork has forgotten; kept, so that no destructor says good-bye to the server on the parent's socket.
+_forgotten: list[Any] = []
 
 
 class OpenTransaction(Exception):
@@ -131,3 +138,34 @@ def settle_asyncio() -> None:
     asgiref runs them in one thread of the whole process, whose connection nobody else would look after.
     """
     SyncToAsync.thread_sensitive_context.set(_settled_context)
+
+
+@cache
+def protect_forks() -> None:
+    """From now on every fork of this process begins without a connection of Django's."""
+    os.register_at_fork(after_in_child=_forget_connections)
+
+
+def _forget_connections() -> None:
+    for wrapper in connections.all(initialized_only=True):
+        _forgotten.append(wrapper)
+        if pools := getattr(type(wrapper), "_connection_pools", None):
+            _forgotten.append(pools.copy())
+            pools.clear()
+        del connections[wrapper.alias]
+
+
+def end_fork(process_id: int) -> None:
+    """End this process where it is a fork that came back from the handler which made it.
+
+    Else it would be a second worker without a main thread: it would judge the job that its parent still runs, and take
+    the next ones from the copy of the backlog.
+
+    Args:
+        process_id: of the process in which the handler began.
+    """
+    if os.getpid() == process_id:
+        return
+    if sys.exception():
+        traceback.print_exc()
+    os._exit(1 if sys.exception() else 0)

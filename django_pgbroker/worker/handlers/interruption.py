@@ -6,9 +6,14 @@ CPython delivers such an exception between two bytecodes: a loop in Python ends,
 import ctypes
 import threading
 from collections.abc import Callable
-from typing import Protocol
+from typing import Any, Protocol
+from weakref import WeakSet
+
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
 
 from django_pgbroker.domain.stops import JobStopped, Stop
+from django_pgbroker.worker.handlers.hygiene import cancel_statement
 
 
 class Region(Protocol):
@@ -93,3 +98,38 @@ def _set_exception(thread_id: int, exception: type[BaseException] | None) -> Non
     ctypes.pythonapi.PyThreadState_SetAsyncExc(
         ctypes.c_ulong(thread_id), None if exception is None else ctypes.py_object(exception)
     )
+
+
+class StatementCanceller:
+    """Knows Django's connections of every thread that opened one since ``start``."""
+
+    def __init__(self) -> None:
+        self._by_thread: dict[int, WeakSet[BaseDatabaseWrapper]] = {}
+
+    def start(self) -> None:
+        """Note connections from now on."""
+        connection_created.connect(self._note, dispatch_uid=self)
+
+    def stop(self) -> None:
+        """Note none any more."""
+        connection_created.disconnect(dispatch_uid=self)
+
+    def _note(self, connection: BaseDatabaseWrapper, **_: Any) -> None:
+        self._by_thread.setdefault(threading.get_ident(), WeakSet()).add(connection)
+
+    def cancel_inside(self, region: Interruptible, is_due: Callable[[], bool]) -> None:
+        """Ask the servers to end what the handler in ``region`` waits for, if one runs there; returns at once.
+
+        The request is a connection of its own, which takes its time where the processor is busy: a thread makes it.
+
+        Args:
+            region: of the thread.
+            is_due: asked by that thread, which may come late: whether the handler is still the one that is meant.
+        """
+        arguments = (self.cancel, is_due)
+        threading.Thread(target=region.run_inside, args=arguments, name="pgbroker-cancel", daemon=True).start()
+
+    def cancel(self, thread_id: int) -> None:
+        """Ask the servers to end what this thread waits for, and wait until they have taken the request."""
+        for wrapper in list(self._by_thread.get(thread_id, ())):
+            cancel_statement(wrapper)

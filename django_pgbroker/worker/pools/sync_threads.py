@@ -16,10 +16,8 @@ from typing import Any, NamedTuple
 from django.db import connections
 
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.worker.handlers.forks import end_fork
-from django_pgbroker.worker.handlers.hygiene import OpenTransaction, drop_dead_connections, settle_connections
-from django_pgbroker.worker.handlers.interruption import Interruptible
-from django_pgbroker.worker.pools.statements import StatementCanceller
+from django_pgbroker.worker.handlers.hygiene import OpenTransaction, drop_dead_connections, end_fork, settle_connections
+from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
 
 #: The lease token of the job that this code belongs to; 0 is none.
 job_token: ContextVar[int] = ContextVar("pgbroker_job_token", default=0)

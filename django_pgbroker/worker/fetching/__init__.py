@@ -1,0 +1,1 @@
+"""Decide which queues to poll, how many jobs to claim, and which pool receives them."""

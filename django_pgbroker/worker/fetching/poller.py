@@ -1,0 +1,243 @@
+"""One queue as a worker sees it: when to look there next, and for what. Used by the fetcher."""
+
+import math
+import random
+from collections import deque
+from typing import NamedTuple
+
+from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.domain.records import ClaimedJob, Promotion
+from django_pgbroker.store.claim import NO_FLOOR
+from django_pgbroker.store.promote import NO_BUDGET
+
+#: Scheduled jobs are looked for this often even where none is known.
+_PROMOTE_SECONDS = 1.0
+
+#: A promotion starts so far below the last one, and at the beginning so often: jobs may have been committed late.
+_PROMOTE_MARGIN_SECONDS = 1.0
+_PROMOTE_HEAD_SECONDS = 10.0
+
+#: Wakes in vain, as rivals were sooner, have the next look come within a time that doubles from here to there.
+_FIRST_SPREAD_SECONDS = 0.001
+_LONGEST_SPREAD_SECONDS = 0.25
+
+#: A claim is dear when it takes longer than this: dead entries have piled up at the head of the claim index.
+_SLOW_SECONDS = 0.003
+
+#: What locking one candidate costs at most; a large batch is not dear for being large.
+_SECONDS_PER_JOB = 0.00002
+
+#: The head is dear when so many looks there in a row were: a single one may have waited for a processor.
+_SAMPLES = 3
+
+#: While the head is dear, a look there comes after this at the earliest, and takes so much of the time.
+_HEAD_SECONDS = 1.0
+_HEAD_SHARE = 0.05
+
+#: Where claims come many times a second, fewer than one in a hundred may be a dear one, but after so long it comes.
+_POLLS_PER_HEAD_POLL = 200
+_LONGEST_HEAD_SECONDS = 10.0
+_MANY_A_SECOND = 4
+
+#: How far below the last claim a bounded one starts, past the dead entries of as long a time; what is urgent or commits
+#: later than that lies lower and waits for a look at the head.
+_MARGIN_SECONDS = 0.25
+
+
+class Poll(NamedTuple):
+    """One look into a queue: how many jobs to claim, how many of them begin, from where, and from where to promote.
+
+    ``floor`` and ``promote_floor`` are epoch seconds; None promotes nothing.
+    """
+
+    poller: "QueuePoller"
+    batch: int
+    begin: int
+    floor: float
+    promote_floor: float | None
+    is_woken: bool
+
+
+class QueuePoller:
+    """The state of one queue in one worker, for the job types of one pool. All times are monotonic seconds.
+
+    Args:
+        name: of the queue.
+        weight: beside the other lanes.
+        queue_id: of the queue.
+        kind: of the pool that runs the jobs.
+        job_type_ids: what to claim, as an array's text.
+        retry_share: while fresh jobs wait, so much of a promotion may be retries.
+        chunk: how many of its jobs one handler takes at once.
+        poll_min_seconds: the first pause after a look that found nothing.
+        poll_max_seconds: the longest pause.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        weight: int,
+        queue_id: int,
+        poll_min_seconds: float,
+        poll_max_seconds: float,
+        *,
+        kind: ExecutorKind = ExecutorKind.THREAD,
+        job_type_ids: str = "{}",
+        retry_share: float = NO_BUDGET,
+        chunk: int = 1,
+    ) -> None:
+        self.name = name
+        self.weight = weight
+        self.queue_id = queue_id
+        self.kind = kind
+        self.job_type_ids = job_type_ids
+        self.retry_share = retry_share
+        self.chunk = chunk
+        self.is_empty = False
+        #: Whether an operator asked this worker to leave the queue.
+        self.is_paused = False
+        self.needs_free_slot = False
+        self.next_poll_at = 0.0
+        self._poll_min = poll_min_seconds
+        self._poll_max = poll_max_seconds
+        self._pause = poll_min_seconds
+        self._claim_floor = ClaimFloor()
+        self._is_idle = True
+        self._is_woken = False
+        self._has_news = False
+        self._spread = 0.0
+        self._next_due_at = 0.0
+        self._promoted_at = 0.0
+        self._promoted_to = NO_FLOOR
+        self._promote_head_at = -math.inf
+
+    def wake(self, now: float) -> None:
+        """Look soon: there may be work, even urgent work. At once, unless others have been sooner again and again."""
+        # drawn anew by each wake, the least of many would come at once
+        if not self._is_woken or not self._spread:
+            self.next_poll_at = min(self.next_poll_at, now + self._spread * random.random())  # noqa: S311 - no secret
+        self._next_due_at = 0.0
+        self._pause = self._poll_min
+        self._is_woken = self._has_news = True
+
+    def resume(self, now: float) -> None:
+        """Look at once: this worker is to take the queue up again."""
+        self.is_paused = False
+        self.next_poll_at = now
+        self.wake(now)
+
+    def expect(self, due_at: float) -> None:
+        """A job of this queue will be due then."""
+        self._next_due_at = min(self._next_due_at, due_at)
+        self.next_poll_at = min(self.next_poll_at, due_at)
+
+    def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
+        """The next look into this queue, for ``room`` handlers of which ``begin``, by default all, find a free slot."""
+        batch = room * self.chunk
+        is_woken, has_news = self._is_woken, self._has_news
+        self._is_woken = self._has_news = False
+        floor = self._claim_floor.choose(now, is_idle=self._is_idle, has_news=has_news)
+        is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
+        promote_floor = self._choose_promote_floor(now) if is_promotion_due else None
+        return Poll(self, batch, batch if begin is None else begin * self.chunk, floor, promote_floor, is_woken)
+
+    def _choose_promote_floor(self, now: float) -> float:
+        if now - self._promote_head_at < _PROMOTE_HEAD_SECONDS:
+            return self._promoted_to - _PROMOTE_MARGIN_SECONDS
+        self._promote_head_at = now
+        return NO_FLOOR
+
+    def learn(self, poll: Poll, claims: list[ClaimedJob], promotion: Promotion | None, now: float) -> None:
+        """Take in what a look has found and decide when the next one is due."""
+        found_nothing = not claims
+        if promotion is not None:
+            self._learn_promotion(poll, promotion, now)
+            found_nothing = found_nothing and not promotion.moved
+        if claims:
+            self._claim_floor.learn(poll.floor, claims)
+            self.needs_free_slot = claims[0].left_behind > 0
+        if poll.is_woken and self._is_idle:
+            self._spread = self._next_spread(found_nothing=found_nothing)
+        self._is_idle = not claims
+        self.is_empty = not claims and poll.floor == NO_FLOOR
+        self._plan_next_poll(poll, len(claims), now)
+
+    def _learn_promotion(self, poll: Poll, promotion: Promotion, now: float) -> None:
+        self._promoted_at = now
+        due_in = promotion.next_due_seconds
+        self._next_due_at = (
+            now if promotion.moved + promotion.put_off >= poll.batch else math.inf if due_in is None else now + due_in
+        )
+        if promotion.moved:
+            self._has_news = True
+            self._promoted_to = max(self._promoted_to, promotion.promoted_to or NO_FLOOR)
+
+    def _next_spread(self, *, found_nothing: bool) -> float:
+        if found_nothing:
+            return min(max(self._spread * 2, _FIRST_SPREAD_SECONDS), _LONGEST_SPREAD_SECONDS)
+        return self._spread / 2 if self._spread > _FIRST_SPREAD_SECONDS else 0.0
+
+    def _plan_next_poll(self, poll: Poll, found: int, now: float) -> None:
+        if found:
+            self._pause = self._poll_min
+        if found >= poll.batch:
+            self.next_poll_at = now
+            return
+        jitter = 0.75 + random.random() / 2  # noqa: S311 - against herds, not a secret
+        self.next_poll_at = min(now + self._pause * jitter, self._next_due_at)
+        self._pause = min(self._pause * 2, self._poll_max)
+        if poll.floor != NO_FLOOR:
+            self.next_poll_at = min(self.next_poll_at, self._claim_floor.next_head_at)
+
+
+class ClaimFloor:
+    """How far one lane has claimed, and when it looks at the head again. Times are monotonic seconds."""
+
+    def __init__(self) -> None:
+        self._claimed_to = NO_FLOOR
+        self._costs: deque[float] = deque(maxlen=_SAMPLES)
+        self._head_at = 0.0
+        self._polls_since_head = 0
+
+    @property
+    def next_head_at(self) -> float:
+        """When the head is looked at again at the earliest."""
+        return self._head_at + _HEAD_SECONDS
+
+    @property
+    def _is_slow(self) -> bool:
+        return len(self._costs) == _SAMPLES and min(self._costs) > _SLOW_SECONDS
+
+    def choose(self, now: float, *, is_idle: bool, has_news: bool) -> float:
+        """The floor of the next look: the lowest ``claim_order`` to consider, in epoch seconds.
+
+        Args:
+            now: the time.
+            is_idle: the last look has found nothing.
+            has_news: there may be work that lies low, such as urgent jobs.
+        """
+        if self._is_slow and not self._is_head_due(now, is_idle=is_idle, has_news=has_news):
+            self._polls_since_head += 1
+            return self._claimed_to - _MARGIN_SECONDS
+        self._polls_since_head = 0
+        self._head_at = now
+        return NO_FLOOR
+
+    def _is_head_due(self, now: float, *, is_idle: bool, has_news: bool) -> bool:
+        passed = now - self._head_at
+        fair_seconds = self._costs[-1] / _HEAD_SHARE
+        if is_idle:
+            return passed >= (min(fair_seconds, _HEAD_SECONDS) if has_news else _HEAD_SECONDS)
+        if passed < max(_HEAD_SECONDS, fair_seconds):
+            return passed >= _LONGEST_HEAD_SECONDS
+        is_rarely_claimed = self._polls_since_head < _MANY_A_SECOND * passed
+        return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _LONGEST_HEAD_SECONDS
+
+    def learn(self, floor: float, claims: list[ClaimedJob]) -> None:
+        """Take in what a look from ``floor`` has found: at least one job."""
+        if floor != NO_FLOOR:
+            self._claimed_to = max(self._claimed_to, claims[-1].claim_order)
+            return
+        # Down, too: after a look that found only urgent jobs the others come when those are done.
+        self._claimed_to = claims[-1].claim_order
+        self._costs.append(min(claim.claim_seconds for claim in claims) - len(claims) * _SECONDS_PER_JOB)

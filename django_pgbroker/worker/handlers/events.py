@@ -1,0 +1,265 @@
+"""Tell the receivers of ``job_started`` that a handler is about to begin. Called by the executor."""
+
+import json
+from collections.abc import Callable, Collection, Iterable
+from contextlib import suppress
+from typing import Any
+
+from django.dispatch import Signal
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.directives import Directive, Discard, Retry
+from django_pgbroker.domain.failures.error_classes import name_class
+from django_pgbroker.domain.failures.job_failure import JobFailure
+from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
+from django_pgbroker.domain.verdicts import is_readable
+from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.signal_sender import HookCall, Sending, send_later
+from django_pgbroker.runtime.waiting_log import tell_quarantined
+from django_pgbroker.signals import (
+    job_cancelled,
+    job_dead,
+    job_failed,
+    job_lost,
+    job_retried,
+    job_started,
+    job_succeeded,
+)
+from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.link import Directory, StopRequests
+
+_ENDINGS = {
+    JobState.COMPLETED: job_succeeded,
+    JobState.CANCELLED: job_cancelled,
+    JobState.DEAD: job_dead,
+    JobState.SCHEDULED: job_retried,
+    JobState.PENDING: job_retried,
+}
+
+_FAILED = (Outcome.FAILED, Outcome.TIMED_OUT)
+
+_OF_CYCLES = (job_succeeded, job_cancelled, job_dead, job_failed, job_lost, job_retried)
+
+_PHRASES = {
+    Outcome.TIMED_OUT: "timed out",
+    Outcome.SNOOZED: "was snoozed",
+    Outcome.CANCELLED: "was cancelled",
+    Outcome.LOST: "was lost",
+    Outcome.INTERRUPTED: "was interrupted",
+}
+
+
+def send_started(job_type: JobType, get_context: Callable[[], JobContext]) -> None:
+    """Send ``job_started``; without receivers this asks for nothing."""
+    if job_started.receivers:
+        job_started.send_robust(job_type, **_describe_running(get_context()))
+
+
+async def asend_started(job_type: JobType, get_context: Callable[[], JobContext]) -> None:
+    """Send ``job_started`` from an event loop."""
+    if job_started.receivers:
+        await job_started.asend_robust(job_type, **_describe_running(get_context()))
+
+
+def _describe_running(ctx: JobContext) -> dict[str, Any]:
+    return {
+        "job_id": ctx.id,
+        "job_type": ctx.job_type,
+        "queue": ctx.queue,
+        "tenant": ctx.tenant,
+        "attempt": ctx.attempt,
+    }
+
+
+def send_outcome_signals(
+    ended: Iterable[tuple[Verdict, ClaimedJob]],
+    directory: Directory,
+    *,
+    refused: Collection[int] = (),
+    stops: StopRequests,
+) -> None:
+    """Have signals sent and hooks called for claims whose verdicts are committed; without any this costs nothing.
+
+    Args:
+        ended: verdicts and their claims.
+        directory: what the ids in the claims stand for.
+        refused: ids of jobs whose verdict changed nothing, for the claim was lost.
+        stops: of the claims; one that was to be cancelled has ended as such, whatever its verdict says.
+    """
+    has_receivers = any(signal.receivers for signal in _OF_CYCLES)
+    calls: list[Sending | HookCall] = []
+    for verdict, claim in ended:
+        if verdict.job_id in refused:
+            calls += _choose_lost_hook(verdict, claim, directory)
+            continue
+        if verdict.outcome is Outcome.COMPLETED and not has_receivers:
+            continue
+        is_cancelled = _is_cancelled(stops.find(claim.lease_token))
+        if has_receivers:
+            calls += _choose(verdict, claim, directory, is_cancelled=is_cancelled)
+        if not is_cancelled:
+            calls += _choose_hooks(verdict, claim, directory)
+    send_later(calls)
+
+
+def call_lost_hooks(lost: Iterable[tuple[Verdict, ClaimedJob]], directory: Directory) -> None:
+    """Have ``on_lost`` called for claims whose verdicts never reached a turn, for the lease was known to be lost.
+
+    Args:
+        lost: verdicts that were dropped, and their claims.
+        directory: what the ids in the claims stand for.
+    """
+    send_later([call for verdict, claim in lost for call in _choose_lost_hook(verdict, claim, directory)])
+
+
+def _choose_lost_hook(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
+    """``on_lost``, where a handler has begun and there is such a hook."""
+    hook = directory.job_types[claim.job_type_id].on_lost
+    if hook is None or verdict.outcome is Outcome.RELEASED:
+        return []
+    return [HookCall("on_lost", hook, _describe(verdict, claim, directory))]
+
+
+def _choose_hooks(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
+    job_type = directory.job_types[claim.job_type_id]
+    on_failure = job_type.on_failure if verdict.outcome in _FAILED else None
+    on_dead = job_type.on_dead if verdict.next_state is JobState.DEAD else None
+    if on_failure is None and on_dead is None:
+        return []
+    failure = _describe(verdict, claim, directory)
+    hooks = (("on_failure", on_failure), ("on_dead", on_dead))
+    return [HookCall(option, hook, failure) for option, hook in hooks if hook is not None]
+
+
+def _describe(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> JobFailure:
+    return JobFailure(
+        job_id=claim.id,
+        job_type=directory.job_types[claim.job_type_id].name,
+        queue=directory.queues[claim.queue_id],
+        tenant=directory.tenants.get(claim.tenant_id),
+        attempt=claim.attempt,
+        outcome=verdict.outcome,
+        next_state=verdict.next_state,
+        reason=verdict.reason,
+        error=verdict.error,
+        delay_seconds=verdict.delay_seconds,
+        run_seconds=verdict.run_microseconds / 1_000_000,
+        arguments=None if claim.arguments is None else json.loads(claim.arguments),
+    )
+
+
+def _is_cancelled(stop: Stop | None) -> bool:
+    return stop is not None and stop.kind is StopKind.CANCELLED
+
+
+def _choose(verdict: Verdict, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> list[Sending]:
+    signals: list[Signal] = []
+    if verdict.outcome in _FAILED and not is_cancelled:
+        signals.append(job_failed)
+    if verdict.outcome is Outcome.LOST:
+        signals.append(job_lost)
+    if is_cancelled:
+        signals.append(job_cancelled)
+    elif (verdict.outcome in _FAILED or verdict.next_state >= JobState.COMPLETED) and verdict.next_state in _ENDINGS:
+        signals.append(_ENDINGS[verdict.next_state])
+    signals = [signal for signal in signals if signal.receivers]
+    if not signals:
+        return []
+    job_type = directory.job_types[claim.job_type_id]
+    told = {
+        "job_id": claim.id,
+        "job_type": job_type.name,
+        "queue": directory.queues[claim.queue_id],
+        "tenant": directory.tenants.get(claim.tenant_id),
+        "attempt": claim.attempt,
+        "outcome": verdict.outcome,
+        "reason": verdict.reason,
+        "error": verdict.error,
+        "run_seconds": verdict.run_microseconds / 1_000_000,
+    }
+    more: dict[Signal, dict[str, Any]] = {
+        job_retried: {"delay_seconds": verdict.delay_seconds},
+        job_lost: {"next_state": verdict.next_state, "worker_id": None},
+    }
+    return [Sending(signal, job_type, told | more.get(signal, {})) for signal in signals]
+
+
+def log_outcome(
+    job_type: JobType,
+    claim: ClaimedJob,
+    verdict: Verdict,
+    error: BaseException | None = None,
+    *,
+    queue: str | None = None,
+    is_muted: bool = False,
+) -> None:
+    """Log how a handler ended that did not complete its job; never raises, whatever handlers of logging do.
+
+    A dead letter is one line at level error, with the traceback of what was raised; no other line is an error.
+
+    Args:
+        job_type: of the job.
+        claim: of the job.
+        verdict: on it.
+        error: what it raised, if that is worth a traceback.
+        queue: of the job.
+        is_muted: whether a dead letter is no error but info, as operators know of its error.
+    """
+    for shows_traceback in (True, False):
+        with suppress(BaseException):
+            _log(job_type, claim, verdict, error, queue, is_muted=is_muted, shows_traceback=shows_traceback)
+            return
+
+
+def _log(
+    job_type: JobType,
+    claim: ClaimedJob,
+    verdict: Verdict,
+    error: BaseException | None,
+    queue: str | None,
+    *,
+    is_muted: bool,
+    shows_traceback: bool,
+) -> None:
+    # its class may lie to isinstance
+    kind = type(error)
+    fields = _list_fields(job_type, claim, verdict, queue)
+    is_asked = issubclass(kind, Directive | JobStopped)
+    has_failed = error is not None and (not is_asked or issubclass(kind, Retry | Discard))
+    name = None if is_asked or error is None else name_class(kind).rpartition(".")[2]
+    words = ": ".join(each for each in (name, verdict.reason) if each)
+    message = _format_message(job_type.name, claim, verdict, words)
+    if verdict.next_state is JobState.DEAD:
+        log = telemetry.info if is_muted else telemetry.error
+        is_shown = has_failed and shows_traceback and is_readable(verdict.error)
+        log("job.dead", message, exc_info=error if is_shown else None, **fields)
+    elif verdict.next_state is JobState.PARKED:
+        tell_quarantined(words, **fields)
+    elif verdict.outcome is Outcome.TIMED_OUT:
+        telemetry.warning("job.timed_out", message, **fields)
+    elif is_asked or error is None or verdict.outcome is Outcome.CANCELLED:
+        telemetry.info(f"job.{verdict.outcome.label}", message, **fields)
+    else:
+        # its traceback is in the history; the log has one for the job, when it is given up
+        telemetry.warning("job.failed", message, **fields)
+
+
+def _format_message(job_type: str, claim: ClaimedJob, verdict: Verdict, cause: str) -> str:
+    what = _PHRASES.get(verdict.outcome, verdict.outcome.label)
+    text = f"{job_type} {what} (attempt {claim.attempt} of {claim.max_attempts})"
+    text += f": {cause.rstrip('.')}." if cause else "."
+    if verdict.next_state is JobState.DEAD:
+        return f"{text} The job is now a dead letter."
+    if verdict.next_state is JobState.CANCELLED:
+        return text
+    return f"{text} Retrying in {verdict.delay_seconds:.1f}s."
+
+
+def _list_fields(job_type: JobType, claim: ClaimedJob, verdict: Verdict, queue: str | None) -> dict[str, Any]:
+    fields = {"job": claim.id, "job_type": job_type.name, "queue": queue, "attempt": claim.attempt}
+    fields |= {"token": claim.lease_token}
+    if verdict.error is not None:
+        fields["fingerprint"] = f"{verdict.error.fingerprint:016x}"
+    return fields

@@ -1,0 +1,365 @@
+"""What a running job in a child process asks of its worker: all by the shared page, without a word between them."""
+
+import os
+import signal
+import socket
+import sys
+import threading
+import traceback
+from collections import deque
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import datetime
+from importlib import import_module
+from queue import SimpleQueue
+from types import FrameType
+
+import django
+from django.conf import ENVIRONMENT_VARIABLE
+from django.db import connections
+
+from django_pgbroker.domain.errors import ConfigurationError, UnknownJobType
+from django_pgbroker.domain.failures.backoff import Exponential
+from django_pgbroker.domain.progress import Progress
+from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.stops import JobStopped, Stop
+from django_pgbroker.domain.verdicts import judge_error
+from django_pgbroker.registry import discover, registry
+from django_pgbroker.worker.handlers.executor import Executor
+from django_pgbroker.worker.handlers.hygiene import protect_forks
+from django_pgbroker.worker.handlers.interruption import StatementCanceller
+from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, find_deadline
+from django_pgbroker.worker.pools.process.protocol import (
+    ChildConfig,
+    Frame,
+    FrameReader,
+    SharedPage,
+    pack,
+    pack_object,
+    pack_verdict,
+    unpack_claims,
+    unpack_object,
+)
+
+_PROGRESS_SECONDS = 0.2
+
+try:
+    import resource
+except ImportError:  # Windows
+    resource = None  # type: ignore[assignment]
+
+_READ_BYTES = 262_144
+
+#: So much memory must be left for jobs under the limit.
+_LEAST_ROOM_BYTES = 16 * 1_048_576
+
+#: A child that is idle when its worker goes has so long to close its connections, one that has had enough to end.
+_EXIT_SECONDS = 1.0
+
+
+class ChildLink:
+    """Answers from the page; see ``JobLink``.
+
+    Args:
+        page: shared with the worker.
+        send: sends it a frame, from any thread.
+    """
+
+    def __init__(self, page: SharedPage, send: Callable[[bytes], None]) -> None:
+        self._page = page
+        self._send = send
+        self._sending = threading.Lock()
+        self._newest: bytes | None = None
+        self._timer: threading.Timer | None = None
+
+    def find_stop(self, lease_token: int) -> Stop | None:
+        """Why the handler of this claim should end, if it should."""
+        return self._page.find_stop(lease_token)
+
+    def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:
+        """When an attempt that began so long ago must be over, by the clock of the database."""
+        return find_deadline(claim, elapsed_seconds, self._page.now())
+
+    def beat(self, lease_token: int) -> None:
+        """The handler of this claim gets on."""
+        self._page.beat()
+
+    def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
+        """How far the handler of this claim is: the newest is sent a few times a second."""
+        with self._sending:
+            self._newest = pack_object(Frame.PROGRESS, (job_id, lease_token, progress))
+            if self._timer is None:
+                self._timer = threading.Timer(_PROGRESS_SECONDS, self.flush)
+                self._timer.daemon = True
+                self._timer.start()
+
+    def flush(self) -> None:
+        """Send the newest progress, before the verdict of its job at the latest."""
+        if self._newest is None:
+            return
+        with self._sending:
+            frame, self._newest, self._timer = self._newest, None, None
+        if frame is not None:
+            self._send(frame)
+
+    def mark_memory(self, job_id: int, lease_token: int) -> None:
+        """This job remembers steps or a cursor."""
+        self._send(pack_object(Frame.MEMORY, (job_id, lease_token)))
+
+
+class MainRegion:
+    """The part of the main thread's life in which a handler runs; a signal ends it there and nowhere else.
+
+    Args:
+        page: names the claim that is to end.
+        statements: ends what the handler waits for at the server.
+    """
+
+    def __init__(self, page: SharedPage, statements: StatementCanceller) -> None:
+        self._page = page
+        self._statements = statements
+        self._token = 0
+        self._is_inside = False
+        self._answered = 0
+
+    def prepare(self, token: int) -> None:
+        """The next handler is that of this claim."""
+        self._token = token
+
+    def enter(self) -> None:
+        """The handler begins."""
+        self._is_inside = True
+
+    def leave(self) -> None:
+        """The handler has ended."""
+        while self._is_inside:
+            try:
+                self._is_inside = False
+            except JobStopped:
+                continue
+
+    def answer(self, _number: int, _frame: FrameType | None) -> None:
+        """The signal: raise ``JobStopped`` in the handler that is meant, once for each call."""
+        calls = self._page.calls
+        if not self._is_inside or calls == self._answered:
+            return
+        if (stop := self._page.find_stop(self._token)) is None:
+            return
+        self._answered = calls
+        self._statements.cancel(threading.get_ident())
+        if self._is_inside:
+            raise JobStopped(stop)
+
+
+class Child:
+    """One child process.
+
+    Args:
+        connection: to the worker.
+        page: shared with it.
+    """
+
+    def __init__(self, connection: socket.socket, page: SharedPage) -> None:
+        self._connection = connection
+        self._page = page
+        self._frames = FrameReader()
+        self._waiting: deque[ClaimedJob] = deque()
+        self._bell: SimpleQueue[bool] = SimpleQueue()
+        self._configs: SimpleQueue[ChildConfig] = SimpleQueue()
+        self._sending = threading.Lock()
+        self._statements = StatementCanceller()
+        self._region = MainRegion(page, self._statements)
+        self._directory = Directory({}, {}, {})
+
+    def run(self) -> None:
+        """Run jobs until there is no worker any more, or this process has had enough."""
+        signal.signal(signal.SIGUSR1, self._region.answer)
+        os.register_at_fork(after_in_child=self._detach_fork)
+        protect_forks()
+        threading.Thread(target=self._read, name="pgbroker-child-reader", daemon=True).start()
+        config = self._configs.get()
+        try:
+            self._prepare(config)
+        except BaseException as error:
+            traceback.print_exc()
+            self._send(pack(Frame.FAILED, "".join(traceback.format_exception_only(error)).strip().encode()))
+            _end_in_time(1)
+            raise SystemExit(1) from None
+        self._send(pack(Frame.READY))
+        self._work(config)
+        connections.close_all()
+        _end_in_time(0)
+
+    def _prepare(self, config: ChildConfig) -> None:
+        sys.path[:] = config.sys_path
+        os.environ.pop("PYTHONPATH", None)
+        if config.python_path is not None:
+            os.environ["PYTHONPATH"] = config.python_path
+        os.environ[ENVIRONMENT_VARIABLE] = config.settings_module
+        django.setup()
+        for alias, places in config.databases.items():
+            if alias in connections.settings:
+                connections.settings[alias].update(places)
+        discover()
+        self._statements.start()
+        self._directory.queues = config.queues
+        self._directory.job_types = {
+            type_id: registry.get(name)
+            for type_id, (name, module) in config.job_types.items()
+            if _finds_job_type(name, module)
+        }
+        self._names = {type_id: name for type_id, (name, _) in config.job_types.items()}
+        self._directory.database = config.database
+        self._link = ChildLink(self._page, self._send)
+        self._executor = Executor(self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats())
+        if config.memory_limit_mb and resource:
+            limit = config.memory_limit_mb * 1_048_576
+            soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+            resource.setrlimit(resource.RLIMIT_DATA, (limit, hard))
+            try:
+                _require_room(config.memory_limit_mb)
+            except ConfigurationError:
+                resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))  # Reporting the error needs memory too.
+                raise
+
+    # -------------------------------------------------------------------------------------------- the main thread
+
+    def _work(self, config: ChildConfig) -> None:
+        ran = 0
+        while True:
+            try:
+                claim = self._waiting.popleft()
+            except IndexError:
+                if self._bell.get():
+                    continue
+                return
+            verdict = self._perform(claim)
+            self._link.flush()
+            self._send(pack_verdict(verdict))
+            self._page.end()
+            ran += 1
+            if ran == config.max_jobs or _is_out_of_memory(verdict):
+                self._send(pack(Frame.RETIRED))
+                return
+
+    def _perform(self, claim: ClaimedJob) -> Verdict:
+        token = claim.lease_token
+        self._region.prepare(token)
+        self._page.begin(token)
+        if claim.job_type_id not in self._directory.job_types:
+            name = self._names.get(claim.job_type_id, claim.job_type_id)
+            error = UnknownJobType(
+                f"Job type {name!r} is not registered in child processes. Define it in the jobs.py of an installed app."
+            )
+            return judge_error(claim, error, 0, Exponential())
+        try:
+            return self._executor.execute(claim, self._region)
+        except JobStopped as stopped:  # the signal came between the handler and its verdict
+            return self._executor.judge_abandoned(claim, stopped.stop, 0)
+        finally:
+            self._region.leave()
+
+    def _send(self, data: bytes) -> None:
+        try:
+            with self._sending:
+                self._connection.sendall(data)
+        except OSError:
+            os._exit(1)  # no worker is there that could hear it
+
+    # -------------------------------------------------------------------------------------------- the reader
+
+    def _read(self) -> None:
+        with suppress(OSError):
+            while data := self._connection.recv(_READ_BYTES):
+                for frame, content in self._frames.feed(data):
+                    self._obey(frame, content)
+        self._bell.put(False)
+        if self._page.current_job:
+            os.killpg(0, signal.SIGKILL)  # with what the handler has started: nobody would wait for it
+        threading.Event().wait(_EXIT_SECONDS)
+        os._exit(0)
+
+    def _obey(self, frame: Frame, content: bytes) -> None:
+        match frame:
+            case Frame.CONFIG:
+                self._configs.put(unpack_object(content))
+            case Frame.CLAIMS:
+                claims, tenants = unpack_claims(content)
+                self._directory.tenants.update(tenants)
+                self._waiting.extend(claims)
+                self._bell.put(True)
+            case Frame.RECALL:
+                self._send(pack_object(Frame.RECALL, (content, self._give_back())))
+
+    def _give_back(self) -> list[int]:
+        """The tokens of claims that have not begun, and will not here."""
+        tokens = []
+        with suppress(IndexError):
+            while True:
+                tokens.append(self._waiting.pop().lease_token)
+        return tokens
+
+    # -------------------------------------------------------------------------------------------- forks
+
+    def _detach_fork(self) -> None:
+        """In a fork of a handler's: it is no child of the worker, and dies by the usual signals."""
+        with suppress(ValueError):
+            for number in (signal.SIGTERM, signal.SIGUSR1):
+                signal.signal(number, signal.SIG_DFL)
+            signal.signal(signal.SIGINT, signal.default_int_handler)
+        self._connection.close()
+
+
+def _end_in_time(status: int) -> None:
+    """See to the end of this process: threads that handlers have started would keep it, and its place, for ever."""
+    timer = threading.Timer(_EXIT_SECONDS, os._exit, [status])
+    timer.daemon = True
+    timer.start()
+
+
+def _require_room(limit_mb: int) -> None:
+    """Refuse a limit under which no job could succeed.
+
+    Raises:
+        ConfigurationError: this process fills it already.
+    """
+    try:
+        bytearray(_LEAST_ROOM_BYTES)
+    except MemoryError:
+        raise ConfigurationError(
+            f"PGBROKER['CHILD_MEMORY_LIMIT_MB'] is {limit_mb}, which is too low for a child process to start. "
+            "Raise the limit."
+        ) from None
+
+
+def _finds_job_type(name: str, module: str) -> bool:
+    """A job type that is registered outside of a jobs.py comes with the module of its handler."""
+    if not registry.knows(name):
+        with suppress(Exception):
+            import_module(module)
+    return registry.knows(name)
+
+
+def _is_out_of_memory(verdict: Verdict) -> bool:
+    """After that the heap may be too full for any other job."""
+    return "MemoryError" in (verdict.error.error_class if verdict.error else verdict.reason or "")
+
+
+def main(arguments: list[str]) -> None:
+    """Run as a process.
+
+    Args:
+        arguments: the file descriptors of the socket and of the page.
+    """
+    for number in (signal.SIGINT, signal.SIGTERM):
+        # the worker decides; not SIG_IGN, which programs that a handler starts would inherit
+        signal.signal(number, lambda _number, _frame: None)
+    socket_descriptor, page_descriptor = map(int, arguments)
+    os.set_inheritable(socket_descriptor, False)
+    page = SharedPage(page_descriptor)
+    os.close(page_descriptor)
+    Child(socket.socket(fileno=socket_descriptor), page).run()
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])

@@ -1,0 +1,304 @@
+"""One child process as its worker sees it: the process, the socket, the page, and the claims that it holds."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+
+from django.conf import ENVIRONMENT_VARIABLE
+from django.db import connections
+
+from django_pgbroker import telemetry
+from django_pgbroker.conf import Settings
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.stops import Stop
+from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.worker.handlers.link import Directory
+from django_pgbroker.worker.pools.process.protocol import (
+    ChildConfig,
+    CurrentJob,
+    Frame,
+    FrameReader,
+    SharedPage,
+    make_page_file,
+    pack,
+    pack_claims,
+)
+
+_READ_BYTES = 262_144
+_PROGRAM = "django_pgbroker.worker.pools.process.child"
+
+_FIRST_PAUSE_SECONDS = 0.5
+_LONGEST_PAUSE_SECONDS = 30.0
+
+#: A child that is killed is gone within this time, but for one that waits for a disk.
+_DEATH_SECONDS = 1.0
+
+#: What may differ between the settings module and this process, as in a test run.
+_PLACES = ("NAME", "USER", "PASSWORD", "HOST", "PORT")
+
+
+class ChildProcess:
+    """A child from its start to its burial.
+
+    The thread of the pool alone talks to it; any thread may look at its page, interrupt it and kill it.
+
+    Args:
+        brief: its first frame.
+
+    Raises:
+        OSError: the system grants no further process.
+    """
+
+    def __init__(self, config: bytes) -> None:
+        #: Claims without a verdict, in the order in which they begin. Whoever takes one out has the say about it.
+        self.held: dict[int, ClaimedJob] = {}
+        self.is_ready = False
+        self.is_retired = False
+        self.has_run = False
+        self.is_recalled = False
+        #: The claim that was given up; the process was killed for it.
+        self.killed_for: int | None = None
+        #: What it said of why it could not start.
+        self.failure: str | None = None
+        self._frames = FrameReader()
+        self._outgoing = bytearray(config)
+        self._telling = threading.Lock()
+        self.connection, its_end = socket.socketpair()
+        page_file = make_page_file()
+        try:
+            self.page = SharedPage(page_file)
+            self.process = subprocess.Popen(  # noqa: S603 - our own program
+                [sys.executable, "-m", _PROGRAM, str(its_end.fileno()), str(page_file)],
+                stdin=subprocess.DEVNULL,
+                pass_fds=(its_end.fileno(), page_file),
+                start_new_session=True,
+                env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
+            )
+        except BaseException:
+            self.connection.close()
+            raise
+        finally:
+            its_end.close()
+            os.close(page_file)
+        self.connection.setblocking(False)
+
+    @property
+    def running(self) -> tuple[ClaimedJob, CurrentJob] | None:
+        """The claim whose handler runs at this moment."""
+        current_job = self.page.current_job
+        if current_job is None or (claim := self.held.get(current_job.token)) is None:
+            return None
+        return claim, current_job
+
+    # -------------------------------------------------------------------------------------------- words
+
+    def give(self, claims: Sequence[ClaimedJob], tenants: Mapping[int, str]) -> None:
+        """Have it run these after those that it holds."""
+        self.held.update((claim.lease_token, claim) for claim in claims)
+        self._outgoing += pack_claims(claims, tenants)
+        self.flush()
+
+    def recall(self, purpose: bytes) -> None:
+        """Ask for the claims that have not begun; the answer comes with the purpose."""
+        self.is_recalled = True
+        self._outgoing += pack(Frame.RECALL, purpose)
+        self.flush()
+
+    def flush(self) -> None:
+        """Send as much as it takes now."""
+        with suppress(OSError):  # it is full, or gone, which its reader will see
+            while self._outgoing:
+                del self._outgoing[: self.connection.send(self._outgoing)]
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether ``flush`` is to be called again."""
+        return bool(self._outgoing)
+
+    def read(self) -> Iterator[tuple[Frame, bytes]]:
+        """The frames that have come. It ends where there is nothing more now.
+
+        Raises:
+            EOFError: nothing will come any more.
+        """
+        while True:
+            try:
+                data = self.connection.recv(_READ_BYTES)
+            except BlockingIOError:
+                return
+            except OSError:
+                raise EOFError from None
+            if not data:
+                raise EOFError
+            yield from self._frames.feed(data)
+
+    # -------------------------------------------------------------------------------------------- stops
+
+    def tell(self, token: int, stop: Stop) -> None:
+        """Let the handler of this claim know, if it asks."""
+        with self._telling:
+            self.page.tell(token, stop)
+
+    def interrupt(self, token: int, stop: Stop) -> None:
+        """End the handler of this claim by a signal; another one will not notice."""
+        with self._telling:
+            self.page.tell(token, stop)
+            self.page.call()
+        with suppress(OSError):
+            self.process.send_signal(signal.SIGUSR1)
+
+    def hang_up(self) -> None:
+        """It ends by itself when it notices, even in the middle of a handler."""
+        with suppress(OSError):
+            self.connection.shutdown(socket.SHUT_RDWR)
+
+    def kill(self) -> None:
+        """End it and what its handlers have started, at once."""
+        if self.process.poll() is None:
+            with suppress(OSError):
+                os.killpg(self.process.pid, signal.SIGKILL)
+
+    def describe_end(self) -> str:
+        """How the process ended, once it has: ``by signal 9 (SIGKILL)`` or ``with status 1``."""
+        status = self.process.returncode
+        if status is None:
+            return "for an unknown reason"
+        if status >= 0:
+            return f"with status {status}"
+        try:
+            name = f" ({signal.Signals(-status).name})"
+        except ValueError:
+            name = ""
+        return f"on signal {-status}{name}"
+
+
+class ProcessSpawner:
+    """The children of one pool; changed by the thread of the pool alone.
+
+    Args:
+        capacity: how many there should be.
+        brief: what each is told first.
+        on_start: told of each new one.
+    """
+
+    def __init__(self, capacity: int, config: bytes, on_start: Callable[[ChildProcess], None]) -> None:
+        self.capacity = capacity
+        self._config = config
+        self._on_start = on_start
+        self._pause = BackoffTimer(_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
+        self._start_at = 0.0
+        self.children: list[ChildProcess] = []
+        #: Set when the first one is ready, or has failed.
+        self.is_first_over = threading.Event()
+
+    def replenish(self) -> None:
+        """Start what is missing, unless the last ones have failed a moment ago."""
+        while len(self.children) < self.capacity and time.monotonic() >= self._start_at:
+            try:
+                child = ChildProcess(self._config)
+            except OSError as error:
+                self._note_failure(str(error))
+                return
+            self.children.append(child)
+            telemetry.debug("child.started", "Starting a child process.", pid=child.process.pid)
+            self._on_start(child)
+
+    def note_ready(self, child: ChildProcess) -> None:
+        """It can run jobs."""
+        child.is_ready = True
+        self.is_first_over.set()
+
+    def note_verdict(self, child: ChildProcess) -> None:
+        """It has run a job."""
+        if not child.has_run:
+            child.has_run = True
+            self._pause.reset()
+
+    def remove(self, child: ChildProcess) -> None:
+        """A child has closed its end, or is dead: see to it that nothing is left of it."""
+        self.children.remove(child)
+        child.connection.close()
+        if child.is_retired:
+            child.process.poll()
+            return
+        child.kill()
+        with suppress(subprocess.TimeoutExpired):
+            child.process.wait(_DEATH_SECONDS)
+
+    def explain(self, child: ChildProcess, claim: ClaimedJob | None) -> None:
+        """Tell why a child has died, and wait before the next start where no job was the cause.
+
+        Args:
+            child: that was removed.
+            claim: of the job that ran in it.
+        """
+        if not child.is_ready:
+            self._note_failure(child.failure or f"It exited {child.describe_end()} during startup.")
+        elif not child.is_retired and child.killed_for is None:
+            if claim is None and not child.has_run:
+                self._start_at = time.monotonic() + self._pause.next_seconds()
+            job = {"job": claim.id} if claim else {}
+            message = f"A child process exited {child.describe_end()}. Starting a replacement."
+            telemetry.warning("child.died", message, pid=child.process.pid, **job)
+
+    def _note_failure(self, reason: str) -> None:
+        seconds = self._pause.next_seconds()
+        self._start_at = time.monotonic() + seconds
+        message = (
+            f"Could not start a child process. Returning its jobs to the queue and retrying in {seconds:.1f}s. "
+            f"Error: {reason}"
+        )
+        telemetry.error("child.failed_to_start", message)
+        self.is_first_over.set()
+
+    def dismiss(self, until: float) -> None:
+        """Let all go, whatever they do: those that have not gone at this monotonic time are killed."""
+        for child in self.children:
+            child.hang_up()
+        for child in self.children:
+            try:
+                child.process.wait(max(until - time.monotonic(), 0.0))
+            except subprocess.TimeoutExpired:
+                child.kill()
+                with suppress(subprocess.TimeoutExpired):
+                    child.process.wait(_DEATH_SECONDS)
+            child.connection.close()
+        self.children.clear()
+
+
+def make_child_config(directory: Directory, settings: Settings) -> ChildConfig:
+    """The brief for children of this process.
+
+    Raises:
+        ConfigurationError: Django was set up without a settings module, which a fresh process could not repeat.
+    """
+    settings_module = os.environ.get(ENVIRONMENT_VARIABLE)
+    if not settings_module:
+        raise ConfigurationError(
+            f"executor='process' requires the {ENVIRONMENT_VARIABLE} environment variable. Set it, or use "
+            "executor='thread'."
+        )
+    return ChildConfig(
+        settings_module=settings_module,
+        sys_path=sys.path.copy(),
+        python_path=os.environ.get("PYTHONPATH"),
+        databases={
+            alias: {key: places[key] for key in _PLACES if key in places}
+            for alias, places in ((alias, connections.settings[alias]) for alias in connections.settings)
+        },
+        job_types={
+            type_id: (job_type.name, job_type.handler.__module__) for type_id, job_type in directory.job_types.items()
+        },
+        queues=dict(directory.queues),
+        database=directory.database,
+        result_limit_bytes=settings.result_limit_bytes,
+        memory_limit_mb=settings.child_memory_limit_mb,
+        max_jobs=settings.child_max_jobs,
+    )

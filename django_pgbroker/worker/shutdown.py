@@ -1,0 +1,229 @@
+"""How a worker ends: what has not begun goes back, what runs may finish for a while, the rest is interrupted."""
+
+import os
+import resource
+import sys
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.verdicts import interrupt
+from django_pgbroker.runtime.stopping import Stopping
+from django_pgbroker.worker.claims import InFlightJobs, release_waiting
+from django_pgbroker.worker.leases import LeaseKeeper
+from django_pgbroker.worker.pools.base import Pools
+
+#: Longer than this after the drain's end nothing waits for a row or a database: the lease brings the job back.
+_LAST_SECONDS = 2.0
+
+#: The exit status of a worker process that asks for a fresh one in its place, at once.
+RECYCLED = 4
+
+#: Memory is looked at this often at most.
+_CHECK_SECONDS = 1.0
+
+#: So long the handlers that were given up must have been too many. The thread of a call that a job has left behind
+#: counts among them, and needs a moment to end even when its statement is cancelled at once.
+HUNG_SECONDS = 5.0
+
+_MEBIBYTE = 1_048_576
+
+
+class Drain:
+    """The end of one worker, from the first request to stop. Asked by the worker's main thread.
+
+    Args:
+        stopping: how urgently it is asked to stop.
+        holdings: what it holds.
+        pools: its handlers.
+        keeper: of its leases.
+        seconds: how long handlers may go on.
+        most_interruptions: how often a job may be interrupted before it is a dead letter; None is without limit.
+    """
+
+    def __init__(
+        self,
+        stopping: Stopping,
+        in_flight: InFlightJobs,
+        pools: Pools,
+        keeper: LeaseKeeper,
+        *,
+        seconds: float,
+        most_interruptions: Callable[[ClaimedJob], int | None],
+    ) -> None:
+        self._stopping = stopping
+        self._in_flight = in_flight
+        self._pools = pools
+        self._keeper = keeper
+        self._seconds = seconds
+        self._most_interruptions = most_interruptions
+        self._until: float | None = None
+        #: Whether jobs were left to their leases.
+        self.has_left_something = False
+
+    @property
+    def seconds_left(self) -> float | None:
+        """How long what runs may still go on; None while nothing drains."""
+        return None if self._until is None else max(self._until - time.monotonic(), 0.0)
+
+    @property
+    def is_over(self) -> bool:
+        """Whether the worker must go, whatever it still holds."""
+        return self._stopping.abort.is_set() or self.seconds_left == 0.0
+
+    @property
+    def is_long_over(self) -> bool:
+        """Whether there is no more time to hand anything back."""
+        return self._until is not None and time.monotonic() >= self._until + _LAST_SECONDS
+
+    def step(self, *, is_busy: bool, until: float | None = None) -> None:
+        """Do what is due; called again and again until nothing is held.
+
+        Args:
+            is_busy: whether the last turn found a row that somebody holds.
+            until: an earlier end, in monotonic seconds.
+        """
+        if self._until is None:
+            self._begin(until)
+        release_waiting(self._pools, self._in_flight)
+        now = time.monotonic()
+        ends = [self._until, until, now if self._stopping.abort.is_set() else None]
+        self._until = min(end for end in ends if end is not None)
+        if self._stopping.abort.is_set():
+            self._interrupt_running("worker stopped immediately")
+        elif now >= self._until:
+            self._interrupt_running("worker stopped before the job finished")
+        if is_busy and self.is_long_over:
+            self.leave_behind("its row is locked")
+
+    def _begin(self, until: float | None) -> None:
+        now = time.monotonic()
+        self._until = now + self._seconds if until is None else min(now + self._seconds, until)
+        seconds = max(self._until - now, 0.0)
+        telemetry.info(
+            "worker.draining",
+            f"Shutting down. Waiting up to {seconds:.3g}s for running jobs.",
+            held=len(self._in_flight),
+        )
+        self._keeper.beat_now()
+
+    def _interrupt_running(self, reason: str) -> None:
+        running = self._in_flight.unjudged()
+        for claim in running:
+            telemetry.warning("job.interrupted", f"Job interrupted: {reason}.", job=claim.id, token=claim.lease_token)
+        self._in_flight.interrupt([interrupt(claim, reason, self._most_interruptions(claim)) for claim in running])
+
+    def leave_behind(self, reason: str) -> None:
+        """Let go of everything; the leases bring the jobs back."""
+        self.has_left_something = self.has_left_something or bool(self._in_flight.claims)
+        for claim in self._in_flight.claims:
+            message = f"Could not release the job because {reason}. It will be reclaimed when its lease expires."
+            telemetry.warning("job.left_behind", message, job=claim.id, token=claim.lease_token)
+        self._in_flight.clear()
+
+
+class Recycler:
+    """Counts what this process has done, and decides once that it is enough.
+
+    Args:
+        max_jobs: after so many handlers; None for no limit.
+        max_memory_mb: resident memory in MiB above which it is enough; None for no limit.
+        most_hung: so many handlers that were given up and have not ended are too many, when they have been so for
+            ``HUNG_SECONDS``.
+        measure: answers the resident bytes; by default those of this process.
+        clock: answers seconds that only grow.
+    """
+
+    def __init__(
+        self,
+        max_jobs: int | None,
+        max_memory_mb: int | None,
+        most_hung: int,
+        measure: Callable[[], int] | None = None,
+        clock: Callable[[], float] = time.monotonic,
+    ) -> None:
+        self._clock = clock
+        self._too_many_since: float | None = None
+        self._measure = measure or measure_resident_bytes
+        self._max_jobs = max_jobs
+        self._max_memory = None if max_memory_mb is None else max_memory_mb * _MEBIBYTE
+        self._most_hung = most_hung
+        self._lock = threading.Lock()
+        self._begun = 0
+        self._ended = 0
+        self._looked_at = 0.0
+        #: Why this process is to be replaced, once that is decided.
+        self.reason: str | None = None
+
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether as many handlers as are allowed have begun: no claim is worth it any more."""
+        return self._max_jobs is not None and self._begun >= self._max_jobs
+
+    def may_begin(self) -> bool:
+        """Count one more handler that is about to begin; False when it must not, for it would be one too many."""
+        if self._max_jobs is None:
+            return True
+        with self._lock:
+            if self._begun >= self._max_jobs:
+                return False
+            self._begun += 1
+            return True
+
+    def note_ended(self, count: int) -> None:
+        """So many handlers have ended and their verdicts are committed."""
+        self._ended += count
+
+    def check(self, hung_count: int, *, holds_nothing: bool) -> bool:
+        """Whether it has become enough just now; told once.
+
+        Args:
+            hung_count: handlers that were given up and have not ended.
+            holds_nothing: whether no claim is left in this process, and no verdict waits.
+        """
+        if self.reason is not None:
+            return False
+        if self._are_too_many(hung_count):
+            message = "Too many abandoned handlers are still running. The worker must be restarted."
+            telemetry.error("worker.too_many_hung", message, hung=hung_count)
+            self.reason = counted(hung_count, "hung handler")
+        elif self.is_exhausted and holds_nothing:
+            self.reason = f"{counted(self._begun, 'job')} run"
+        elif self._max_memory is not None and self._ended:
+            self.reason = self._check_memory()
+        if self.reason is None:
+            return False
+        telemetry.info("worker.recycled", f"Exiting so that a new process can start: {self.reason}.", jobs=self._ended)
+        return True
+
+    def _are_too_many(self, hung_count: int) -> bool:
+        """Whether so many hang, and have done so for a while."""
+        if hung_count < self._most_hung:
+            self._too_many_since = None
+            return False
+        now = self._clock()
+        if self._too_many_since is None:
+            self._too_many_since = now
+        return now - self._too_many_since >= HUNG_SECONDS
+
+    def _check_memory(self) -> str | None:
+        """Only after a job: a limit below what the bare process needs would else make it end again and again."""
+        now = self._clock()
+        if now - self._looked_at < _CHECK_SECONDS or self._max_memory is None:
+            return None
+        self._looked_at = now
+        used = self._measure()
+        return f"{used // _MEBIBYTE} MiB of memory used" if used > self._max_memory else None
+
+
+def measure_resident_bytes() -> int:
+    """The memory that this process occupies now; where the system does not say, the most that it ever did."""
+    try:
+        return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except (OSError, ValueError, IndexError):
+        peak = resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
+        return peak if sys.platform == "darwin" else peak * 1024
