@@ -210,6 +210,15 @@ def test_what_runs_handlers_knows_no_statement(name):
     assert not {each for each in own_imports_of(name) if part_of(each) == "store"}
 
 
+@pytest.mark.parametrize(("package", "allowed"), [("handlers", ("handlers",)), ("pools", ("handlers", "pools"))])
+def test_handlers_and_pools_do_not_import_the_rest_of_the_worker(package, allowed):
+    worker = f"{PACKAGE}.worker."
+    for name in MODULES:
+        if name.startswith(worker + package) and name != f"{worker}pools.factory":
+            imported = {each.split(".")[2] for each in own_imports_of(name) if each.startswith(worker)}
+            assert imported <= set(allowed), name
+
+
 def test_every_statement_file_has_a_caller():
     """By name, in a string: the gateway looks statements up."""
     strings = {

@@ -1,25 +1,21 @@
 """What reaches a worker from outside its main thread: notifications, the answers of heartbeats, operators' orders."""
 
 import time
-from collections.abc import Callable, Mapping, Sequence
 from datetime import datetime
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, Orders
 from django_pgbroker.domain.stops import Stop, StopKind
-from django_pgbroker.registry import JobType
-from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.runtime.listener import GATES, read_cancel
-from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.worker.claims import InFlightJobs, release_matching
+from django_pgbroker.worker.claims import release_matching
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
-from django_pgbroker.worker.fetching.poller import QueuePoller
-from django_pgbroker.worker.handlers.link import HandlerHeartbeats, StopRequests, find_deadline
-from django_pgbroker.worker.handlers.progress import ProgressBuffer
+from django_pgbroker.worker.handlers.link import find_deadline
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.pools.base import Pools
-from django_pgbroker.worker.state import Inbox
+from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.state import WorkerState
+from django_pgbroker.worker.timeouts import TimeoutMonitor
 
 _LEASE_LOST = Stop(StopKind.LOST, "lease lost")
 _STALLED = Stop(StopKind.TIMED_OUT, "heartbeat timeout exceeded")
@@ -27,7 +23,7 @@ _DRAINING = Stop(StopKind.DRAINING, "worker stopped before the job finished")
 _UNSURE = Stop(StopKind.LOST, "lease could not be renewed")
 
 
-class News:
+class Controller:
     """Called by the listener and the lease keeper, in their threads.
 
     Args:
@@ -43,102 +39,75 @@ class News:
 
     def __init__(
         self,
+        session: Session,
+        state: WorkerState,
+        keeper: LeaseKeeper,
         *,
-        in_flight: InFlightJobs,
-        stops: StopRequests,
-        inbox: Inbox,
-        stopping: Stopping,
-        job_types: Mapping[int, JobType],
-        beat_now: Callable[[], None],
-        check_now: Callable[[], None],
-        note_orders: Callable[[Orders], bool],
-    ) -> None:
-        self._in_flight = in_flight
-        self._stops = stops
-        self._inbox = inbox
-        self._stopping = stopping
-        self._job_types = job_types
-        self._beat_now = beat_now
-        self._check_now = check_now
-        self._note_orders = note_orders
-        #: Whether an operator asked the worker to end, by its row in the database.
-        self.is_ordered_away = False
-
-    def hear(self, payload: str | None) -> None:
-        """A queue has work, a running job is to be cancelled, or others are barred: heartbeats bring the last two."""
-        if payload == GATES:
-            self._beat_now()
-            return
-        job_id = read_cancel(payload)
-        if job_id is None:
-            self._inbox.wake(payload)
-        elif self._in_flight.find(job_id):
-            self._beat_now()
-
-    def note_lost(self, job_id: int, lease_token: int) -> None:
-        """Others have this job; or it has ended, as a transactional one does before the worker hears of it."""
-        claim = self._in_flight.find(job_id)
-        is_atomic = claim is not None and self._job_types[claim.job_type_id].is_atomic
-        self._in_flight.note_lost(job_id, lease_token, is_certain=not is_atomic)
-
-    def note_cancelled(self, lease_token: int) -> None:
-        """Somebody wants this job cancelled."""
-        if self._stops.add(lease_token, Stop(StopKind.CANCELLED, "cancelled while running")):
-            self._check_now()
-
-    def obey(self, orders: Orders) -> None:
-        """Do what an operator asks of the worker."""
-        if orders.stop and not self._stopping.abort.is_set():
-            telemetry.info("worker.ordered", "Immediate stop requested by an operator.")
-            self.is_ordered_away = True
-            self._stopping.request_abort()
-        elif orders.drain and not self._stopping.drain.is_set():
-            telemetry.info("worker.ordered", "Drain requested by an operator.")
-            self.is_ordered_away = True
-            self._stopping.request_drain()
-        if self._note_orders(orders):
-            self._inbox.wake()
-
-
-class LocalOrders:
-    """Noted by the lease keeper, carried out by the worker's main thread.
-
-    Args:
-        lanes: all of the worker.
-        stations: of the worker.
-        pools: of the worker.
-        holdings: of the worker.
-        tell: has the worker's row say what has become of an order.
-    """
-
-    def __init__(
-        self,
-        pollers: Sequence[QueuePoller],
-        stations: Dispatcher,
         pools: Pools,
-        in_flight: InFlightJobs,
-        tell: Callable[[], None],
+        dispatcher: Dispatcher,
+        timeouts: TimeoutMonitor,
     ) -> None:
-        self._pollers = pollers
-        self._stations = stations
+        self._session = session
+        self._state = state
+        self._keeper = keeper
         self._pools = pools
-        self._in_flight = in_flight
-        self._tell = tell
+        self._dispatcher = dispatcher
+        self._timeouts = timeouts
         self._wanted: tuple[int | None, frozenset[str]] = (None, frozenset())
         self._size: int | None = None
         self._paused: frozenset[str] = frozenset()
         self._paused_ids: frozenset[int] = frozenset()
+        #: Whether an operator asked the worker to drain or stop.
+        self.is_ordered_away = False
 
-    def note(self, orders: Orders) -> bool:
-        """Take in what a heartbeat brought; whether there is something to carry out."""
+    @property
+    def capacity(self) -> int:
+        return self._pools.capacity
+
+    def running_ids(self) -> set[int]:
+        return self._pools.running_ids()
+
+    def note_notification(self, payload: str | None) -> None:
+        """A queue has work, a running job is to be cancelled, or others are barred: heartbeats bring the last two."""
+        if payload == GATES:
+            self._keeper.beat_now()
+            return
+        job_id = read_cancel(payload)
+        if job_id is None:
+            self._state.inbox.wake(payload)
+        elif self._state.in_flight.find(job_id):
+            self._keeper.beat_now()
+
+    def note_lost(self, job_id: int, lease_token: int) -> None:
+        """Others have this job; or it has ended, as a transactional one does before the worker hears of it."""
+        claim = self._state.in_flight.find(job_id)
+        is_atomic = claim is not None and self._session.directory.job_types[claim.job_type_id].is_atomic
+        self._state.in_flight.note_lost(job_id, lease_token, is_certain=not is_atomic)
+
+    def note_cancelled(self, lease_token: int) -> None:
+        """Somebody wants this job cancelled."""
+        if self._state.stops.add(lease_token, Stop(StopKind.CANCELLED, "cancelled while running")):
+            self._timeouts.check_now()
+
+    def receive(self, orders: Orders) -> None:
+        """Do what an operator asks of the worker."""
+        if orders.stop and not self._state.stopping.abort.is_set():
+            telemetry.info("worker.ordered", "Immediate stop requested by an operator.")
+            self.is_ordered_away = True
+            self._state.stopping.request_abort()
+        elif orders.drain and not self._state.stopping.drain.is_set():
+            telemetry.info("worker.ordered", "Drain requested by an operator.")
+            self.is_ordered_away = True
+            self._state.stopping.request_drain()
         self._wanted = (orders.concurrency, orders.paused_queues)
-        return self._wanted != (self._size, self._paused)
+        if self._state.breakers.note(orders.gates) or self._wanted != (self._size, self._paused):
+            self._state.inbox.wake()
 
     def may_begin(self, claim: ClaimedJob) -> bool:
         """Whether no order holds this claim back; asked in any thread."""
         return claim.queue_id not in self._paused_ids
 
-    def carry_out(self) -> None:
+    def apply_commands(self) -> None:
         """Do what is wanted and not done yet."""
         size, paused = self._wanted
         if size != self._size:
@@ -149,29 +118,29 @@ class LocalOrders:
             self._pause(paused)
 
     def _resize(self, size: int) -> None:
-        capacity = self._stations.resize(size)
+        capacity = self._dispatcher.resize(size)
         if capacity == size:
             telemetry.info("worker.ordered", "Concurrency changed by an operator.", concurrency=size)
         else:
             message = f"An operator requested a concurrency of {size:,}, which is above this worker's maximum."
             telemetry.warning("worker.ordered", message, concurrency=capacity)
-        self._tell()
+        self._keeper.beat_now()
 
     def _pause(self, paused: frozenset[str]) -> None:
         """Leave queues: nothing of them begins any more, and what waits here goes back; or take them up again."""
-        left, taken_up = paused - self._paused, self._paused - paused
+        added, resumed = paused - self._paused, self._paused - paused
         self._paused = paused
-        self._paused_ids = frozenset(poller.queue_id for poller in self._pollers if poller.name in paused)
-        for poller in self._pollers:
-            if poller.name in left:
+        self._paused_ids = frozenset(poller.queue_id for poller in self._session.pollers if poller.name in paused)
+        for poller in self._session.pollers:
+            if poller.name in added:
                 poller.is_paused = True
-            elif poller.name in taken_up:
+            elif poller.name in resumed:
                 poller.resume(time.monotonic())
-        if left:
-            release_matching(self._pools, self._in_flight, lambda claim: not self.may_begin(claim))
-        for verb, names in (("paused", left), ("resumed", taken_up)):
+        if added:
+            release_matching(self._pools, self._state.in_flight, lambda claim: not self.may_begin(claim))
+        for action, names in (("paused", added), ("resumed", resumed)):
             for name in sorted(names):
-                telemetry.info("worker.ordered", f"An operator {verb} a queue on this worker.", queue=name)
+                telemetry.info("worker.ordered", f"An operator {action} a queue on this worker.", queue=name)
 
 
 class WorkerLink:
@@ -187,36 +156,22 @@ class WorkerLink:
         board: of the progress that the next turn writes.
     """
 
-    def __init__(
-        self,
-        *,
-        stops: StopRequests,
-        in_flight: InFlightJobs,
-        heartbeats: HandlerHeartbeats,
-        stopping: Stopping,
-        keeper: LeaseKeeper,
-        clock: DatabaseClock,
-        board: ProgressBuffer,
-    ) -> None:
-        self._stops = stops
-        self._in_flight = in_flight
-        self._heartbeats = heartbeats
-        self._stopping = stopping
+    def __init__(self, session: Session, state: WorkerState, keeper: LeaseKeeper) -> None:
+        self._clock = session.clock
+        self._state = state
         self._keeper = keeper
-        self._clock = clock
-        self._board = board
 
     def find_stop(self, lease_token: int) -> Stop | None:
         """Why the handler of this claim should end, if it should."""
-        if stop := self._stops.find(lease_token):
+        if stop := self._state.stops.find(lease_token):
             return stop
-        if self._in_flight.is_lost(lease_token):
+        if self._state.in_flight.is_lost(lease_token):
             return _LEASE_LOST
-        if self._heartbeats.is_stalled(lease_token):
+        if self._state.heartbeats.is_stalled(lease_token):
             return _STALLED
         if self._keeper.is_renewal_overdue:
             return _UNSURE
-        return _DRAINING if self._stopping.drain.is_set() else None
+        return _DRAINING if self._state.stopping.drain.is_set() else None
 
     def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:
         """When an attempt that began so long ago must be over, by the clock of the database."""
@@ -224,12 +179,12 @@ class WorkerLink:
 
     def beat(self, lease_token: int) -> None:
         """The handler of this claim gets on."""
-        self._heartbeats.beat(lease_token)
+        self._state.heartbeats.beat(lease_token)
 
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
         """How far the handler of this claim is; only the newest counts."""
-        self._board.report(job_id, lease_token, progress)
+        self._state.progress.report(job_id, lease_token, progress)
 
     def mark_memory(self, job_id: int, lease_token: int) -> None:
         """This job remembers steps or a cursor."""
-        self._board.mark(job_id, lease_token)
+        self._state.progress.mark(job_id, lease_token)

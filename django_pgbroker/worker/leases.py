@@ -4,17 +4,19 @@ import random
 import threading
 import time
 from collections.abc import Callable, Collection
+from typing import Protocol
 
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.records import ClaimedJob, Orders
+from django_pgbroker.domain.records import Orders
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.connections import open_gateway
-from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.renew import renew_leases
 from django_pgbroker.store.workers import beat_worker
+from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.state import WorkerState
 
 #: So many heartbeats in a row may fail before the jobs are told to stop.
 _MOST_MISSED = 3
@@ -26,7 +28,24 @@ _JITTER = 0.1
 LEASES_NOT_KEPT = 75
 
 
-class LeaseKeeper(threading.Thread):
+class LeaseOwner(Protocol):
+    """The worker as ``LeaseKeeper`` sees it. Called in the keeper's thread."""
+
+    @property
+    def capacity(self) -> int: ...
+
+    def running_ids(self) -> set[int]: ...
+
+    def note_lost(self, job_id: int, lease_token: int) -> None: ...
+
+    def note_cancelled(self, lease_token: int) -> None:
+        """Called at every heartbeat until the cancelled job ends."""
+
+    def receive(self, orders: Orders) -> None:
+        """Handle the control commands that a heartbeat returned."""
+
+
+class LeaseKeeper:
     """Renews, every heartbeat, the leases of all claims that the worker holds.
 
     A failure is tried again after a short wait, long before a lease can lapse. A claim that is lost is reported once:
@@ -50,46 +69,23 @@ class LeaseKeeper(threading.Thread):
     """
 
     def __init__(
-        self,
-        alias: str,
-        worker_id: int,
-        name: str,
-        *,
-        lease_seconds: float,
-        heartbeat_seconds: float,
-        held: Callable[[], list[ClaimedJob]],
-        running_ids: Callable[[], set[int]],
-        capacity: Callable[[], int],
-        on_lost: Callable[[int, int], None],
-        on_cancelled: Callable[[int], None],
-        on_orders: Callable[[Orders], None],
-        clock: DatabaseClock,
-        is_draining: Callable[[], bool] = lambda: False,
-        on_beat: Callable[[int, bool], None] = lambda _running, _is_draining: None,
+        self, session: Session, state: WorkerState, on_beat: Callable[[int, bool], None] = lambda *_: None
     ) -> None:
-        super().__init__(name="pgbroker-lease-keeper", daemon=True)
-        self._alias = alias
-        self._worker_id = worker_id
-        self._label = f"heartbeat {name}"
-        self._lease_seconds = lease_seconds
-        self._heartbeat_seconds = heartbeat_seconds
-        self._held = held
-        self._running_ids = running_ids
-        self._capacity = capacity
-        self._on_lost = on_lost
-        self._on_cancelled = on_cancelled
-        self._on_orders = on_orders
-        self._clock = clock
-        self._is_draining = is_draining
+        self._session = session
+        self._state = state
         self._on_beat = on_beat
+        self._lease_seconds = lease = session.options.settings.lease_seconds
+        self._heartbeat_seconds = heartbeat = session.options.settings.heartbeat_seconds
+        self._overdue_seconds = min(_MOST_MISSED * heartbeat, lease - heartbeat / 2)
+        self._backoff = BackoffTimer(cap_seconds=heartbeat / 2)
         self._stopped = threading.Event()
         self._called = threading.Event()
         self._gateway: Gateway | None = None
         self._failures = 0
         self._renewed_at = time.monotonic()
         self._tried_since: float | None = None
-        self._overdue_seconds = min(_MOST_MISSED * heartbeat_seconds, lease_seconds - heartbeat_seconds / 2)
-        self._backoff = BackoffTimer(cap_seconds=heartbeat_seconds / 2)
+        self._refused_since: float | None = None
+        self.is_given_up = False
 
     @property
     def is_renewal_overdue(self) -> bool:
@@ -119,16 +115,52 @@ class LeaseKeeper(threading.Thread):
         """The monotonic time at which the leases are as good as over."""
         return self._renewed_at + self._lease_seconds - self._heartbeat_seconds / 8
 
+    def should_give_up(self, *, is_running: bool) -> bool:
+        """Whether to give up now: renewals fail for too long, and this is more than an outage while nothing runs.
+
+        Args:
+            is_running: whether handlers run, that others could soon run too.
+            ping: asks the database for a sign of life.
+
+        Raises:
+            psycopg.Error: the database is away, and nothing runs.
+        """
+        if not self.is_renewal_overdue:
+            self._refused_since = None
+        if self.is_given_up or not self.has_failed_for_too_long:
+            return False
+        if not is_running and not self._is_refused():
+            return False
+        self.is_given_up = True
+        telemetry.error("worker.gave_up", "Could not renew leases. Stopping all jobs and exiting.")
+        return True
+
+    def _is_refused(self) -> bool:
+        """Whether the database has answered for a heartbeat, and renewals fail all the same."""
+        since, self._refused_since = self._refused_since, None
+        self._session.ping()
+        self.beat_now()
+        now = time.monotonic()
+        self._refused_since = now if since is None else since
+        return now - self._refused_since > self._heartbeat_seconds
+
+    def start(self, owner: LeaseOwner) -> None:
+        self._thread = threading.Thread(target=self._run, args=(owner,), name="pgbroker-lease-keeper", daemon=True)
+        self._thread.start()
+
     def stop(self) -> None:
         """End the thread as soon as it is not talking to the database."""
         self._stopped.set()
         self._called.set()
 
+    def join(self, timeout_seconds: float) -> None:
+        self._thread.join(timeout_seconds)
+
     def beat_now(self) -> None:
         """Beat at once, whenever the next beat would be: what the worker's row says has changed."""
         self._called.set()
 
-    def run(self) -> None:
+    def _run(self, owner: LeaseOwner) -> None:
         """Beat until stopped; never ends by an error."""
         wait = 0.0
         while True:
@@ -140,7 +172,7 @@ class LeaseKeeper(threading.Thread):
             started = time.monotonic()
             self._tried_since = started if self._tried_since is None else self._tried_since
             try:
-                self._beat()
+                self._beat(owner)
             except Exception as error:
                 self._fail(error)
                 wait = self._backoff.next_seconds()
@@ -152,38 +184,38 @@ class LeaseKeeper(threading.Thread):
     def _next_beat_seconds(self) -> float:
         return self._heartbeat_seconds * (1 - _JITTER * random.random())  # noqa: S311 - against herds, not a secret
 
-    def _beat(self) -> None:
+    def _beat(self, owner: LeaseOwner) -> None:
         if self._gateway is None:
             timeout = f"{max(1000, int(self._heartbeat_seconds * 1000))}ms"
-            self._gateway = open_gateway(self._alias, self._label, statement_timeout=timeout, lock_timeout=timeout)
-        self._renew(self._gateway)
-        running, is_draining = len(self._running_ids()), self._is_draining()
+            alias, label = self._session.options.database, f"heartbeat {self._session.options.name}"
+            self._gateway = open_gateway(alias, label, statement_timeout=timeout, lock_timeout=timeout)
+        self._renew(self._gateway, owner)
+        running, is_draining = len(owner.running_ids()), self._state.stopping.drain.is_set()
         orders = beat_worker(
             self._gateway,
-            self._worker_id,
+            self._session.worker_id,
             running_count=running,
-            concurrency=self._capacity(),
+            concurrency=owner.capacity,
             wall_clock=time.time(),
             is_draining=is_draining,
         )
         self._on_beat(running, is_draining)
         if orders is not None:
-            self._clock.learn(orders.epoch_seconds)
-            self._on_orders(orders)
+            self._session.clock.learn(orders.epoch_seconds)
+            owner.receive(orders)
 
-    def _renew(self, gateway: Gateway) -> None:
-        claims = self._held()
+    def _renew(self, gateway: Gateway, owner: LeaseOwner) -> None:
+        claims = self._state.heartbeats.leave_out_stalled(self._state.in_flight.claims)
         if not claims:
             return
-        begun: Collection[int] = self._running_ids()
-        report = renew_leases(gateway, claims, begun, self._lease_seconds)
+        report = renew_leases(gateway, claims, owner.running_ids(), self._lease_seconds)
         if not (report.stale or report.cancelled):
             return
         for claim in claims:
             if claim.id in report.stale:
-                self._on_lost(claim.id, claim.lease_token)
+                owner.note_lost(claim.id, claim.lease_token)
             elif claim.id in report.cancelled:
-                self._on_cancelled(claim.lease_token)
+                owner.note_cancelled(claim.lease_token)
 
     def _succeed(self, started: float) -> None:
         self._renewed_at = started
@@ -204,50 +236,6 @@ class LeaseKeeper(threading.Thread):
         if self._gateway is not None:
             self._gateway.connection.close()
             self._gateway = None
-
-
-class LeaseTrust:
-    """Watches the keeper, and decides once.
-
-    Args:
-        keeper: of the leases.
-        patience_seconds: how long a database that answers may refuse renewals while nothing runs.
-    """
-
-    def __init__(self, keeper: LeaseKeeper, patience_seconds: float) -> None:
-        self._keeper = keeper
-        self._patience = patience_seconds
-        self._refused_since: float | None = None
-        self.is_given_up = False
-
-    def check(self, *, is_running: bool, ping: Callable[[], None]) -> bool:
-        """Whether to give up now: renewals fail for too long, and this is more than an outage while nothing runs.
-
-        Args:
-            is_running: whether handlers run, that others could soon run too.
-            ping: asks the database for a sign of life.
-
-        Raises:
-            psycopg.Error: the database is away, and nothing runs.
-        """
-        if not self._keeper.is_renewal_overdue:
-            self._refused_since = None
-        if self.is_given_up or not self._keeper.has_failed_for_too_long:
-            return False
-        if not is_running and not self._is_refused(ping):
-            return False
-        self.is_given_up = True
-        telemetry.error("worker.gave_up", "Could not renew leases. Stopping all jobs and exiting.")
-        return True
-
-    def _is_refused(self, ping: Callable[[], None]) -> bool:
-        """Whether the database has answered for a heartbeat, and renewals fail all the same."""
-        since, self._refused_since = self._refused_since, None
-        ping()
-        self._keeper.beat_now()
-        now = time.monotonic()
-        self._refused_since = now if since is None else since
-        return now - self._refused_since > self._patience
 
 
 class LeaseWatchdog(threading.Thread):

@@ -10,12 +10,12 @@ from pathlib import Path
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.verdicts import interrupt
-from django_pgbroker.runtime.stopping import Stopping
-from django_pgbroker.worker.claims import InFlightJobs, release_waiting
+from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.pools.base import Pools
+from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.state import WorkerState
 
 #: Longer than this after the drain's end nothing waits for a row or a database: the lease brings the job back.
 _LAST_SECONDS = 2.0
@@ -45,24 +45,15 @@ class Drain:
         most_interruptions: how often a job may be interrupted before it is a dead letter; None is without limit.
     """
 
-    def __init__(
-        self,
-        stopping: Stopping,
-        in_flight: InFlightJobs,
-        pools: Pools,
-        keeper: LeaseKeeper,
-        *,
-        seconds: float,
-        most_interruptions: Callable[[ClaimedJob], int | None],
-    ) -> None:
-        self._stopping = stopping
-        self._in_flight = in_flight
+    def __init__(self, session: Session, state: WorkerState, pools: Pools, keeper: LeaseKeeper) -> None:
+        self._stopping = state.stopping
+        self._in_flight = state.in_flight
         self._pools = pools
         self._keeper = keeper
-        self._seconds = seconds
-        self._most_interruptions = most_interruptions
+        self._seconds = session.options.settings.drain_seconds
+        self._job_types = session.directory.job_types
         self._until: float | None = None
-        #: Whether jobs were left to their leases.
+        #: Whether jobs were left for their leases to expire.
         self.has_left_something = False
 
     @property
@@ -80,13 +71,14 @@ class Drain:
         """Whether there is no more time to hand anything back."""
         return self._until is not None and time.monotonic() >= self._until + _LAST_SECONDS
 
-    def step(self, *, is_busy: bool, until: float | None = None) -> None:
+    def step(self, *, is_busy: bool) -> None:
         """Do what is due; called again and again until nothing is held.
 
         Args:
             is_busy: whether the last turn found a row that somebody holds.
             until: an earlier end, in monotonic seconds.
         """
+        until = self._keeper.stop_deadline if self._keeper.is_given_up else None
         if self._until is None:
             self._begin(until)
         release_waiting(self._pools, self._in_flight)
@@ -115,7 +107,9 @@ class Drain:
         running = self._in_flight.unjudged()
         for claim in running:
             telemetry.warning("job.interrupted", f"Job interrupted: {reason}.", job=claim.id, token=claim.lease_token)
-        self._in_flight.interrupt([interrupt(claim, reason, self._most_interruptions(claim)) for claim in running])
+        self._in_flight.interrupt(
+            [interrupt(claim, reason, self._job_types[claim.job_type_id].max_interruptions) for claim in running]
+        )
 
     def leave_behind(self, reason: str) -> None:
         """Let go of everything; the leases bring the jobs back."""

@@ -22,19 +22,18 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.one_job import JobStanding, claim_one_job, find_job_standing, promote_one_job
-from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.control import WorkerLink
 from django_pgbroker.worker.cycle import run_cycle_safely
 from django_pgbroker.worker.handlers.events import send_outcome_signals
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.interruption import Interruptible
-from django_pgbroker.worker.handlers.link import HandlerHeartbeats, StopRequests
+from django_pgbroker.worker.handlers.link import HandlerHeartbeats
 from django_pgbroker.worker.handlers.middleware import require_middleware
-from django_pgbroker.worker.handlers.progress import ProgressBuffer
 from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
 from django_pgbroker.worker.recovery import recover_commit
 from django_pgbroker.worker.session import Session, open_session
+from django_pgbroker.worker.state import WorkerState
 
 #: How long to try to record the verdict, when the database is away or somebody holds the row.
 _RECORD_SECONDS = 30.0
@@ -74,11 +73,9 @@ class SingleRun:
         self._options = options
         self._ignores_due_time = ignores_due_time
         self._tell = tell
-        self._stopping = Stopping()
         self._region = Interruptible()
-        self._stops = StopRequests()
-        self._board = ProgressBuffer()
-        self._in_flight = InFlightJobs()
+        # The clock is frozen so that a handler that is paused in a debugger never counts as stalled.
+        self._state = WorkerState(Stopping(), heartbeats=HandlerHeartbeats(clock=lambda: 0.0))
 
     def run(self) -> Ended:
         """Claim the job, run its handler in this thread, the main one, and record the verdict.
@@ -135,28 +132,18 @@ class SingleRun:
             standing = find_job_standing(gateway, self._job_id)
             raise CannotClaim(_explain(self._job_id, standing) if standing else f"Job {self._job_id} was just deleted.")
         session.load_tenant_names([claim])
-        self._in_flight.add([claim])
+        self._state.in_flight.add([claim])
         return claim
 
     def _run_claimed(self, session: Session, claim: ClaimedJob) -> Ended:
-        keeper = self._make_keeper(session, claim)
-        # a clock that stands still: a handler that is looked at in a debugger never stalls
-        heartbeats = HandlerHeartbeats(clock=lambda: 0.0)
-        link = WorkerLink(
-            stops=self._stops,
-            in_flight=self._in_flight,
-            heartbeats=heartbeats,
-            stopping=self._stopping,
-            keeper=keeper,
-            clock=session.clock,
-            board=self._board,
-        )
-        executor = Executor(session.directory, self._options.settings.result_limit_bytes, link, heartbeats)
+        keeper = LeaseKeeper(session, self._state)
+        link = WorkerLink(session, self._state, keeper)
+        executor = Executor(session.directory, self._options.settings.result_limit_bytes, link, self._state.heartbeats)
         job_type = session.directory.job_types[claim.job_type_id].name
         self._tell(
             f"Job {claim.id}: {job_type}, attempt {claim.attempt} of {claim.max_attempts}. Timeouts are not enforced."
         )
-        keeper.start()
+        keeper.start(self)
         try:
             with self._on_signals():
                 verdict = executor.execute(claim, self._region)
@@ -167,34 +154,25 @@ class SingleRun:
         flush_signals(5.0)
         return Ended(verdict, is_recorded, self._find_state(session))
 
-    def _make_keeper(self, session: Session, claim: ClaimedJob) -> LeaseKeeper:
-        settings = self._options.settings
-        return LeaseKeeper(
-            self._options.database,
-            session.worker_id,
-            self._options.name,
-            lease_seconds=settings.lease_seconds,
-            heartbeat_seconds=settings.heartbeat_seconds,
-            held=lambda: self._in_flight.claims,
-            capacity=lambda: 1,
-            running_ids=lambda: {claim.id},
-            on_lost=self._in_flight.note_lost,
-            on_cancelled=lambda token: self._stop_gently(token, Stop(StopKind.CANCELLED, "cancelled while running")),
-            on_orders=self._obey,
-            clock=session.clock,
-            is_draining=self._stopping.drain.is_set,
-        )
+    # -------------------------------------------------------------------------------------------- LeaseOwner, signals
 
-    # -------------------------------------------------------------------------------------------- asked to stop
+    capacity = 1
 
-    def _stop_gently(self, token: int, stop: Stop) -> None:
-        if self._stops.add(token, stop):
+    def running_ids(self) -> set[int]:
+        return {self._job_id}
+
+    def note_lost(self, job_id: int, lease_token: int) -> None:
+        self._state.in_flight.note_lost(job_id, lease_token)
+
+    def note_cancelled(self, lease_token: int) -> None:
+        stop = Stop(StopKind.CANCELLED, "cancelled while running")
+        if self._state.stops.add(lease_token, stop):
             self._tell(f"Stopping the job ({stop.kind.value}). ctx.should_stop() now returns True.")
 
-    def _obey(self, orders: Orders) -> None:
-        if (orders.stop or orders.drain) and not self._stopping.drain.is_set():
+    def receive(self, orders: Orders) -> None:
+        if (orders.stop or orders.drain) and not self._state.stopping.drain.is_set():
             self._tell("Stop requested by an operator. ctx.should_stop() now returns True.")
-            self._stopping.request_drain()
+            self._state.stopping.request_drain()
 
     @contextmanager
     def _on_signals(self) -> Iterator[None]:
@@ -208,8 +186,8 @@ class SingleRun:
 
     def _receive(self, _number: int, _frame: FrameType | None) -> None:
         """The first signal asks, every further one ends the handler where it is."""
-        if not self._stopping.drain.is_set():
-            self._stopping.drain.set()
+        if not self._state.stopping.drain.is_set():
+            self._state.stopping.drain.set()
             self._tell("ctx.should_stop() now returns True. Press Ctrl-C again to abort and requeue the job.")
         elif self._region.is_entered:
             raise JobStopped(_ABORTED)
@@ -221,7 +199,7 @@ class SingleRun:
         until = time.monotonic() + _RECORD_SECONDS
         is_lost_connection = False
         # renewals are over: one that came after the acknowledge would find the claim lost
-        self._in_flight.clear()
+        self._state.in_flight.clear()
         while True:
             try:
                 if is_lost_connection:
@@ -233,7 +211,7 @@ class SingleRun:
                     session,
                     [] if verdict.is_recorded else [verdict],
                     (),
-                    reports=self._board.take([verdict]),
+                    reports=self._state.progress.take([verdict]),
                     recorded=[verdict] if verdict.is_recorded else [],
                 )
                 if claim.id not in report.acknowledged.busy:
@@ -245,7 +223,7 @@ class SingleRun:
                 return False
             time.sleep(_PAUSE_SECONDS)
         send_outcome_signals(
-            [(verdict, claim)], session.directory, refused=report.acknowledged.stale, stops=self._stops
+            [(verdict, claim)], session.directory, refused=report.acknowledged.stale, stops=self._state.stops
         )
         queues = set(report.woken_queues)
         if verdict.next_state is JobState.PENDING:

@@ -66,5 +66,5 @@ class WorkerState:
     in_flight: InFlightJobs = field(default_factory=InFlightJobs)
     heartbeats: HandlerHeartbeats = field(default_factory=HandlerHeartbeats)
     stops: StopRequests = field(default_factory=StopRequests)
-    board: ProgressBuffer = field(default_factory=ProgressBuffer)
-    gates: BreakerState = field(default_factory=BreakerState)
+    progress: ProgressBuffer = field(default_factory=ProgressBuffer)
+    breakers: BreakerState = field(default_factory=BreakerState)

@@ -2,33 +2,31 @@
 
 import time
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 
 import django.db
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.domain.records import ClaimedJob, Orders, Verdict
+from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
-from django_pgbroker.runtime.listener import Listener, make_listener
+from django_pgbroker.runtime.listener import make_listener
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.breakers import BreakerMonitor
 from django_pgbroker.worker.claims import release_waiting
-from django_pgbroker.worker.control import LocalOrders, News, WorkerLink
+from django_pgbroker.worker.control import Controller, WorkerLink
 from django_pgbroker.worker.cycle import CycleReport, PollResult, run_cycle_safely
-from django_pgbroker.worker.fetching.fetcher import Dispatcher, make_dispatcher
+from django_pgbroker.worker.fetching.fetcher import Dispatcher
 from django_pgbroker.worker.fetching.poller import Poll
 from django_pgbroker.worker.handlers.events import call_lost_hooks, send_outcome_signals
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.hygiene import protect_forks
 from django_pgbroker.worker.handlers.middleware import require_middleware
 from django_pgbroker.worker.health import HealthState
-from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper, LeaseTrust, LeaseWatchdog
+from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper, LeaseWatchdog
 from django_pgbroker.worker.options import WorkerOptions
-from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.pools.factory import make_pools
 from django_pgbroker.worker.recovery import LateCommitRecovery, Outage, recover_commit
 from django_pgbroker.worker.run_groups import RunGroupUpdater
@@ -37,8 +35,8 @@ from django_pgbroker.worker.shutdown import RECYCLED, Drain, Recycler
 from django_pgbroker.worker.state import CYCLE_LIMIT, Wake, WorkerState
 from django_pgbroker.worker.timeouts import TimeoutMonitor
 
-_FIRST_SECONDS = 0.005
-_LONGEST_SECONDS = 0.5
+_FIRST_BUSY_SECONDS = 0.005
+_LONGEST_BUSY_SECONDS = 0.5
 
 #: How long the main thread waits at most before it looks around.
 _CHECK_SECONDS = 1.0
@@ -53,8 +51,8 @@ class BusyRowBackoff:
     """At once, as most rows are free in a moment, and then less and less often: somebody may hold one for hours."""
 
     def __init__(self) -> None:
-        self._backoff = BackoffTimer(_FIRST_SECONDS, _LONGEST_SECONDS)
-        self.seconds = _FIRST_SECONDS
+        self._backoff = BackoffTimer(_FIRST_BUSY_SECONDS, _LONGEST_BUSY_SECONDS)
+        self.seconds = _FIRST_BUSY_SECONDS
         self.is_busy = False
 
     def learn(self, is_busy: bool) -> None:
@@ -64,157 +62,7 @@ class BusyRowBackoff:
             self.seconds = self._backoff.next_seconds()
         else:
             self._backoff.reset()
-            self.seconds = _FIRST_SECONDS
-
-
-@dataclass(frozen=True)
-class Callbacks:
-    """What the parts ask of the worker: see ``Worker`` for the first two; whether a claim may begin."""
-
-    on_beat: Callable[[int, bool], None]
-    on_expiry: Callable[[], object]
-    may_begin: Callable[[ClaimedJob], bool]
-
-
-class Parts:
-    """Made, not started.
-
-    Args:
-        session: of the worker.
-        options: of the worker.
-        shared: with the main thread.
-        callbacks: to the worker.
-
-    Raises:
-        ConfigurationError: child processes are needed and cannot be made.
-    """
-
-    def __init__(self, session: Session, options: WorkerOptions, shared: WorkerState, callbacks: Callbacks) -> None:
-        settings = options.settings
-        self.news = News(
-            in_flight=shared.in_flight,
-            stops=shared.stops,
-            inbox=shared.inbox,
-            stopping=shared.stopping,
-            job_types=session.directory.job_types,
-            beat_now=self._beat_now,
-            check_now=self._check_now,
-            note_orders=self._note_orders,
-        )
-        self._gates = shared.gates
-        self.keeper = self._make_keeper(session, options, shared, callbacks)
-        link = WorkerLink(
-            stops=shared.stops,
-            in_flight=shared.in_flight,
-            heartbeats=shared.heartbeats,
-            stopping=shared.stopping,
-            keeper=self.keeper,
-            clock=session.clock,
-            board=shared.board,
-        )
-        executor = AsyncExecutor(
-            session.directory,
-            settings.result_limit_bytes,
-            link,
-            shared.heartbeats,
-            is_muted=shared.gates.is_muted,
-        )
-        self.pools: Pools = make_pools(
-            session,
-            options,
-            executor=executor,
-            heartbeats=shared.heartbeats,
-            link=link,
-            may_begin=callbacks.may_begin,
-            deliver=shared.inbox.put,
-        )
-        self.stations: Dispatcher = make_dispatcher(session, options, self.pools)
-        self.orders = LocalOrders(session.pollers, self.stations, self.pools, shared.in_flight, self._beat_now)
-        self.minder = BreakerMonitor(session, shared.gates, self.pools, shared.in_flight, self._beat_now)
-        self.overseer = TimeoutMonitor(
-            self.pools,
-            shared.stops,
-            session.clock,
-            grace_seconds=settings.stop_grace_seconds,
-            judge=executor.judge_abandoned,
-            deliver=shared.inbox.put,
-        )
-        self.trust = LeaseTrust(self.keeper, settings.heartbeat_seconds)
-        self.watchdog = LeaseWatchdog(self.keeper, self.pools.running_ids, callbacks.on_expiry)
-        self.drain = Drain(
-            shared.stopping,
-            shared.in_flight,
-            self.pools,
-            self.keeper,
-            seconds=settings.drain_seconds,
-            most_interruptions=lambda claim: session.directory.job_types[claim.job_type_id].max_interruptions,
-        )
-        self.listener: Listener | None = make_listener(settings, options.database, options.name, self.news.hear)
-
-    def _make_keeper(
-        self, session: Session, options: WorkerOptions, shared: WorkerState, callbacks: Callbacks
-    ) -> LeaseKeeper:
-        settings = options.settings
-        return LeaseKeeper(
-            options.database,
-            session.worker_id,
-            options.name,
-            lease_seconds=settings.lease_seconds,
-            heartbeat_seconds=settings.heartbeat_seconds,
-            held=lambda: shared.heartbeats.leave_out_stalled(shared.in_flight.claims),
-            running_ids=self._running_ids,
-            capacity=self._capacity,
-            on_lost=self.news.note_lost,
-            on_cancelled=self.news.note_cancelled,
-            on_orders=self.news.obey,
-            clock=session.clock,
-            is_draining=shared.stopping.drain.is_set,
-            on_beat=callbacks.on_beat,
-        )
-
-    def _beat_now(self) -> None:
-        self.keeper.beat_now()
-
-    def _check_now(self) -> None:
-        self.overseer.check_now()
-
-    def _note_orders(self, orders: Orders) -> bool:
-        has_orders = self.orders.note(orders)
-        return self._gates.note(orders.gates) or has_orders
-
-    def _running_ids(self) -> set[int]:
-        return self.pools.running_ids()
-
-    def _capacity(self) -> int:
-        return self.pools.capacity
-
-    def start(self) -> None:
-        """Start the threads and the child processes."""
-        self.pools.start()
-        self.overseer.start()
-        self.keeper.start()
-        self.watchdog.start()
-        if self.listener:
-            self.listener.start()
-
-    def stop(self, patience_seconds: float) -> int:
-        """Stop them; nothing is held any more.
-
-        Args:
-            patience_seconds: how long to wait for the lease keeper.
-
-        Returns:
-            How many handlers have not ended.
-        """
-        self.keeper.stop()
-        if self.listener:
-            self.listener.stop()
-        self.overseer.stop()
-        self.pools.close(timeout_seconds=1.0)
-        left = len(self.pools.running_ids()) + self.pools.hung_count
-        self.keeper.join(patience_seconds)
-        self.watchdog.stop()
-        return left
+            self.seconds = _FIRST_BUSY_SECONDS
 
 
 class Worker:
@@ -237,7 +85,6 @@ class Worker:
         self._on_expiry = on_expiry
         self.stopping = Stopping(on_change=self._note_stopping)
         self._state = WorkerState(self.stopping)
-        self._inbox, self._in_flight, self._gates = self._state.inbox, self._state.in_flight, self._state.gates
         #: Claims of the last turn that this process has not taken in yet.
         self._found: list[PollResult] = []
         self._outage = Outage()
@@ -252,12 +99,8 @@ class Worker:
         self._session: Session | None = None
         #: Handlers that had not ended when ``run`` returned; their jobs have been handed back.
         self.left_running = 0
-        self._parts: Parts | None = None
-
-    @property
-    def is_ordered_away(self) -> bool:
-        """Whether it ends because an operator asked it to, by its row in the database."""
-        return self._parts is not None and self._parts.news.is_ordered_away
+        #: Whether an operator asked the worker to exit. Set when ``run`` returns.
+        self.is_ordered_away = False
 
     def run(self) -> int:
         """Work until stopped, or until the queues are empty where the options say so.
@@ -275,13 +118,13 @@ class Worker:
         session = self._open_session()
         if session is None:
             return 0
-        parts = self._start(session)
+        self._start(session)
         try:
             while not self._is_done(session):
                 self._work_once(session)
         finally:
-            self._finish(session, parts)
-        if self._trust.is_given_up:
+            self._finish(session)
+        if self._keeper.is_given_up:
             return LEASES_NOT_KEPT
         if self.stopping.abort.is_set() or self._drain.has_left_something:
             return 1
@@ -297,37 +140,65 @@ class Worker:
                 self._wait_for_database(error)
         return None
 
-    def _start(self, session: Session) -> Parts:
-        callbacks = Callbacks(self._on_beat, self._on_expiry, self._may_begin)
+    def _start(self, session: Session) -> None:
+        """Create the components that need a session, and start their threads and child processes."""
+        options, settings, state = self.options, self.options.settings, self._state
         self._session = session
-        self._parts = parts = Parts(session, self.options, self._state, callbacks)
-        self._keeper, self._pools, self._dispatcher = parts.keeper, parts.pools, parts.stations
-        self._trust, self._drain, self._orders, self._breaker_monitor = (
-            parts.trust,
-            parts.drain,
-            parts.orders,
-            parts.minder,
+        self._keeper = keeper = LeaseKeeper(session, state, self._on_beat)
+        link = WorkerLink(session, state, keeper)
+        executor = AsyncExecutor(
+            session.directory, settings.result_limit_bytes, link, state.heartbeats, is_muted=state.breakers.is_muted
         )
-        self.health.attach(session.worker_id, parts.keeper, parts.pools.running_ids)
-        protect_forks()
-        parts.start()
-        return parts
+        self._pools = pools = make_pools(session, state, link, executor, self._may_begin)
+        self._dispatcher = Dispatcher(session, pools, state.in_flight)
+        self._timeouts = TimeoutMonitor(
+            pools,
+            state.stops,
+            session.clock,
+            grace_seconds=settings.stop_grace_seconds,
+            judge=executor.judge_abandoned,
+            deliver=state.inbox.put,
+        )
+        self._controller = Controller(
+            session, state, keeper, pools=pools, dispatcher=self._dispatcher, timeouts=self._timeouts
+        )
+        self._breaker_monitor = BreakerMonitor(session, state.breakers, pools, state.in_flight, keeper.beat_now)
+        self._watchdog = LeaseWatchdog(keeper, pools.running_ids, self._on_expiry)
+        self._drain = Drain(session, state, pools, keeper)
+        self._listener = make_listener(settings, options.database, options.name, self._controller.note_notification)
+        self.health.attach(session.worker_id, keeper, pools.running_ids)
 
-    def _finish(self, session: Session, parts: Parts) -> None:
+        protect_forks()
+        pools.start()
+        self._timeouts.start()
+        keeper.start(self._controller)
+        self._watchdog.start()
+        if self._listener:
+            self._listener.start()
+
+    def _finish(self, session: Session) -> None:
         patience = 1.0 if self._outage.is_on else 5.0
-        self.left_running = parts.stop(patience)
-        call_lost_hooks(self._in_flight.take_refused(), session.directory)
+        self._keeper.stop()
+        if self._listener:
+            self._listener.stop()
+        self._timeouts.stop()
+        self._pools.close(timeout_seconds=1.0)
+        self.left_running = len(self._pools.running_ids()) + self._pools.hung_count
+        self._keeper.join(patience)
+        self._watchdog.stop()
+        self.is_ordered_away = self._controller.is_ordered_away
+        call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         try:
             session.end("aborted" if self.stopping.abort.is_set() else "stopped")
         except psycopg.Error:
             session.close()
-        if parts.listener:
-            parts.listener.join(patience)
+        if self._listener:
+            self._listener.join(patience)
         flush_signals(patience)
         telemetry.info("worker.stopped", "Worker stopped.", worker=session.worker_id)
 
     def _is_done(self, session: Session) -> bool:
-        if self._found or not self._in_flight.is_empty:
+        if self._found or not self._state.in_flight.is_empty:
             return False
         if self.stopping.drain.is_set():
             return True
@@ -348,50 +219,50 @@ class Worker:
 
     def _work_once(self, session: Session) -> None:
         self.health.note_iteration()
-        verdicts, wakes = self._inbox.read(self._patience())
-        verdicts = self._gates.divert(verdicts)
-        self._in_flight.accept(verdicts)
-        call_lost_hooks(self._in_flight.take_refused(), session.directory)
-        self._orders.carry_out()
+        verdicts, wakes = self._state.inbox.read(self._wait_seconds())
+        verdicts = self._state.breakers.divert(verdicts)
+        self._state.in_flight.accept(verdicts)
+        call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
+        self._controller.apply_commands()
         for wake in wakes:
             self._wake(session, wake)
-        self._dispatcher.measure(verdicts, self._in_flight)
+        self._dispatcher.measure(verdicts)
         try:
-            self._check_leases(session)
+            if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
+                self.stopping.request_drain()
             if self.stopping.drain.is_set():
                 self._take_in(session)
-                until = self._keeper.stop_deadline if self._trust.is_given_up else None
-                self._drain.step(is_busy=self._busy_backoff.is_busy, until=until)
+                self._drain.step(is_busy=self._busy_backoff.is_busy)
             self._sync_breakers(self._found)
             self._run_cycle(session)
             self._settle_groups(session)
             self._check_recycling()
             if self._late_commits.is_due:
                 self._take_in(session)
-                self._late_commits.settle(session, self._in_flight.claims)
+                self._late_commits.settle(session, self._state.in_flight.claims)
         except psycopg.Error as error:
             self._recover(session, error)
 
-    def _patience(self) -> float:
-        if self._found or self._gates.has_news:
+    def _wait_seconds(self) -> float:
+        if self._found or self._state.breakers.has_news:
             return 0.0
-        if self._in_flight.has_verdicts:
+        if self._state.in_flight.has_verdicts:
             return self._busy_backoff.seconds
         check = min(_CHECK_SECONDS, self.options.settings.heartbeat_seconds / 4)
-        if self._in_flight.has_recorded:
+        if self._state.in_flight.has_recorded:
             check = _COUNT_SECONDS
         if (until_settled := self._run_groups.seconds_left) is not None:
             check = min(check, until_settled)
         if seconds_left := self._drain.seconds_left:
             return min(check, seconds_left)
-        if not self._may_claim() or not self._dispatcher.has_room(self._in_flight, self._found):
+        if not self._may_claim() or not self._dispatcher.has_room(self._found):
             return check
         return min(check, self._dispatcher.seconds_to_next_poll(time.monotonic()))
 
     def _run_cycle(self, session: Session) -> None:
         """Send what is due, and take in the claims of the turn before while the server works on it."""
-        verdicts = self._in_flight.begin_cycle(CYCLE_LIMIT)
-        reports = self._state.board.take(verdicts)
+        verdicts = self._state.in_flight.begin_cycle(CYCLE_LIMIT)
+        reports = self._state.progress.take(verdicts)
         recorded: list[tuple[Verdict, ClaimedJob]] = []
         try:
             if not verdicts:
@@ -399,7 +270,7 @@ class Worker:
             polls = self._plan_polls()
             if not (verdicts or polls or reports or self._is_count_due()):
                 return
-            recorded = self._in_flight.take_recorded()
+            recorded = self._state.in_flight.take_recorded()
             report = run_cycle_safely(
                 session,
                 verdicts,
@@ -409,16 +280,16 @@ class Worker:
                 [verdict for verdict, _ in recorded],
             )
         except BaseException:
-            self._in_flight.abandon_cycle()
-            self._in_flight.put_back_recorded(recorded)
-            self._state.board.put_back()
+            self._state.in_flight.abandon_cycle()
+            self._state.in_flight.put_back_recorded(recorded)
+            self._state.progress.put_back()
             raise
-        self._state.board.settle(report.progressed)
+        self._state.progress.settle(report.progressed)
         self._note_cycle(session, report, recorded)
         self._sync_breakers([*self._found, *report.found])
         self._take_in(session)
         self._found = report.found
-        if not self._inbox.has_items:
+        if not self._state.inbox.has_items:
             self._take_in(session)
 
     def _is_count_due(self) -> bool:
@@ -426,12 +297,12 @@ class Worker:
 
         Each turn is a commit of its own, and theirs wait for the same disk.
         """
-        return self._in_flight.has_recorded and time.monotonic() - self._cycled_at > _COUNT_SECONDS
+        return self._state.in_flight.has_recorded and time.monotonic() - self._cycled_at > _COUNT_SECONDS
 
     def _plan_polls(self) -> list[Poll]:
         if not self._may_claim():
             return []
-        return self._dispatcher.plan(self._in_flight, self._found, time.monotonic())
+        return self._dispatcher.plan(self._found, time.monotonic())
 
     def _may_claim(self) -> bool:
         """Not while this worker drains or has done its part, nor while it cannot keep a lease."""
@@ -446,12 +317,12 @@ class Worker:
         now = time.monotonic()
         self._busy_backoff.learn(bool(report.acknowledged.busy))
         woken = set(report.woken_queues)
-        ended = [*self._in_flight.end_cycle(report.acknowledged), *recorded]
+        ended = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
         self._breaker_monitor.note_ended(ended, report.acknowledged.stale)
         self._run_groups.note(ended, report.untold)
         self._recycler.note_ended(sum(verdict.outcome is not Outcome.RELEASED for verdict, _ in ended))
         send_outcome_signals(ended, session.directory, refused=report.acknowledged.stale, stops=self._state.stops)
-        call_lost_hooks(self._in_flight.take_refused(), session.directory)
+        call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         for verdict, claim in ended:
             self._state.stops.forget(claim.lease_token)
             if verdict.next_state < JobState.COMPLETED:
@@ -462,7 +333,7 @@ class Worker:
 
     def _settle_groups(self, session: Session) -> None:
         """What ended in groups, and what waited for jobs that failed, between two turns."""
-        is_idle = self._in_flight.is_empty and not self._found
+        is_idle = self._state.in_flight.is_empty and not self._found
         self._wake_queues(session, self._run_groups.settle(session.gateway, is_idle=is_idle))
 
     def _wake_queues(self, session: Session, queues: Iterable[str]) -> None:
@@ -487,24 +358,22 @@ class Worker:
                 self._found.append(found)
                 continue
             found.poll.poller.learn(found.poll, found.claims, found.promotion, now)
-            self._in_flight.add(found.claims)
+            self._state.in_flight.add(found.claims)
             self._dispatcher.give(found.poll.poller, found.claims)
-
-    # -------------------------------------------------------------------------------------------- asked by others
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Whether a claim may begin: not where others may have it, nor while its handler would find no database."""
-        if self._outage.is_on or self._keeper.is_renewal_overdue or self._in_flight.is_lost(claim.lease_token):
+        if self._outage.is_on or self._keeper.is_renewal_overdue or self._state.in_flight.is_lost(claim.lease_token):
             return False
-        return self._orders.may_begin(claim) and self._gates.may_begin(claim) and self._recycler.may_begin()
+        return (
+            self._controller.may_begin(claim) and self._state.breakers.may_begin(claim) and self._recycler.may_begin()
+        )
 
     def _sync_breakers(self, found: Sequence[PollResult]) -> None:
         """Tell what failed, and hear what is barred, before any claim that is found begins."""
         self._breaker_monitor.flush()
-        if self._gates.has_news:
+        if self._state.breakers.has_news:
             self._breaker_monitor.adopt([claim for each in found for claim in each.claims])
-
-    # -------------------------------------------------------------------------------------------- wakes
 
     def _wake(self, session: Session, wake: Wake) -> None:
         now = time.monotonic()
@@ -516,20 +385,17 @@ class Worker:
         """In a signal handler or the lease keeper: a turn that hangs must not outlast the drain."""
         if self._session:
             self._session.hurry()
-        self._inbox.wake()
+        self._state.inbox.wake()
 
-    # -------------------------------------------------------------------------------------------- a lost database
-
-    def _check_leases(self, session: Session) -> None:
-        """Stop the jobs and end, when the leases cannot be kept; what runs may end within the next heartbeat."""
-        if self._trust.check(is_running=bool(self._pools.running_ids()), ping=session.ping):
-            self.stopping.request_drain()
+    # -------------------------------------------------------------------------------------------- recovery
 
     def _check_recycling(self) -> None:
         """Make room for a fresh process when this one has done its part; the drain records what it did."""
         if self._recycler.is_exhausted:
-            release_waiting(self._pools, self._in_flight)
-        if self._recycler.check(self._pools.hung_count, holds_nothing=self._in_flight.is_empty and not self._found):
+            release_waiting(self._pools, self._state.in_flight)
+        if self._recycler.check(
+            self._pools.hung_count, holds_nothing=self._state.in_flight.is_empty and not self._found
+        ):
             self.stopping.request_drain()
 
     def _recover(self, session: Session, error: Exception) -> None:
@@ -542,7 +408,9 @@ class Worker:
             session.reconnect()
             if self.stopping.drain.is_set():
                 session.hurry()
-            self._in_flight.forget(recover_commit(session, self._in_flight.claims, self._in_flight.verdicts))
+            self._state.in_flight.forget(
+                recover_commit(session, self._state.in_flight.claims, self._state.in_flight.verdicts)
+            )
             self._late_commits.expect(session)
         except psycopg.Error as again:
             self._outage.note(again)
@@ -553,5 +421,5 @@ class Worker:
         """Wait before the next try, but go on taking in verdicts and be woken by a signal."""
         self._outage.note(error)
         self.health.note_iteration()
-        verdicts, _ = self._inbox.read(self._outage.next_wait_seconds())
-        self._in_flight.accept(verdicts)
+        verdicts, _ = self._state.inbox.read(self._outage.next_wait_seconds())
+        self._state.in_flight.accept(verdicts)

@@ -291,10 +291,10 @@ def test_a_job_that_ends_while_its_interruption_waits_for_its_row_costs_nobody_a
     with rival.transaction():
         rival.connection.execute("select 1 from pgbroker.job where id = %s for update", [handle.id])
         worker.worker.stopping.request_drain()
-        wait_until(lambda: worker.worker._in_flight.has_verdicts or not worker.lives, "the interruption waits")
+        wait_until(lambda: worker.worker._state.in_flight.has_verdicts or not worker.lives, "the interruption waits")
         gate.open()
         wait_until(lambda: not worker.worker._pools.running_ids(), "the handler ended")
-        wait_until(worker.worker._inbox._items.empty, "the verdict has arrived")
+        wait_until(worker.worker._state.inbox._items.empty, "the verdict has arrived")
     assert worker.join() == 0
     assert outcomes(handle) in ([Outcome.INTERRUPTED], [Outcome.COMPLETED])
     assert handle.status() in {JobState.PENDING, JobState.COMPLETED}

@@ -3,16 +3,19 @@
 import logging
 import os
 import socket
+from unittest.mock import Mock
 
 import pytest
 from django.db import transaction
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution, Job
-from django_pgbroker.runtime.database_clock import DatabaseClock
+from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.worker.leases import LeaseKeeper
+from django_pgbroker.worker.options import WorkerOptions, parse_queues
+from django_pgbroker.worker.state import WorkerState
 from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
@@ -84,12 +87,12 @@ def test_the_keeper_tells_which_claim_is_lost_not_only_which_job(declare, gatewa
     [old] = claim_jobs(gateway, **wanted)
     rows.run("update pgbroker.job set state = 0, lease_token = null")
     [new] = claim_jobs(rival, **wanted)
-    keeper = LeaseKeeper(
-        "default", 1, "test", lease_seconds=60, heartbeat_seconds=12, held=lambda: [old], running_ids=set,
-        capacity=lambda: 1, on_lost=lambda *claim: told.append(claim), on_cancelled=told.append,
-        on_orders=lambda orders: None, clock=DatabaseClock(),
-    )  # fmt: skip
-    keeper.start()
+    state = WorkerState(Stopping())
+    state.in_flight.add([old])
+    keeper = LeaseKeeper(Mock(options=WorkerOptions(parse_queues("default")), worker_id=1), state)
+    keeper.start(
+        Mock(capacity=1, running_ids=set, note_lost=lambda *claim: told.append(claim), note_cancelled=told.append)
+    )
     wait_until(lambda: told, "the keeper has renewed")
     keeper.stop()
     keeper.join(60)

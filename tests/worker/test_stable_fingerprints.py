@@ -1,14 +1,16 @@
 """Failures that the worker reports keep the fingerprints of release 0.1.0, whatever their messages say."""
 
 import asyncio
+from importlib.util import find_spec
 
 import pytest
 from asgiref.sync import sync_to_async
 from django.db import connection
 
 from django_pgbroker import JobFailed
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.failures.fingerprint import _CALLERS, write_fingerprint
 from django_pgbroker.models import DeadLetter
+from django_pgbroker.worker.pools.process.child import MainRegion
 
 
 def open_transaction():
@@ -54,3 +56,13 @@ def test_fingerprint_is_unchanged(declare, run_until_empty, handler, fingerprint
     run_until_empty()
 
     assert write_fingerprint(DeadLetter.objects.get(pk=handle.id).fingerprint) == fingerprint
+
+
+@pytest.mark.parametrize("module", _CALLERS)
+def test_the_modules_that_call_handlers_exist(module):
+    assert find_spec(module)
+
+
+def test_the_signal_handler_of_a_child_process_is_not_a_caller():
+    """Its frame is the innermost one of an interrupted handler, so as a caller it would hide the handler's frames."""
+    assert not MainRegion.__module__.startswith(_CALLERS)

@@ -3,14 +3,14 @@
 import math
 import random
 import time
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.worker.claims import InFlightJobs, release_waiting
 from django_pgbroker.worker.cycle import PollResult
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
-from django_pgbroker.worker.options import MAX_CAPACITY, WorkerOptions
+from django_pgbroker.worker.options import MAX_CAPACITY
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.session import Session
 
@@ -196,20 +196,23 @@ class Dispatcher:
         chunks: by the ids of the types of which a handler takes several jobs at once: how many.
     """
 
-    def __init__(
-        self,
-        feeders: dict[ExecutorKind, PoolFeeder],
-        kinds: dict[tuple[int, int], ExecutorKind],
-        chunks: Mapping[int, int],
-    ) -> None:
-        self._feeders = feeders
-        self._kinds = kinds
-        self._chunks = chunks
-        self._only = next(iter(feeders.values())) if len(feeders) == 1 and not chunks else None
-
-    def __iter__(self) -> Iterator[PoolFeeder]:
-        """Each station."""
-        return iter(self._feeders.values())
+    def __init__(self, session: Session, pools: Pools, in_flight: InFlightJobs) -> None:
+        options, directory = session.options, session.directory
+        self._in_flight = in_flight
+        self._feeders: dict[ExecutorKind, PoolFeeder] = {}
+        for kind in dict.fromkeys(poller.kind for poller in session.pollers):
+            pollers = [poller for poller in session.pollers if poller.kind is kind]
+            prefetch_limit = options.settings.prefetch_limit
+            fetcher = Fetcher(pollers, options.capacity_of(kind), prefetch_limit, is_strict=options.is_strict)
+            self._feeders[kind] = PoolFeeder(pools[kind], fetcher)
+        self._kinds = {
+            (queue_id, type_id): options.kind_of(job_type, name)
+            for queue_id, name in directory.queues.items()
+            for type_id, job_type in directory.job_types.items()
+        }
+        self._chunks = directory.chunks
+        #: Fast path: with one pool and no chunked job types, every claim fills one slot of this feeder.
+        self._only = next(iter(self._feeders.values())) if len(self._feeders) == 1 and not self._chunks else None
 
     def resize(self, concurrency: int) -> int:
         """Have the first pool run so many handlers at once: threads, where there are none tasks, else child processes.
@@ -223,25 +226,25 @@ class Dispatcher:
         feeder.fetcher.resize(capacity)
         return capacity
 
-    def has_room(self, in_flight: InFlightJobs, found: Sequence[PollResult]) -> bool:
+    def has_room(self, found: Sequence[PollResult]) -> bool:
         """Whether a claim for some pool is worth a statement."""
-        return any(feeder.fetcher.has_room(held) for feeder, held in self._count_held(in_flight, found))
+        return any(feeder.fetcher.has_room(held) for feeder, held in self._count_held(found))
 
     def seconds_to_next_poll(self, now: float) -> float:
         """How long until some queue is to be looked at."""
-        return min(feeder.fetcher.seconds_to_next_poll(now) for feeder in self)
+        return min(feeder.fetcher.seconds_to_next_poll(now) for feeder in self._feeders.values())
 
-    def plan(self, in_flight: InFlightJobs, found: Sequence[PollResult], now: float) -> list[Poll]:
+    def plan(self, found: Sequence[PollResult], now: float) -> list[Poll]:
         """The looks of this turn."""
-        counts = self._count_held(in_flight, found)
+        counts = self._count_held(found)
         return [poll for feeder, held in counts for poll in feeder.fetcher.plan(held, now)]
 
-    def _count_held(self, in_flight: InFlightJobs, found: Sequence[PollResult]) -> list[tuple[PoolFeeder, int]]:
+    def _count_held(self, found: Sequence[PollResult]) -> list[tuple[PoolFeeder, int]]:
         """How many slots of each station are filled by claims whose verdict no turn has taken."""
         if self._only:
-            return [(self._only, len(in_flight) + sum(map(len, found)))]
+            return [(self._only, len(self._in_flight) + sum(map(len, found)))]
         filled = dict.fromkeys(self._feeders, 0.0)
-        for claim in in_flight.open_claims:
+        for claim in self._in_flight.open_claims:
             filled[self._kind_of(claim)] += self._weigh(claim)
         for each in found:
             filled[each.poll.poller.kind] += len(each) / each.poll.poller.chunk
@@ -258,35 +261,17 @@ class Dispatcher:
         """Hand the claims of one lane to its pool."""
         self._feeders[poller.kind].pool.give(claims)
 
-    def measure(self, verdicts: Sequence[Verdict], in_flight: InFlightJobs) -> None:
+    def measure(self, verdicts: Sequence[Verdict]) -> None:
         """Learn from verdicts that have just arrived how long handlers take."""
         if self._only:
-            self._only.measure(verdicts, in_flight)
+            self._only.measure(verdicts, self._in_flight)
             return
         calls, microseconds = dict.fromkeys(self._feeders, 0.0), dict.fromkeys(self._feeders, 0.0)
         for verdict in verdicts:
-            claim = in_flight.find(verdict.job_id)
+            claim = self._in_flight.find(verdict.job_id)
             if claim and verdict.outcome:
                 kind, weight = self._kind_of(claim), self._weigh(claim)
                 calls[kind] += weight
                 microseconds[kind] += weight * verdict.run_microseconds
         for kind, feeder in self._feeders.items():
-            feeder.measure_calls(calls[kind], microseconds[kind], in_flight)
-
-
-def make_dispatcher(session: Session, options: WorkerOptions, pools: Pools) -> Dispatcher:
-    """The stations for the lanes of a session."""
-    feeders = {}
-    for kind in dict.fromkeys(poller.kind for poller in session.pollers):
-        pollers = [poller for poller in session.pollers if poller.kind is kind]
-        fetcher = Fetcher(
-            pollers, options.capacity_of(kind), options.settings.prefetch_limit, is_strict=options.is_strict
-        )
-        feeders[kind] = PoolFeeder(pools[kind], fetcher)
-    directory = session.directory
-    kinds = {
-        (queue_id, type_id): options.kind_of(job_type, name)
-        for queue_id, name in directory.queues.items()
-        for type_id, job_type in directory.job_types.items()
-    }
-    return Dispatcher(feeders, kinds, directory.chunks)
+            feeder.measure_calls(calls[kind], microseconds[kind], self._in_flight)

@@ -17,7 +17,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.interruption import StatementCanceller
-from django_pgbroker.worker.pools.base import Running
+from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.sync_threads import SyncThreads, job_token
 
 #: How often a loop shows that it turns.
@@ -184,13 +184,7 @@ class AsyncioPool:
 
     def take_back(self) -> list[ClaimedJob]:
         """Empty the backlog: these claims have not begun and never will here."""
-        claims = []
-        while self._backlog:
-            try:
-                claims.append(self._backlog.pop())
-            except IndexError:
-                break
-        return claims
+        return pop_all(self._backlog)
 
     @property
     def backlog_size(self) -> int:

@@ -1,7 +1,9 @@
 """The face of a pool: what the worker, the overseer and the drain ask of threads, event loop and child processes."""
 
 import time
+from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import suppress
 from typing import NamedTuple, Protocol
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -137,3 +139,12 @@ class Pools:
         until = time.monotonic() + timeout_seconds
         for pool in self:
             pool.close(max(until - time.monotonic(), 0.0))
+
+
+def pop_all[T](backlog: deque[T]) -> list[T]:
+    """Empty a backlog, newest first, while other threads may be taking items from its front."""
+    items = []
+    with suppress(IndexError):
+        while True:
+            items.append(backlog.pop())
+    return items

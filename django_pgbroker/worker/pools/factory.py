@@ -7,25 +7,22 @@ from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.verdicts import release
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.interruption import Region
-from django_pgbroker.worker.handlers.link import HandlerHeartbeats, JobLink
-from django_pgbroker.worker.options import WorkerOptions
+from django_pgbroker.worker.handlers.link import JobLink
 from django_pgbroker.worker.pools.asyncio import AsyncioPool
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.pools.process.pool import ProcessPool
 from django_pgbroker.worker.pools.process.spawner import make_child_config
 from django_pgbroker.worker.pools.thread import ThreadPool
 from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.state import WorkerState
 
 
 def make_pools(
     session: Session,
-    options: WorkerOptions,
-    *,
-    executor: AsyncExecutor,
-    heartbeats: HandlerHeartbeats,
+    state: WorkerState,
     link: JobLink,
+    executor: AsyncExecutor,
     may_begin: Callable[[ClaimedJob], bool],
-    deliver: Callable[[Verdict], None],
 ) -> Pools:
     """The pools for the lanes of a session, not started yet.
 
@@ -41,6 +38,7 @@ def make_pools(
     Raises:
         ConfigurationError: child processes are needed and cannot be made.
     """
+    options, deliver = session.options, state.inbox.put
 
     def execute(claim: ClaimedJob, region: Region) -> Verdict:
         return executor.execute(claim, region) if may_begin(claim) else release(claim)
@@ -63,7 +61,7 @@ def make_pools(
                     capacity,
                     make_child_config(session.directory, settings),
                     session.directory,
-                    heartbeats,
+                    state.heartbeats,
                     link=link,
                     may_begin=may_begin,
                     now=session.clock.now,

@@ -15,7 +15,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
-from django_pgbroker.worker.pools.base import Running
+from django_pgbroker.worker.pools.base import Running, pop_all
 
 
 class _Slot:
@@ -123,11 +123,7 @@ class ThreadPool:
     def take_back(self) -> list[ClaimedJob]:
         """Empty the backlog: these claims have not begun and never will here."""
         claims: list[ClaimedJob] = []
-        while self._backlog:
-            try:
-                item = self._backlog.pop()
-            except IndexError:
-                break
+        for item in pop_all(self._backlog):
             claims += reversed(item) if isinstance(item, _Bundle) else [item]
         return claims
 

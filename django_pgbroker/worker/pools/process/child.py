@@ -29,6 +29,7 @@ from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.hygiene import protect_forks
 from django_pgbroker.worker.handlers.interruption import StatementCanceller
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, find_deadline
+from django_pgbroker.worker.pools.base import pop_all
 from django_pgbroker.worker.pools.process.protocol import (
     ChildConfig,
     Frame,
@@ -289,15 +290,8 @@ class Child:
                 self._waiting.extend(claims)
                 self._bell.put(True)
             case Frame.RECALL:
-                self._send(pack_object(Frame.RECALL, (content, self._give_back())))
-
-    def _give_back(self) -> list[int]:
-        """The tokens of claims that have not begun, and will not here."""
-        tokens = []
-        with suppress(IndexError):
-            while True:
-                tokens.append(self._waiting.pop().lease_token)
-        return tokens
+                tokens = [claim.lease_token for claim in pop_all(self._waiting)]
+                self._send(pack_object(Frame.RECALL, (content, tokens)))
 
     # -------------------------------------------------------------------------------------------- forks
 

@@ -18,7 +18,7 @@ from django_pgbroker.registry import choose_retry_policy
 from django_pgbroker.runtime.quarantine_rule import deaths_before_quarantine
 from django_pgbroker.worker.handlers.events import log_outcome
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
-from django_pgbroker.worker.pools.base import Running
+from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.process.protocol import (
     ChildConfig,
     Frame,
@@ -117,10 +117,7 @@ class ProcessPool:
 
     def take_back(self) -> list[ClaimedJob]:
         """Empty the backlog; what a child holds and has not begun is delivered as released soon."""
-        claims = []
-        with suppress(IndexError):
-            while True:
-                claims.append(self._backlog.pop())
+        claims = pop_all(self._backlog)
         if any(len(child.held) > 1 for child in list(self._children)):
             self._is_wanted_back = True
             self._ring()
