@@ -53,7 +53,7 @@ def answering(place: HealthPlace | None, health: HealthState, show: Callable[[st
 
     Args:
         place: where.
-        vitals: of the worker.
+        health: of the worker.
         show: told the beginning of the URL.
 
     Raises:

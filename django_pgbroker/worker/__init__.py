@@ -1,1 +1,22 @@
-"""The process that runs jobs: claim, execute, acknowledge, in turns of one short transaction."""
+"""The process that runs jobs.
+
+One job passes through these modules. The main loop in ``worker`` drives all but step 4.
+
+1. ``fetching`` decides which queues to poll and how many jobs to claim.
+2. ``cycle`` claims the job in a poll cycle, one short transaction on the connection that ``session`` holds.
+3. ``claims`` tracks it as in flight, and ``leases`` renews its lease from then on.
+4. One of the ``pools`` (threads, asyncio or child processes) starts it. ``handlers.executor`` calls the handler and
+   puts the outcome, a ``Verdict``, in the inbox in ``state``.
+5. The next poll cycle acknowledges the outcome. ``handlers.events`` sends its signals, ``breakers`` counts it, and
+   ``run_groups`` updates its group.
+
+When something intervenes:
+
+- ``control`` receives cancellations and operators' commands.
+- ``timeouts`` interrupts a handler that was cancelled or has timed out.
+- ``recovery`` handles a lost database connection.
+- ``shutdown`` drains and recycles the worker.
+
+Around the worker are ``options``, the connection ``budget``, the ``health`` endpoints, the ``supervisor`` of several
+worker processes, and ``single_run``, which runs one job for debugging.
+"""

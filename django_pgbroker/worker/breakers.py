@@ -1,4 +1,4 @@
-"""What is barred, as this worker knows it: claims that were made before it heard of that go back, errors are parked."""
+"""Apply circuit breakers and quarantine in a worker: report failures, and hold back jobs that are blocked."""
 
 import time
 from collections import defaultdict
@@ -23,52 +23,47 @@ from django_pgbroker.worker.session import Session
 
 _FAILURES = frozenset({Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST})
 
-#: Successes alone wait for this part of the shortest window at most.
+#: Successes wait for at most this fraction of the shortest window.
 _PATIENCE = 0.25
 
-#: Where another session holds the breaker, it is told again after this long.
+#: Retry delay when another session has locked the breaker.
 _COUNTS_RETRY_SECONDS = 0.05
 
-#: So long later a death is told again whose job type another held.
+#: Retry delay when another session has locked the job type.
 _DEATHS_RETRY_SECONDS = 1.0
 
-#: The breakers of this code are declared anew so often, and so soon where one seems to be gone.
+#: How often breakers are declared again, and how soon when one seems to be missing.
 _RENEWAL_SECONDS = 3600.0
 _SOON_SECONDS = 5.0
 
 
 class BreakerState:
-    """Noted by the lease keeper, adopted by the main thread, asked in any thread.
+    """The queues, job types and errors that are blocked, as this worker last heard.
 
-    A claim asks the database what is barred, so one that was made after the news is let through whatever they say: only
-    tokens up to the highest that was held when they were adopted are held back.
+    The lease keeper calls ``note``, the main thread calls ``adopt``, and any thread can read. The claim statement
+    checks the breakers itself, so only claims made before an update are held back.
     """
 
     def __init__(self) -> None:
         self._news = Gates()
-        #: Read and replaced as one: the gates, and the highest token that they are for.
+        #: The state in effect and the highest token that it applies to. One tuple, so that updates are atomic.
         self._adopted: tuple[Gates, int] = (Gates(), 0)
 
     def note(self, gates: Gates) -> bool:
-        """Take in what a heartbeat brought; whether there is something to adopt."""
+        """Store the state that a heartbeat returned. Return whether it differs from the state in effect."""
         self._news = gates
         return self.has_news
 
     @property
     def has_news(self) -> bool:
-        """Whether the main thread has something to adopt."""
         return self._news != self._adopted[0]
 
     def adopt(self, highest_token: int) -> None:
-        """Count what was noted from now on.
-
-        Args:
-            highest_token: of the claims that were made before.
-        """
+        """Put the noted state into effect for claims with fencing tokens up to ``highest_token``."""
         self._adopted = (self._news, highest_token)
 
     def shut(self, breakers: Iterable[StoredBreaker]) -> None:
-        """Note breakers that this worker has just opened itself: for what they guard there is no probe yet."""
+        """Note breakers that this worker just opened. They have no probe job yet."""
         for breaker in breakers:
             queues = frozenset() if breaker.queue_id is None else frozenset({breaker.queue_id})
             self._news = self._news._replace(
@@ -78,7 +73,6 @@ class BreakerState:
             )
 
     def may_begin(self, claim: ClaimedJob) -> bool:
-        """Whether nothing bars this claim."""
         gates, highest_token = self._adopted
         if not (gates.barred_types or gates.barred_queues) or claim.lease_token > highest_token:
             return True
@@ -86,11 +80,10 @@ class BreakerState:
         return not is_barred or claim.id in gates.probes
 
     def is_muted(self, fingerprint: int) -> bool:
-        """Whether operators want no more words about errors of this kind."""
         return fingerprint in self._news.muted
 
     def divert(self, verdicts: list[Verdict]) -> list[Verdict]:
-        """Have jobs wait in quarantine that would be tried again after an error whose kind is quarantined."""
+        """Park jobs that would be retried after a quarantined error."""
         quarantined = self._news.quarantined
         return [_park(verdict, quarantined) for verdict in verdicts] if quarantined else verdicts
 
@@ -103,11 +96,7 @@ def _park(verdict: Verdict, quarantined: frozenset[int]) -> Verdict:
 
 
 class BreakerCounts:
-    """Kept by the main thread. Failures are told with the next turn, successes when there is time.
-
-    Args:
-        breakers: all that exist, with the ids of what they guard.
-    """
+    """Successes and failures per breaker that are not saved yet. Failures are due at once. Main thread only."""
 
     def __init__(self, breakers: Sequence[StoredBreaker]) -> None:
         self._breakers = {breaker.id: breaker for breaker in breakers}
@@ -123,16 +112,14 @@ class BreakerCounts:
         self._due_at = float("inf")
 
     def __getitem__(self, breaker_id: int) -> StoredBreaker:
-        """The breaker of this id."""
         return self._breakers[breaker_id]
 
     @property
     def is_due(self) -> bool:
-        """Whether it is time to tell the database."""
         return bool(self._waiting) and time.monotonic() >= self._due_at
 
     def count(self, ended: Iterable[tuple[Verdict, ClaimedJob]]) -> None:
-        """Add verdicts that the database has accepted; what was handed back, snoozed or cancelled is neither."""
+        """Count accepted outcomes. Released, snoozed and cancelled jobs are neither successes nor failures."""
         if not self._breakers:
             return
         for verdict, claim in ended:
@@ -144,12 +131,10 @@ class BreakerCounts:
                 self._expect(0.0 if is_failure else self._patience)
 
     def take(self) -> dict[int, Counts]:
-        """All that waits; nothing waits any more."""
         taken, self._waiting, self._due_at = self._waiting, {}, float("inf")
         return taken
 
     def put_back(self, counts: dict[int, Counts]) -> None:
-        """What could not be told waits again."""
         for breaker_id, each in counts.items():
             self._add(breaker_id, each)
             self._expect(_COUNTS_RETRY_SECONDS)
@@ -163,15 +148,7 @@ class BreakerCounts:
 
 
 class BreakerMonitor:
-    """Called by the main thread alone.
-
-    Args:
-        session: of the worker.
-        gates: as the worker knows them.
-        pools: of the worker.
-        holdings: of the worker.
-        beat_now: has a heartbeat bring the gates at once.
-    """
+    """Save breaker counts and child process crashes, and release waiting jobs that become blocked. Main thread only."""
 
     def __init__(
         self,
@@ -188,18 +165,13 @@ class BreakerMonitor:
         self._in_flight = in_flight
         self._beat_now = beat_now
         self._counts = BreakerCounts(session.breakers)
-        #: Names of job types, one for each child process that died under a handler.
+        #: One job type name per crashed child process.
         self._deaths: list[str] = []
         self._deaths_due_at = 0.0
         self._renew_at = time.monotonic() + _RENEWAL_SECONDS
 
     def note_ended(self, ended: Iterable[tuple[Verdict, ClaimedJob]], stale: frozenset[int]) -> None:
-        """Count verdicts that a turn has recorded.
-
-        Args:
-            ended: all that the turn is done with.
-            stale: jobs among them whose verdict was refused.
-        """
+        """Count the outcomes of a poll cycle, except those of the ``stale`` jobs, which were refused."""
         accepted = [(verdict, claim) for verdict, claim in ended if verdict.job_id not in stale]
         self._counts.count(accepted)
         if self._settings.quarantine_type_after_deaths is not None:
@@ -207,11 +179,7 @@ class BreakerMonitor:
             self._deaths += [types[claim.job_type_id].name for each, claim in accepted if each.outcome is Outcome.LOST]
 
     def flush(self) -> None:
-        """Tell the database what is due.
-
-        Raises:
-            psycopg.Error: as the server answered; it is told later.
-        """
+        """Save the counts that are due. After a ``psycopg.Error`` they are kept for the next call."""
         if time.monotonic() >= self._renew_at:
             self._renew()
         if self._counts.is_due:
@@ -220,7 +188,7 @@ class BreakerMonitor:
             self._flush_deaths()
 
     def _renew(self) -> None:
-        """Say that the breakers are in use, and make those again that are gone; where a row is held, soon again."""
+        """Mark the declared breakers as in use, and recreate any that were deleted."""
         self._renew_at = time.monotonic() + _RENEWAL_SECONDS
         declared = list_declared_breakers()
         if not declared:
@@ -244,7 +212,7 @@ class BreakerMonitor:
         for each in noted:
             del counts[each.id]
         if counts:
-            # held by somebody, or gone: then they are made again
+            # The breaker is locked or deleted. A renewal recreates deleted breakers.
             self._counts.put_back(counts)
             self._renew_at = min(self._renew_at, time.monotonic() + _SOON_SECONDS)
         opened = [each for each in noted if each.is_opened]
@@ -255,10 +223,7 @@ class BreakerMonitor:
             self._spread()
 
     def _flush_deaths(self) -> None:
-        """One statement a death: each child process counts, also when several died at once.
-
-        One of a type that another holds is told later.
-        """
+        """Run one statement per crash, so that simultaneous crashes all count."""
         most, window = self._settings.quarantine_type_after_deaths, self._settings.quarantine_window_seconds
         assert most is not None, "else none is noted"
         for job_type in tuple(self._deaths):
@@ -281,11 +246,7 @@ class BreakerMonitor:
         self._beat_now()
 
     def adopt(self, found: Iterable[ClaimedJob]) -> None:
-        """Obey what has been heard: what is barred and waits here goes back, at no cost.
-
-        Args:
-            found: claims of the last turn that no pool has yet.
-        """
+        """Put the latest state into effect and release blocked jobs. ``found`` are claims that no pool has yet."""
         if not self._state.has_news:
             return
         tokens = [claim.lease_token for claim in (*self._in_flight.claims, *found)]

@@ -1,4 +1,4 @@
-"""How many connections workers need at most, beside what the server grants. Asked before they start."""
+"""Check at startup that the server allows as many connections as the workers can need."""
 
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
@@ -12,13 +12,13 @@ from django_pgbroker.store.connection_limits import ConnectionLimit, find_connec
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.worker.options import WorkerOptions
 
-#: Of each process: turns, heartbeats, and announcements while there are some.
+#: Per process: poll cycles, heartbeats and notifications.
 _ALWAYS = 3
 
-#: So many of the processes of one supervisor run the duties: one may die, and they go on.
+#: This many processes of a supervisor run maintenance tasks, so that the tasks survive one crash.
 DUTY_PROCESSES = 2
 
-#: What psycopg's pool takes where the settings do not say how large it is.
+#: The default size of psycopg's pool.
 _POOL_SIZE = 4
 
 _WAY_UP = {
@@ -30,22 +30,13 @@ _WAY_UP = {
 
 @dataclass(frozen=True)
 class Budget:
-    """Connections that worker processes need together, and the limits that hold for them.
-
-    Args:
-        needed: at most, when every slot uses the database.
-        limits: none where they are not known.
-    """
+    """The most connections that the workers can need, and the server's limits (empty if unknown)."""
 
     needed: int
     limits: Sequence[ConnectionLimit] = ()
 
     def check(self) -> None:
-        """Refuse what no limit could ever grant.
-
-        Raises:
-            ConfigurationError: more is needed than a limit allows; the message says what to do.
-        """
+        """Raise ``ConfigurationError`` if more connections are needed than a limit allows."""
         if not self.limits or self.needed <= (least := min(self.limits, key=lambda limit: limit.allowed)).allowed:
             return
         raise ConfigurationError(
@@ -56,7 +47,7 @@ class Budget:
         )
 
     def warning(self) -> str:
-        """A sentence where less is free at this moment than may be needed; else empty."""
+        """Return a warning if fewer connections are free right now than may be needed, or an empty string."""
         if not self.limits:
             return ""
         least = min(self.limits, key=lambda limit: limit.allowed - limit.used)
@@ -79,17 +70,7 @@ class Budget:
 def make_budget(
     options: WorkerOptions, processes: int = 1, *, with_maintenance: bool, asks_limits: bool = True
 ) -> Budget:
-    """Count what worker processes of these options need, and ask the server what it grants.
-
-    Args:
-        options: of each process.
-        processes: how many run.
-        with_maintenance: whether the first of them run the duties.
-        asks_limits: whether the server can be asked; behind a pooler it never is, for the connections are the pooler's.
-
-    Raises:
-        django.db.DatabaseError, django.db.InterfaceError: as the server answered.
-    """
+    """Count the connections of ``processes`` workers. Limits are not queried behind a pooler, which owns them."""
     alias, settings = options.database, options.settings
     pool = connections[alias].settings_dict["OPTIONS"].get("pool")
     needed = count_connections(
@@ -113,15 +94,10 @@ def count_connections(
     has_maintenance: bool,
     pool: Mapping[str, Any] | bool | None = None,
 ) -> int:
-    """The most connections of so many processes to the database with the jobs.
+    """Return the most connections that ``processes`` workers open to the jobs database.
 
-    Args:
-        concurrency: threads of each process in which handlers use the database; each holds one connection of Django's.
-        processes: how many run.
-        children: child processes of each, which hold one connection each, or a pool.
-        has_listener: whether they LISTEN.
-        has_maintenance: whether the first of them run the duties.
-        pool: ``OPTIONS["pool"]`` of the alias.
+    ``concurrency`` (threads that run handlers) and ``children`` are per worker. ``pool`` is the alias's
+    ``OPTIONS["pool"]``.
     """
     of_handlers = _count_of_handlers(concurrency, pool) + children * _count_of_handlers(1, pool)
     of_one = _ALWAYS + has_listener + of_handlers
@@ -129,7 +105,7 @@ def count_connections(
 
 
 def _count_slots(options: WorkerOptions) -> int:
-    """Threads of one process in which handlers use the database; those of an event loop share a few."""
+    """Count the threads in which handlers use the database. Async handlers share a few."""
     threads = options.concurrency if ExecutorKind.THREAD in options.kinds else 0
     if ExecutorKind.ASYNC not in options.kinds:
         return threads

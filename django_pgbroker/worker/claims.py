@@ -1,4 +1,4 @@
-"""What a worker process holds: claims, the verdicts that wait for a turn, and leases that it knows to be lost."""
+"""Track a worker's in-flight jobs from their claim until their outcome is recorded."""
 
 from collections.abc import Callable, Collection, Iterable
 
@@ -10,9 +10,9 @@ from django_pgbroker.worker.pools.base import Pool, Pools
 
 
 class InFlightJobs:
-    """Changed by the main thread alone; the lease keeper and the slots ask, and the keeper notes losses.
+    """The claims that a worker holds and renews, and the outcomes that wait for a poll cycle.
 
-    A claim is held, and so renewed, until a turn has recorded its verdict.
+    Only the main thread changes it, except that the lease keeper calls ``note_lost``.
     """
 
     def __init__(self) -> None:
@@ -20,66 +20,60 @@ class InFlightJobs:
         self._waiting: list[Verdict] = []
         self._in_cycle: list[Verdict] = []
         self._in_cycle_tokens: frozenset[int] = frozenset()
-        #: Claims made anew while a verdict of the old one is in the turn.
+        #: The number of claims that were replaced while their outcome is in the current poll cycle.
         self._replaced = 0
-        #: Of transactional jobs: there is nothing to acknowledge, the next turn counts them.
+        #: Atomic jobs acknowledge themselves, so the next poll cycle only counts them.
         self._recorded: list[tuple[Verdict, ClaimedJob]] = []
         self._lost: set[int] = set()
         self._has_interruptions = False
-        #: Claims that were made anew while their handlers ran here, until those end.
+        #: Replaced claims whose handlers are still running.
         self._given_up: dict[int, ClaimedJob] = {}
-        #: What was dropped without a turn, for those who want to hear of it.
+        #: Outcomes that were dropped without a poll cycle, kept for ``on_lost`` hooks.
         self._refused: list[tuple[Verdict, ClaimedJob]] = []
 
     def __len__(self) -> int:
-        """Claims whose verdict no turn has taken yet."""
+        """Count the claims that are not being acknowledged by the current poll cycle."""
         return len(self._claims) - len(self._in_cycle) + self._replaced
 
     @property
     def is_empty(self) -> bool:
-        """Whether nothing is held and nothing waits to be recorded."""
         return not (self._claims or self._waiting or self._recorded)
 
     @property
     def has_verdicts(self) -> bool:
-        """Whether verdicts wait for a turn."""
         return bool(self._waiting)
 
     @property
     def has_recorded(self) -> bool:
-        """Whether transactional jobs have ended and are not counted yet."""
         return bool(self._recorded)
 
     def take_recorded(self) -> list[tuple[Verdict, ClaimedJob]]:
-        """Those, with the claims they ended; nothing of them is held any more."""
+        """Remove and return the atomic jobs that have committed and are not counted yet."""
         recorded, self._recorded = self._recorded, []
         return recorded
 
     def put_back_recorded(self, recorded: list[tuple[Verdict, ClaimedJob]]) -> None:
-        """The turn that was to count them failed."""
         self._recorded = recorded + self._recorded
 
     @property
     def claims(self) -> list[ClaimedJob]:
-        """All that is held at this moment; safe to ask from any thread."""
+        """All claims. Safe to read from any thread."""
         return list(self._claims.values())
 
     @property
     def open_claims(self) -> list[ClaimedJob]:
-        """Claims whose verdict no turn has taken yet; for the main thread."""
+        """The claims that are not being acknowledged by the current poll cycle. Main thread only."""
         return [claim for claim in self._claims.values() if claim.lease_token not in self._in_cycle_tokens]
 
     def find(self, job_id: int) -> ClaimedJob | None:
-        """The claim of this job, if it is held."""
         return self._claims.get(job_id)
 
     @property
     def verdicts(self) -> list[Verdict]:
-        """What waits for a turn."""
         return self._waiting
 
     def add(self, claims: Iterable[ClaimedJob]) -> None:
-        """Hold new claims; one of a job that was lost here takes the place of the old one."""
+        """Hold new claims. A new claim of a job replaces its lost claim."""
         for claim in claims:
             if lost := self._claims.get(claim.id):
                 self._give_up(lost)
@@ -96,7 +90,7 @@ class InFlightJobs:
             self._lost.add(lost.lease_token)
 
     def take_refused(self) -> list[tuple[Verdict, ClaimedJob]]:
-        """Verdicts of claims that were given up, with these claims; each is told once."""
+        """Remove and return the outcomes of replaced claims."""
         refused, self._refused = self._refused, []
         return refused
 
@@ -108,7 +102,7 @@ class InFlightJobs:
                 self._refused.append((verdict, claim))
 
     def accept(self, verdicts: Iterable[Verdict]) -> None:
-        """Take in verdicts of claims that are still held; those of claims that were given up change nothing."""
+        """Queue outcomes for the next poll cycle. Outcomes of claims that are no longer held are refused."""
         for verdict in verdicts:
             claim = self._claims.get(verdict.job_id)
             if claim is None or claim.lease_token != verdict.lease_token:
@@ -120,28 +114,27 @@ class InFlightJobs:
                 self._recorded.append((verdict, self._claims.pop(verdict.job_id)))
                 continue
             if self._has_interruptions:
-                # A handler that ends while its interruption waits to be recorded has decided for itself.
+                # The handler's own outcome replaces an interruption that is not recorded yet.
                 self._waiting = [waiting for waiting in self._waiting if waiting.job_id != verdict.job_id]
             self._waiting.append(verdict)
 
     def interrupt(self, verdicts: Collection[Verdict]) -> None:
-        """Take in interruptions of claims that have no verdict yet."""
+        """Queue interruptions for claims that have no outcome yet."""
         self._waiting += verdicts
         self._has_interruptions = self._has_interruptions or bool(verdicts)
 
     def unjudged(self) -> list[ClaimedJob]:
-        """Claims without a verdict: they wait for a slot or run."""
+        """Return the claims that are waiting or running."""
         judged = {verdict.job_id for verdict in self._waiting}
         return [claim for claim in self._claims.values() if claim.id not in judged]
 
     def begin_cycle(self, limit: int) -> list[Verdict]:
-        """The verdicts of the next turn, until ``end_turn`` or ``abandon_turn``."""
+        """Take up to ``limit`` outcomes to acknowledge. Follow with ``end_cycle`` or ``abandon_cycle``."""
         self._in_cycle, self._waiting = self._waiting[:limit], self._waiting[limit:]
         self._in_cycle_tokens = frozenset([verdict.lease_token for verdict in self._in_cycle])
         return self._in_cycle
 
     def abandon_cycle(self) -> None:
-        """The turn failed: its verdicts wait for another one."""
         current = [verdict for verdict in self._in_cycle if self._is_current(verdict)]
         self._refuse([verdict for verdict in self._in_cycle if not self._is_current(verdict)])
         self._waiting = [*current, *self._waiting]
@@ -151,16 +144,11 @@ class InFlightJobs:
         self._in_cycle, self._in_cycle_tokens, self._replaced = [], frozenset(), 0
 
     def _is_current(self, verdict: Verdict) -> bool:
-        """Whether the claim that this verdict ends is the one that is held."""
         claim = self._claims.get(verdict.job_id)
         return claim is not None and claim.lease_token == verdict.lease_token
 
     def end_cycle(self, report: AckReport) -> list[tuple[Verdict, ClaimedJob]]:
-        """Let go of what the turn recorded or was refused, and keep what was busy.
-
-        Returns:
-            The verdicts that are done with, and the claims they ended.
-        """
+        """Drop and return the claims that were acknowledged or refused. Keep those whose rows were locked."""
         busy, stale = report
         done = [verdict for verdict in self._in_cycle if verdict.job_id not in busy] if busy else self._in_cycle
         kept = [verdict for verdict in self._in_cycle if verdict.job_id in busy and self._is_current(verdict)]
@@ -177,26 +165,23 @@ class InFlightJobs:
         return ended
 
     def forget(self, job_ids: Collection[int]) -> None:
-        """Let go of claims whose verdicts are known to be recorded."""
+        """Drop claims whose outcomes are known to be recorded."""
         for verdict in self._waiting:
             if verdict.job_id in job_ids and self._is_current(verdict):
                 del self._claims[verdict.job_id]
         self._waiting = [verdict for verdict in self._waiting if verdict.job_id not in job_ids]
 
     def clear(self) -> None:
-        """Let go of everything; the leases bring the jobs back."""
+        """Drop everything. The jobs are reclaimed when their leases expire."""
         self._claims.clear()
         self._given_up.clear()
         self._waiting = []
         self._recorded = []
 
     def note_lost(self, job_id: int, lease_token: int, *, is_certain: bool = True) -> None:
-        """A renewal found this lease lost; told perhaps late, when the claim has been acknowledged or made anew.
+        """Mark a lease as lost, unless its claim has since been acknowledged or replaced.
 
-        Args:
-            job_id: of the job.
-            lease_token: of the claim.
-            is_certain: whether it is worth a word: a transactional job may just have been completed by its handler.
+        Nothing is logged without ``is_certain``: an atomic job may just have completed itself.
         """
         claim = self._claims.get(job_id)
         is_current = claim is not None and claim.lease_token == lease_token and lease_token not in self._in_cycle_tokens
@@ -210,7 +195,6 @@ class InFlightJobs:
                 )
 
     def is_lost(self, lease_token: int) -> bool:
-        """Whether the lease of this claim is known to be lost."""
         return lease_token in self._lost
 
 
@@ -229,12 +213,12 @@ def _log_lost(job_id: int, token: int, message: str) -> None:
 
 
 def release_waiting(pools: Pools | Pool, in_flight: InFlightJobs) -> None:
-    """Release the claims that wait for a place."""
+    """Release the claims that have not started."""
     in_flight.accept([release(claim) for claim in pools.take_back()])
 
 
 def release_matching(pools: Pools, in_flight: InFlightJobs, matches: Callable[[ClaimedJob], bool]) -> None:
-    """Release some of the claims that wait for a place; the others go on waiting, in their order."""
+    """Release the matching claims that have not started. The others keep their order."""
     for pool in pools:
         waiting = pool.take_back()
         in_flight.accept([release(claim) for claim in waiting if matches(claim)])

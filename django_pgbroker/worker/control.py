@@ -1,4 +1,4 @@
-"""What reaches a worker from outside its main thread: notifications, the answers of heartbeats, operators' orders."""
+"""Pass control commands, cancellations and lost leases on to a running worker and its handlers."""
 
 import time
 from datetime import datetime
@@ -24,17 +24,10 @@ _UNSURE = Stop(StopKind.LOST, "lease could not be renewed")
 
 
 class Controller:
-    """Called by the listener and the lease keeper, in their threads.
+    """Handle notifications and heartbeat results. It is the worker's ``LeaseOwner``.
 
-    Args:
-        holdings: what the worker holds.
-        stops: of single claims.
-        mailbox: of the worker's main thread.
-        stopping: how urgently the worker is asked to stop.
-        job_types: by their ids.
-        beat_now: has the leases renewed at once, which tells what became of them.
-        look_now: has the overseer look at once.
-        note_orders: takes in orders for the main thread; answers whether it has something to do.
+    The listener and the lease keeper call it from their threads. Concurrency changes and queue pauses are applied
+    later, by the main thread, and last until the process exits.
     """
 
     def __init__(
@@ -68,7 +61,7 @@ class Controller:
         return self._pools.running_ids()
 
     def note_notification(self, payload: str | None) -> None:
-        """A queue has work, a running job is to be cancelled, or others are barred: heartbeats bring the last two."""
+        """Wake a queue's pollers. For a cancellation or a breaker change, send a heartbeat to fetch the details."""
         if payload == GATES:
             self._keeper.beat_now()
             return
@@ -79,18 +72,16 @@ class Controller:
             self._keeper.beat_now()
 
     def note_lost(self, job_id: int, lease_token: int) -> None:
-        """Others have this job; or it has ended, as a transactional one does before the worker hears of it."""
+        """Mark a lease as lost. An atomic job also looks lost between its commit and the next poll cycle."""
         claim = self._state.in_flight.find(job_id)
         is_atomic = claim is not None and self._session.directory.job_types[claim.job_type_id].is_atomic
         self._state.in_flight.note_lost(job_id, lease_token, is_certain=not is_atomic)
 
     def note_cancelled(self, lease_token: int) -> None:
-        """Somebody wants this job cancelled."""
         if self._state.stops.add(lease_token, Stop(StopKind.CANCELLED, "cancelled while running")):
             self._timeouts.check_now()
 
     def receive(self, orders: Orders) -> None:
-        """Do what an operator asks of the worker."""
         if orders.stop and not self._state.stopping.abort.is_set():
             telemetry.info("worker.ordered", "Immediate stop requested by an operator.")
             self.is_ordered_away = True
@@ -104,11 +95,10 @@ class Controller:
             self._state.inbox.wake()
 
     def may_begin(self, claim: ClaimedJob) -> bool:
-        """Whether no order holds this claim back; asked in any thread."""
         return claim.queue_id not in self._paused_ids
 
     def apply_commands(self) -> None:
-        """Do what is wanted and not done yet."""
+        """Apply the requested concurrency and queue pauses. Main thread only."""
         size, paused = self._wanted
         if size != self._size:
             self._size = size
@@ -127,7 +117,6 @@ class Controller:
         self._keeper.beat_now()
 
     def _pause(self, paused: frozenset[str]) -> None:
-        """Leave queues: nothing of them begins any more, and what waits here goes back; or take them up again."""
         added, resumed = paused - self._paused, self._paused - paused
         self._paused = paused
         self._paused_ids = frozenset(poller.queue_id for poller in self._session.pollers if poller.name in paused)
@@ -144,17 +133,7 @@ class Controller:
 
 
 class WorkerLink:
-    """Answers from what the worker knows; see ``JobLink``.
-
-    Args:
-        stops: of single claims.
-        holdings: what is held, and what is lost of it.
-        heartbeats: of handlers that must show progress.
-        stopping: how urgently the worker is asked to stop.
-        keeper: of the leases.
-        clock: of the database.
-        board: of the progress that the next turn writes.
-    """
+    """The ``JobLink`` of handlers that run in the worker's own process."""
 
     def __init__(self, session: Session, state: WorkerState, keeper: LeaseKeeper) -> None:
         self._clock = session.clock
@@ -162,7 +141,6 @@ class WorkerLink:
         self._keeper = keeper
 
     def find_stop(self, lease_token: int) -> Stop | None:
-        """Why the handler of this claim should end, if it should."""
         if stop := self._state.stops.find(lease_token):
             return stop
         if self._state.in_flight.is_lost(lease_token):
@@ -174,17 +152,13 @@ class WorkerLink:
         return _DRAINING if self._state.stopping.drain.is_set() else None
 
     def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:
-        """When an attempt that began so long ago must be over, by the clock of the database."""
         return find_deadline(claim, elapsed_seconds, self._clock.now())
 
     def beat(self, lease_token: int) -> None:
-        """The handler of this claim gets on."""
         self._state.heartbeats.beat(lease_token)
 
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
-        """How far the handler of this claim is; only the newest counts."""
         self._state.progress.report(job_id, lease_token, progress)
 
     def mark_memory(self, job_id: int, lease_token: int) -> None:
-        """This job remembers steps or a cursor."""
         self._state.progress.mark(job_id, lease_token)

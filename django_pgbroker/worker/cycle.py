@@ -1,4 +1,4 @@
-"""One turn: acknowledge what finished, release what waited for it, claim for the free slots. One short transaction."""
+"""The poll cycle: one short transaction that acknowledges finished jobs, releases their dependants and claims more."""
 
 from collections.abc import Callable, Sequence
 from functools import cached_property
@@ -23,13 +23,7 @@ _NOTHING = AckReport(frozenset(), frozenset())
 
 
 class PollResult:
-    """What one look brought; its rows are read when they are asked for.
-
-    Args:
-        look: that was sent.
-        claim: its answer, which has arrived.
-        promotion: the answer of its promotion, if there was one.
-    """
+    """The jobs that one poll claimed. Rows are decoded on first access."""
 
     def __init__(self, poll: Poll, claim: psycopg.Cursor[Any], promotion: psycopg.Cursor[Any] | None) -> None:
         self.poll = poll
@@ -37,25 +31,22 @@ class PollResult:
         self._promotion = promotion
 
     def __len__(self) -> int:
-        """How many jobs were claimed."""
         return self._claim.rowcount
 
     @cached_property
     def claims(self) -> list[ClaimedJob]:
-        """The jobs."""
         return read_claimed_jobs(self._claim)
 
     @cached_property
     def promotion(self) -> Promotion | None:
-        """What was promoted before."""
         return read_promotion(self._promotion) if self._promotion else None
 
 
 class CycleReport(NamedTuple):
-    """What one turn did: the exceptions of its acknowledge, what its looks found, and queues that have new work.
+    """The result of a poll cycle.
 
-    ``progressed`` are the exceptions of what it wrote of the progress of running jobs, ``untold`` completed jobs whose
-    dependants are still to be told.
+    ``acknowledged`` and ``progressed`` list the jobs that were locked or stale. ``untold`` lists completed jobs with
+    dependants that could not be released yet.
     """
 
     acknowledged: AckReport
@@ -73,19 +64,19 @@ def run_cycle(  # noqa: PLR0917
     reports: Sequence[ProgressReport] = (),
     recorded: Sequence[Verdict] = (),
 ) -> CycleReport:
-    """Acknowledge ``verdicts`` and claim what ``looks`` ask for, in one pipelined transaction.
+    """Acknowledge ``verdicts`` and run ``polls`` in one pipelined transaction.
 
     Args:
-        session: of the worker.
-        verdicts: one a job, may be empty.
-        looks: may be empty; the claims come last, so that they never wait for a lock while they hold rows.
-        meanwhile: called when all is sent, while the server works; it must not use the session.
-        reports: progress, one a job; written first, so that the last one of a job that has ended is kept.
-        recorded: of transactional jobs, which are only counted, and what waited for them released.
+        session: The worker's session.
+        verdicts: Outcomes to acknowledge, one per job.
+        polls: Run last, so that the transaction never waits for a lock while it holds claimed rows.
+        meanwhile: Called while the server works. It must not use the session.
+        reports: Progress updates. Written first, so that a finished job keeps its last update.
+        recorded: Outcomes of atomic jobs, which only need to be counted and have their dependants released.
 
     Raises:
-        psycopg.OperationalError: the connection was lost; whether the turn was committed is in doubt.
-        psycopg.DataError: a verdict cannot be stored; nothing was done.
+        psycopg.OperationalError: The connection was lost. The transaction may have committed.
+        psycopg.DataError: An outcome cannot be stored. Nothing was committed.
     """
     gateway = session.gateway
     progressed = acknowledged = released = None
@@ -135,7 +126,7 @@ def run_cycle_safely(  # noqa: PLR0917
     reports: Sequence[ProgressReport] = (),
     recorded: Sequence[Verdict] = (),
 ) -> CycleReport:
-    """As ``take_turn``; where a verdict cannot be stored, its claims wait and the verdicts are recorded one by one."""
+    """Call ``run_cycle``. If an outcome cannot be stored, skip the polls and acknowledge separately."""
     try:
         return run_cycle(session, verdicts, polls, meanwhile, reports, recorded)
     except psycopg.DataError:
@@ -144,16 +135,7 @@ def run_cycle_safely(  # noqa: PLR0917
 
 
 def acknowledge_separately(session: Session, verdicts: Sequence[Verdict]) -> CycleReport:
-    """Acknowledge verdicts of which one cannot be stored: halve until it is alone, and record that one bare.
-
-    Args:
-        session: of the worker.
-        verdicts: one a job.
-
-    Raises:
-        psycopg.OperationalError: the connection was lost.
-        psycopg.DataError: even without its texts a verdict cannot be stored: a fault of the broker.
-    """
+    """Bisect to find each outcome that cannot be stored, and record it without its result or error."""
     try:
         return run_cycle(session, verdicts, ())
     except psycopg.DataError as error:

@@ -1,4 +1,4 @@
-"""What a worker knows of its own health: noted by its main loop, asked by the health server in other threads."""
+"""Serve a worker's ``/livez`` and ``/readyz`` endpoints for ``pgbroker_worker --health-port``."""
 
 import json
 import socket
@@ -13,23 +13,16 @@ from typing import Any
 
 from django_pgbroker.worker.leases import LeaseKeeper
 
-#: A main loop that has not come round for so long is stuck: no wait in it is longer than its bounds for the database.
+#: A main loop that has not iterated for this long is stuck. All of its waits are shorter.
 LOOP_LIMIT_SECONDS = 60.0
 
-#: A client that says nothing for so long is cut off.
+#: Silent clients are disconnected after this long.
 _CLIENT_SECONDS = 5.0
 
 
 @dataclass
 class HealthState:
-    """Signs of life of one worker.
-
-    Args:
-        name: of the worker.
-        is_draining: answers whether it is asked to stop.
-        is_database_away: answers whether its last turn failed for want of the database.
-        loop_limit_seconds: how long the main loop may take for one round.
-    """
+    """A worker's health. Updated by the main thread and read by the server's threads."""
 
     name: str
     is_draining: Callable[[], bool]
@@ -42,29 +35,26 @@ class HealthState:
     _cycle_at: float | None = None
 
     def attach(self, worker_id: int, keeper: LeaseKeeper, running_ids: Callable[[], set[int]]) -> None:
-        """The worker is registered."""
         self._keeper, self._running_ids, self.worker_id = keeper, running_ids, worker_id
 
     def note_iteration(self) -> None:
-        """The main loop comes round."""
         self._iterated_at = time.monotonic()
 
     def note_cycle(self) -> None:
-        """A turn has gone well."""
         self._cycle_at = time.monotonic()
 
     def liveness_failure(self) -> str | None:
-        """Why this process should be killed and started anew; None while it lives."""
+        """Return why the process should be restarted, or ``None``."""
         silence = time.monotonic() - self._iterated_at
         if silence > self.loop_limit_seconds:
             return f"the main loop has been stalled for {silence:.0f}s"
-        # an idle worker that waits for its database is as good as a fresh one would be
+        # Restarting an idle worker that is waiting for the database would not help.
         if self._keeper and self._keeper.is_renewal_overdue and self._running_ids():
             return "the leases of running jobs cannot be renewed"
         return None
 
     def readiness_failure(self) -> str | None:
-        """Why this worker takes no new jobs; None while it does."""
+        """Return why the worker is not taking jobs, or ``None``."""
         if self._keeper is None:
             return "not registered yet"
         if self.is_draining():
@@ -74,7 +64,6 @@ class HealthState:
         return self.liveness_failure()
 
     def describe(self) -> dict[str, Any]:
-        """What both answers show."""
         now = time.monotonic()
         return {
             "worker": self.name,
@@ -87,16 +76,7 @@ class HealthState:
 
 
 class HealthServer:
-    """Answers as long as the process lives.
-
-    Args:
-        vitals: of the worker.
-        host: the address to listen on.
-        port: 0 for any that is free.
-
-    Raises:
-        OSError: the address cannot be had.
-    """
+    """An HTTP server in a daemon thread. Port 0 picks a free port. Raises ``OSError`` if it cannot bind."""
 
     def __init__(self, health: HealthState, host: str, port: int) -> None:
         self._server = _Server((host, port), _make_handler(health))
@@ -106,25 +86,18 @@ class HealthServer:
 
     @property
     def port(self) -> int:
-        """Where it listens."""
         return int(self._server.server_address[1])
 
     def start(self) -> None:
-        """Begin to answer."""
         self._thread.start()
 
     def stop(self) -> None:
-        """Answer no more."""
         self._server.shutdown()
         self._server.server_close()
 
 
 def require_address(host: str, port: int) -> None:
-    """Find out that an address can be had, and let go of it.
-
-    Raises:
-        OSError: it cannot.
-    """
+    """Raise ``OSError`` if the address cannot be bound."""
     _Server((host, port), BaseHTTPRequestHandler).server_close()
 
 
@@ -134,18 +107,18 @@ class _Server(ThreadingHTTPServer):
         super().__init__(address, handler)
 
     def server_bind(self) -> None:
-        """Without the look-up of a name, which may take seconds."""
+        """Skip the host name lookup, which can take seconds."""
         TCPServer.server_bind(self)
         self.server_name, self.server_port = self.server_address[:2]  # type: ignore[assignment]
 
     daemon_threads = True
-    # the default of 5 makes a probe that comes in a crowd wait for a second and more
+    # With the default of 5, a burst of probes can wait for more than a second.
     request_queue_size = 64
-    # two workers on one port would answer for each other
+    # Two workers on one port would answer each other's probes.
     allow_reuse_port = False
 
     def handle_error(self, request: Any, client_address: Any) -> None:
-        """A client that goes away in the middle is no news."""
+        """Ignore clients that disconnect."""
 
 
 def _make_handler(health: HealthState) -> type[BaseHTTPRequestHandler]:
@@ -184,12 +157,12 @@ def _make_handler(health: HealthState) -> type[BaseHTTPRequestHandler]:
                 self.wfile.write(data)
 
         def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
-            """As JSON too: of other methods, long request lines, and what is no HTTP."""
+            """Send protocol errors as JSON too."""
             self.close_connection = True
             phrase = HTTPStatus(code).phrase.lower()
             self._answer(HTTPStatus(code), {"status": phrase})
 
         def log_message(self, format: str, *args: Any) -> None:  # noqa: A002 - the name in http.server
-            """Probes come every few seconds: no line for each."""
+            """Do not log probes."""
 
     return Handler

@@ -1,4 +1,4 @@
-"""Keep the leases of running jobs and the worker's presence, on a connection of its own. A thread of the worker."""
+"""Renew the leases of in-flight jobs, and stop the worker when they cannot be renewed (decision 12)."""
 
 import random
 import threading
@@ -18,13 +18,13 @@ from django_pgbroker.store.workers import beat_worker
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
 
-#: So many heartbeats in a row may fail before the jobs are told to stop.
+#: Handlers are asked to stop after this many missed heartbeats.
 _MOST_MISSED = 3
 
-#: A beat comes up to so much of its interval earlier: workers that were started together drift apart.
+#: A heartbeat is early by up to this fraction of its interval, so that workers drift apart.
 _JITTER = 0.1
 
-#: The exit status of a worker that could not keep its leases: start it again. It is EX_TEMPFAIL of sysexits.h.
+#: The exit status of a worker that could not renew its leases: EX_TEMPFAIL in sysexits.h.
 LEASES_NOT_KEPT = 75
 
 
@@ -46,26 +46,10 @@ class LeaseOwner(Protocol):
 
 
 class LeaseKeeper:
-    """Renews, every heartbeat, the leases of all claims that the worker holds.
+    """Renew all leases and update the worker's row at every heartbeat, in its own thread and connection.
 
-    A failure is tried again after a short wait, long before a lease can lapse. A claim that is lost is reported once:
-    its handler may go on, but its verdict will change nothing.
-
-    Args:
-        alias: a key of ``settings.DATABASES``.
-        worker_id: whose presence it is.
-        name: shown in ``pg_stat_activity``.
-        lease_seconds: how long a lease lasts.
-        heartbeat_seconds: how often it is renewed.
-        held: answers what the worker holds now.
-        running_ids: answers which of those run.
-        capacity: answers how many can run at once.
-        on_lost: told the id and the token of a claim whose lease is lost.
-        on_cancelled: told the token of a claim whose job somebody wants cancelled; again at every heartbeat.
-        on_orders: told what operators ask.
-        clock: of the database, told its time with every beat.
-        is_draining: answers whether the worker drains.
-        on_beat: told after each heartbeat how many handlers run, and whether the worker drains.
+    A failed heartbeat is retried long before a lease can expire. ``on_beat`` receives the number of running handlers
+    and whether the worker is draining.
     """
 
     def __init__(
@@ -89,41 +73,35 @@ class LeaseKeeper:
 
     @property
     def is_renewal_overdue(self) -> bool:
-        """Whether three heartbeats in a row have failed, or the leases are about to lapse: others will run the jobs."""
+        """Whether too many heartbeats were missed, or the leases are about to expire."""
         return time.monotonic() - self._renewed_at > self._overdue_seconds
 
     @property
     def seconds_since_renewal(self) -> float:
-        """How long ago the last heartbeat that went well began; since the start where there was none."""
         return time.monotonic() - self._renewed_at
 
     @property
     def has_failed_for_too_long(self) -> bool:
-        """Whether trust is over although it was tried, and not because this process was frozen meanwhile."""
+        """Whether renewal is overdue because attempts failed, and not because the process was suspended."""
         since = self._tried_since
         is_tried = since is not None and time.monotonic() - since > self._overdue_seconds - self._heartbeat_seconds
         return self.is_renewal_overdue and is_tried
 
     @property
     def stop_deadline(self) -> float:
-        """The monotonic time after which nothing may run here any more, unless a renewal succeeds before."""
+        """The monotonic time by which all handlers must have stopped, unless a renewal succeeds."""
         after = min((_MOST_MISSED + 1) * self._heartbeat_seconds, self._lease_seconds - self._heartbeat_seconds / 4)
         return self._renewed_at + after
 
     @property
     def expires_at(self) -> float:
-        """The monotonic time at which the leases are as good as over."""
+        """The monotonic time just before the leases expire."""
         return self._renewed_at + self._lease_seconds - self._heartbeat_seconds / 8
 
     def should_give_up(self, *, is_running: bool) -> bool:
-        """Whether to give up now: renewals fail for too long, and this is more than an outage while nothing runs.
+        """Return ``True``, once, when the worker must exit because renewals keep failing. Main thread only.
 
-        Args:
-            is_running: whether handlers run, that others could soon run too.
-            ping: asks the database for a sign of life.
-
-        Raises:
-            psycopg.Error: the database is away, and nothing runs.
+        An idle worker waits out an outage instead: its ping raises ``psycopg.Error``.
         """
         if not self.is_renewal_overdue:
             self._refused_since = None
@@ -136,7 +114,7 @@ class LeaseKeeper:
         return True
 
     def _is_refused(self) -> bool:
-        """Whether the database has answered for a heartbeat, and renewals fail all the same."""
+        """Return whether renewals have kept failing for a heartbeat interval although the database responds."""
         since, self._refused_since = self._refused_since, None
         self._session.ping()
         self.beat_now()
@@ -149,7 +127,6 @@ class LeaseKeeper:
         self._thread.start()
 
     def stop(self) -> None:
-        """End the thread as soon as it is not talking to the database."""
         self._stopped.set()
         self._called.set()
 
@@ -157,15 +134,14 @@ class LeaseKeeper:
         self._thread.join(timeout_seconds)
 
     def beat_now(self) -> None:
-        """Beat at once, whenever the next beat would be: what the worker's row says has changed."""
+        """Send a heartbeat without waiting for the interval."""
         self._called.set()
 
     def _run(self, owner: LeaseOwner) -> None:
-        """Beat until stopped; never ends by an error."""
         wait = 0.0
         while True:
             self._called.wait(wait)
-            # cleared before the look at the flags: a call that comes during a beat is answered by another one
+            # Cleared first, so that a call to beat_now() during a heartbeat causes another one.
             self._called.clear()
             if self._stopped.is_set():
                 break
@@ -239,13 +215,7 @@ class LeaseKeeper:
 
 
 class LeaseWatchdog(threading.Thread):
-    """Ends the process when handlers run on while their leases lapse: its main thread hangs in a silent network.
-
-    Args:
-        keeper: of the leases.
-        running_ids: the jobs whose handlers run.
-        on_lapse: ends the process.
-    """
+    """Call ``on_expiry`` to end the process if leases expire under running handlers while the main thread hangs."""
 
     def __init__(
         self, keeper: LeaseKeeper, running_ids: Callable[[], Collection[int]], on_expiry: Callable[[], object]
@@ -257,14 +227,12 @@ class LeaseWatchdog(threading.Thread):
         self._stopped = threading.Event()
 
     def stop(self) -> None:
-        """End the thread."""
         self._stopped.set()
 
     def _seconds_to_next_check(self) -> float:
         return max(self._keeper.expires_at - time.monotonic(), 0.05)
 
     def run(self) -> None:
-        """Sleep until the leases could be over, again and again."""
         while not self._stopped.wait(self._seconds_to_next_check()):
             is_over = time.monotonic() >= self._keeper.expires_at and self._keeper.has_failed_for_too_long
             if is_over and self._running_ids():

@@ -1,4 +1,4 @@
-"""What one worker is told at its start. Filled by the command, read by every part of the worker."""
+"""Parse and validate the options of a worker."""
 
 import os
 import socket
@@ -29,40 +29,35 @@ _PLACES = {ExecutorKind.THREAD: "slots", ExecutorKind.ASYNC: "tasks", ExecutorKi
 
 @dataclass(frozen=True)
 class QueueShare:
-    """A queue that a worker serves, and its weight beside the others."""
+    """A queue that a worker serves, and its weight."""
 
     name: str
     weight: int = 1
 
 
 def count_children() -> int:
-    """How many child processes a worker has where nothing else is said: as many as there are processors."""
+    """Return the default number of child processes: one per CPU."""
     return min(os.cpu_count() or 1, MOST_CHILDREN)
 
 
 @dataclass(frozen=True)
 class WorkerOptions:
-    """How one worker runs.
+    """The options of one worker. Raises ``InvalidOption`` for an invalid value.
 
     Args:
-        queues: at least one.
-        concurrency: how many handlers run at once in threads.
-        async_concurrency: how many run at once on the event loop.
-        child_processes: how many child processes there are for handlers that need one.
-        database: the alias that holds the jobs.
-        until_empty: end when the queues hold nothing that this worker could run, now or later.
-        types: names or patterns of the job types that it takes; none means all that the code has.
-        exclude_types: names or patterns of job types that it leaves to others.
-        is_strict: a queue gets nothing while one before it has jobs; weights have no meaning then.
-        max_jobs: make room for a fresh process after so many handlers.
-        max_memory_mb: make room for a fresh process when this one occupies more MiB than that.
-        max_hung: make room for a fresh process when so many handlers that were given up go on; by default half as many
-            as run at once in threads.
-        name: a label for people; the identity of a worker is its row, new at every start.
-        settings: the settings of the broker.
-
-    Raises:
-        InvalidOption: a value is impossible.
+        queues: At least one queue.
+        concurrency: The size of the thread pool.
+        async_concurrency: The most handlers on the event loop.
+        child_processes: The size of the process pool.
+        database: The alias of the jobs database.
+        until_empty: Exit when the queues have no jobs that this worker could run, now or later.
+        types: Names or patterns of the job types to run. Empty means all.
+        exclude_types: Names or patterns of the job types to skip.
+        is_strict: Serve the queues in order instead of by weight.
+        max_jobs: Exit after running this many jobs.
+        max_memory_mb: Exit when resident memory exceeds this many MiB.
+        max_hung: Exit when this many abandoned handlers are still running. Defaults to half of ``concurrency``.
+        name: A label. A worker is identified by its row, which is new at every start.
     """
 
     queues: tuple[QueueShare, ...]
@@ -106,35 +101,32 @@ class WorkerOptions:
         self.job_type_names()
 
     def describe_queues(self) -> str:
-        """The queues for people, as ``default (weight 1), critical (weight 5)``."""
+        """Return text such as ``default (weight 1), critical (weight 5)``."""
         if self.is_strict:
             return ", then ".join(share.name for share in self.queues)
         return ", ".join(f"{share.name} (weight {share.weight})" for share in self.queues)
 
     @property
     def kinds(self) -> list[ExecutorKind]:
-        """The kinds of executors that some job type needs here; threads where no job type is known."""
+        """The kinds of pool that the job types need. Threads if there are no job types."""
         job_types = [registry.get(name) for name in self.job_type_names()]
         needed = {self.kind_of(job_type, share.name) for job_type in job_types for share in self.queues}
         return [kind for kind in ExecutorKind if kind in needed] or [ExecutorKind.THREAD]
 
     @property
     def capacity(self) -> int:
-        """How many handlers run at once, in whatever way."""
         return sum(map(self.capacity_of, self.kinds))
 
     def describe_capacity(self) -> str:
-        """How many handlers run at once for people, as ``10 slots, 100 tasks, 2 child processes``."""
+        """Return text such as ``10 slots, 100 tasks, 2 child processes``."""
         return ", ".join(f"{self.capacity_of(kind)} {_PLACES[kind]}" for kind in self.kinds)
 
     def kind_of(self, job_type: JobType, queue: str) -> ExecutorKind:
-        """Where the jobs of one type in one queue run."""
         declared = (self.settings.queues or {}).get(queue)
         of_queue = declared.executor if declared else None
         return choose_executor(job_type.executor, of_queue, is_async=job_type.is_async)
 
     def capacity_of(self, kind: ExecutorKind) -> int:
-        """How many handlers a pool of this kind runs at once."""
         match kind:
             case ExecutorKind.ASYNC:
                 return self.async_concurrency
@@ -143,21 +135,12 @@ class WorkerOptions:
         return self.concurrency
 
     def job_type_names(self) -> list[str]:
-        """Names and aliases of the job types that it takes, as the code declares them now.
-
-        Raises:
-            InvalidOption: a pattern fits no job type, or nothing is left.
-        """
+        """Return the names and aliases of the job types to run."""
         return choose_names(self.types, self.exclude_types)
 
 
 def parse_queues(text: str) -> tuple[QueueShare, ...]:
-    """Read ``default,critical:5``: names with an optional weight, separated by commas.
-
-    Raises:
-        InvalidOption: a weight is no number from 1 to 1,000, or a queue is named twice or not at all.
-        InvalidName: no queue can have such a name.
-    """
+    """Parse ``default,critical:5``. Raises ``InvalidOption`` or ``InvalidName``."""
     shares = []
     for part in filter(None, (part.strip() for part in text.split(","))):
         name, colon, weight = part.rpartition(":")
@@ -178,11 +161,7 @@ def parse_queues(text: str) -> tuple[QueueShare, ...]:
 
 
 def parse_patterns(text: str) -> tuple[str, ...]:
-    """Read ``mail.*,shop.charge``: names of job types, or patterns with ``*``, separated by commas.
-
-    Raises:
-        InvalidOption: there is none.
-    """
+    """Parse ``mail.*,shop.charge``. Raises ``InvalidOption`` if it is empty."""
     patterns = tuple(filter(None, (part.strip() for part in text.split(","))))
     if not patterns:
         raise InvalidOption("No job type was given. Use names or patterns, for example 'mail.*,shop.charge'.")
@@ -190,15 +169,9 @@ def parse_patterns(text: str) -> tuple[str, ...]:
 
 
 def choose_names(types: Sequence[str], exclude_types: Sequence[str]) -> list[str]:
-    """The names and aliases of the job types that a worker takes.
+    """Return the names and aliases of the job types that match ``types`` (all if empty) but not ``exclude_types``.
 
-    Args:
-        types: patterns as the setting ``ROUTES`` has them; none means all job types. A pattern that fits one name of a
-            job type fits its aliases too.
-        exclude_types: patterns of those that are left out, whatever ``types`` says.
-
-    Raises:
-        InvalidOption: a pattern fits no job type, or nothing is left.
+    Raises ``InvalidOption`` if a pattern matches nothing, or no job type is left.
     """
     known = registry.all()
     for pattern in (*types, *exclude_types):

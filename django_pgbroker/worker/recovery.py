@@ -1,4 +1,4 @@
-"""A database that is away, or refuses the worker's turns: how long to wait, and what to say of it."""
+"""Recover from a lost connection: back off, then find out whether the interrupted poll cycle committed."""
 
 import time
 from collections.abc import Sequence
@@ -14,16 +14,16 @@ from django_pgbroker.store.reclaim import find_claims_of_worker, find_recorded_c
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.session import Session
 
-#: What goes on is said again this often.
+#: How often a continuing outage is logged.
 _REPEAT_SECONDS = 60.0
 
-#: When to look again after a reconnect through a pooler. PgBouncer lets a turn wait for a server connection for two
-#: minutes (``query_wait_timeout``), and may send it on although its client has gone away meanwhile.
+#: When to check again after reconnecting through a pooler. PgBouncer can hold a transaction for two minutes
+#: (``query_wait_timeout``), and may still forward it after its client has disconnected.
 _LATE_SECONDS = (1, 5, 15, 30, 60, 125)
 
 
 class Outage:
-    """On from the first error until a turn has gone well. Changed by the main thread, asked by the slots too."""
+    """Backoff and logging from the first database error until a poll cycle succeeds. Any thread can read ``is_on``."""
 
     def __init__(self) -> None:
         self.is_on = False
@@ -31,7 +31,6 @@ class Outage:
         self._logged_at = 0.0
 
     def note(self, error: Exception) -> None:
-        """A turn or a connection has failed."""
         now = time.monotonic()
         if not self.is_on or now - self._logged_at >= _REPEAT_SECONDS:
             self._logged_at = now
@@ -39,11 +38,9 @@ class Outage:
         self.is_on = True
 
     def next_wait_seconds(self) -> float:
-        """How long to wait before the next try."""
         return self._backoff.next_seconds()
 
     def end(self) -> None:
-        """A turn has gone well."""
         if self.is_on:
             telemetry.info("worker.database_back", "Database connection restored.")
             self.is_on = False
@@ -57,20 +54,10 @@ def _log(error: Exception) -> None:
 
 
 def recover_commit(session: Session, claims: Sequence[ClaimedJob], verdicts: Sequence[Verdict]) -> set[int]:
-    """Compare what this process holds with what the database says it holds.
+    """After a reconnect, return the IDs of the jobs in ``verdicts`` whose outcomes were already recorded.
 
-    Claims that the database granted and whose answer was lost are released uncounted: they never began.
-
-    Args:
-        session: newly connected.
-        claims: what the process holds, verdicts of a turn in doubt included.
-        verdicts: those that wait to be acknowledged.
-
-    Returns:
-        The ids of jobs whose verdicts had been recorded.
-
-    Raises:
-        psycopg.Error: the database went away again.
+    Jobs that the database assigns to this worker but that are not in ``claims`` are released. They never started, so no
+    attempt is counted.
     """
     recorded = find_recorded_claims(session.gateway, [(each.job_id, each.lease_token) for each in verdicts])
     released = _release_orphans(session, claims)
@@ -85,35 +72,26 @@ def recover_commit(session: Session, claims: Sequence[ClaimedJob], verdicts: Seq
 
 
 class LateCommitRecovery:
-    """Finds what a lost turn has claimed that was committed after ``settle_doubt`` had looked.
+    """Release jobs claimed by a transaction that committed after ``recover_commit`` ran.
 
-    On a direct connection there is none: its server process is ended first. A pooler hides that process, so the worker
-    looks a few times more. What is found later still is brought back by its lease.
+    This only happens behind a pooler, where the old backend cannot be terminated. The worker checks a few more times.
+    Anything later is reclaimed when its lease expires.
     """
 
     def __init__(self) -> None:
         self._due_at: list[float] = []
 
     def expect(self, session: Session) -> None:
-        """Begin to look, after a reconnect."""
+        """Schedule the checks after a reconnect."""
         if session.gateway.process_id is None:
             self._due_at = [time.monotonic() + seconds for seconds in _LATE_SECONDS]
 
     @property
     def is_due(self) -> bool:
-        """Whether it is time for a look."""
         return bool(self._due_at) and self._due_at[0] <= time.monotonic()
 
     def settle(self, session: Session, claims: Sequence[ClaimedJob]) -> None:
-        """Release what the database says this worker holds and it does not.
-
-        Args:
-            session: between two turns.
-            claims: what the process holds, all that the last turn has found included.
-
-        Raises:
-            psycopg.Error: the database went away again.
-        """
+        """Run a check if one is due. ``claims`` must include the jobs that the last poll cycle claimed."""
         if not self.is_due:
             return
         del self._due_at[0]

@@ -1,7 +1,7 @@
-"""After a turn: count what ended in run groups, and tell those who wait for what failed. For the worker's main thread.
+"""Update run groups, and the dependants of failed jobs, between poll cycles.
 
-Not in the turn, which many workers take at once: a short transaction of its own on the same connection. What it cannot
-do, because others hold a group or a job, the duties do a second later.
+This is a separate short transaction because many workers run poll cycles at once. If a group or job is locked, a
+maintenance task finishes the work.
 """
 
 import time
@@ -17,21 +17,21 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.group_fold import fold_groups
 from django_pgbroker.store.workflows.settle import settle_through
 
-#: While turns go on, this often: each look is some round trips that no job pays for by itself.
+#: A busy worker batches updates for this long, because each takes several round trips.
 _PACE_SECONDS = 0.05
 
-#: A group that is busy is tried again so often, first after this time and then after twice the time each; then it is
-#: the duty's.
+#: The first retry delay for a locked group, which then doubles, and the number of tries before the group is left
+#: to the maintenance task.
 _RETRY_SECONDS = 0.01
 _MOST_TRIES = 7
 
-#: Edges of one transaction, and transactions that follow each other before the next turn.
+#: Dependencies per transaction, and transactions between two poll cycles.
 _BATCH = 500
 _ROUNDS = 4
 
 
 class RunGroupUpdater:
-    """What has ended since the last look. A worker whose jobs are in no group and do not fail never asks anything."""
+    """The groups and jobs that need an update. Runs no query unless a job is in a group or fails."""
 
     def __init__(self) -> None:
         self._groups: set[int] = set()
@@ -40,12 +40,7 @@ class RunGroupUpdater:
         self._tries = 0
 
     def note(self, ended: Iterable[tuple[Verdict, ClaimedJob]], untold: Iterable[int] = ()) -> None:
-        """Take in what a turn has recorded.
-
-        Args:
-            ended: the verdicts.
-            untold: completed jobs of whose dependants others held some.
-        """
+        """Record a poll cycle's outcomes. ``untold`` are completed jobs whose dependants were locked."""
         was_empty = not (self._groups or self._jobs)
         self._jobs.update(untold)
         for verdict, claim in ended:
@@ -56,29 +51,21 @@ class RunGroupUpdater:
             if verdict.next_state > JobState.COMPLETED:
                 self._jobs.add(claim.id)
         if was_empty:
-            # a worker with claims in hand has more urgent things to tell: what failed, and what a breaker bars
+            # Start the delay now, so that a busy worker reports failures to the breakers first.
             self._looked_at = time.monotonic()
 
     @property
     def seconds_left(self) -> float | None:
-        """When ``settle`` has something to do; None while there is nothing."""
+        """The time until ``settle`` is due, or ``None`` if there is nothing to do."""
         if not (self._groups or self._jobs):
             return None
         pause = _RETRY_SECONDS * 2.0 ** (self._tries - 1) if self._tries else _PACE_SECONDS
         return max(self._looked_at + pause - time.monotonic(), 0.0)
 
     def settle(self, gateway: Gateway, *, is_idle: bool) -> frozenset[str]:
-        """Fold and settle if it is time; at once the first time when nothing else is to be done.
+        """Apply the updates if they are due, or at once if the worker ``is_idle``. Return the queues with new jobs.
 
-        Args:
-            gateway: the connection of the turns, between two of them.
-            is_idle: whether the worker holds nothing.
-
-        Returns:
-            The queues that have new pending jobs.
-
-        Raises:
-            psycopg.Error: the connection is lost; whatever else fails is told, and left to the duties.
+        A lost connection raises ``psycopg.Error``. Other errors are logged and left to the maintenance task.
         """
         left = self.seconds_left
         if left is None or (left > 0 and not (is_idle and not self._tries)):
@@ -108,7 +95,7 @@ class RunGroupUpdater:
 
 
 def _settle(gateway: Gateway, groups: set[int], jobs: set[int]) -> tuple[frozenset[str], frozenset[int], set[int]]:
-    """The queues that have work now, the groups that are to be tried again, and the jobs whose dependants are next."""
+    """Return the queues with new jobs, the groups to retry, and the jobs whose dependants come next."""
     woken: frozenset[str] = frozenset()
     left = frozenset(groups)
     for _ in range(_ROUNDS):

@@ -1,4 +1,4 @@
-"""A worker's identity and its connection for turns. Opened at the start and again after every loss."""
+"""Register a worker, and hold the connection for its poll cycles."""
 
 import os
 import socket
@@ -28,10 +28,10 @@ from django_pgbroker.worker.options import WorkerOptions
 
 VERSION = "0.1.0"
 
-#: A statement of a turn takes milliseconds; one that takes this long is given up, and the turn tried again.
+#: Statements take milliseconds. After this timeout the poll cycle is retried.
 _STATEMENT_TIMEOUT = "10s"
 
-#: A process that is frozen in the middle of a turn lets go of its rows after this, on servers that know the setting.
+#: Releases the row locks of a process that froze during a poll cycle, on servers that have this setting.
 _TRANSACTION_TIMEOUT = "20s"
 
 _HURRIED_SECONDS = 3.0
@@ -39,17 +39,7 @@ _HURRIED_SECONDS = 3.0
 
 @dataclass
 class Session:
-    """What a connected worker knows.
-
-    Args:
-        options: of this worker.
-        gateway: the connection for turns.
-        worker_id: the presence row of this process start; kept over reconnects.
-        directory: ids to job types, queues and tenants.
-        lanes: the queues, once for each kind of pool that has job types in it.
-        clock: of the database.
-        breakers: all that the code declares.
-    """
+    """A registered worker. ``worker_id`` survives reconnects. There is a poller for each queue and pool."""
 
     options: WorkerOptions
     gateway: Gateway
@@ -63,13 +53,10 @@ class Session:
         self.process_id = self.gateway.process_id
 
     def reconnect(self) -> None:
-        """Replace a lost connection, and see to it that its last turn is over on the server too.
+        """Replace a lost connection and terminate its backend.
 
-        The server may not have noticed the loss: a turn that waited for a lock would be committed after we have looked
-        what became of it, with claims that nobody knows of. Behind a pooler that can happen: see ``doubt.LateTurns``.
-
-        Raises:
-            psycopg.Error: the database is still away.
+        Otherwise a poll cycle that was waiting for a lock could still commit claims that the worker never receives.
+        Behind a pooler this is not possible: see ``recovery.LateCommitRecovery``.
         """
         lost_process_id = self.process_id
         self.close()
@@ -79,39 +66,31 @@ class Session:
             end_backend(self.gateway, lost_process_id)
 
     def ping(self) -> None:
-        """Ask the database for a sign of life.
-
-        Raises:
-            psycopg.Error: it is away.
-        """
         self.gateway.connection.execute("select 1", prepare=False)
 
     def hurry(self) -> None:
-        """From now on give the server a few seconds for each word: this process is to end. Safe in a signal handler."""
+        """Limit how long the server may stay silent, because the worker is exiting. Safe in a signal handler."""
         self.gateway.bound_silence(_HURRIED_SECONDS)
 
     def expect(self, queue_id: int, due_at: float) -> None:
-        """A job of this queue will be due at this monotonic time."""
+        """Poll a queue at the monotonic time ``due_at``."""
         for poller in self.pollers:
             if poller.queue_id == queue_id:
                 poller.expect(due_at)
 
     def load_tenant_names(self, claims: Iterable[ClaimedJob]) -> None:
-        """Learn the names of tenants that these jobs are the first of."""
         for tenant_id in {claim.tenant_id for claim in claims} - self.directory.tenants.keys():
             self.directory.tenants[tenant_id] = find_tenant_name(self.gateway, tenant_id)
 
     def has_unknown_tenants(self, claims: Iterable[ClaimedJob]) -> bool:
-        """Whether ``name_tenants`` would have to ask for one of these jobs."""
         return not {claim.tenant_id for claim in claims} <= self.directory.tenants.keys()
 
     def has_unfinished_work(self) -> bool:
-        """Whether a queue still holds jobs that this worker could run, now or later."""
+        """Return whether a queue has jobs that this worker could run, now or later."""
         types = self.directory.job_types
         return any(has_unfinished_work(self.gateway, queue_id, types) for queue_id in self.directory.queues)
 
     def log_remaining_jobs(self) -> None:
-        """Log what stays in the queues although nothing in them is for this worker."""
         for queue_id, name in self.directory.queues.items():
             if job_types := find_left_types(self.gateway, queue_id):
                 message = (
@@ -121,21 +100,18 @@ class Session:
                 telemetry.warning("worker.left_jobs", message, queue=name, job_types=", ".join(job_types))
 
     def end(self, reason: str) -> None:
-        """Say good-bye in the presence row, and disconnect."""
+        """Mark the worker's row as ended, and disconnect."""
         end_worker(self.gateway, self.worker_id, reason)
         self.close()
 
     def close(self) -> None:
-        """Disconnect."""
         self.gateway.connection.close()
 
 
 def open_session(options: WorkerOptions) -> Session:
-    """Connect, make the rows of all names that this worker needs, and register it.
+    """Connect, create the queue and job type rows, and register the worker.
 
-    Raises:
-        psycopg.Error, django.db.Error: the database is away, or has not been migrated.
-        ConfigurationError: a queue is not among those that the settings declare.
+    Raises ``ConfigurationError`` if the options conflict with the settings.
     """
     _check_queues(options)
     _check_limits(options)
@@ -175,10 +151,7 @@ def open_session(options: WorkerOptions) -> Session:
 
 
 def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mapping[str, int]) -> list[QueuePoller]:
-    """A lane for each queue and each kind of pool that runs some of its jobs; where nothing is known, threads look.
-
-    A type whose handler takes several jobs has lanes of its own: they fill a slot with many claims.
-    """
+    """Return a poller per queue and pool. Chunked job types get their own, because many claims fill one slot."""
     types_of: dict[tuple[str, ExecutorKind, int], list[int]] = {}
     for share in options.queues:
         for type_id, job_type in directory.job_types.items():

@@ -1,4 +1,4 @@
-"""How a worker ends: what has not begun goes back, what runs may finish for a while, the rest is interrupted."""
+"""Shut a worker down: decide when to recycle the process, and drain its jobs."""
 
 import os
 import resource
@@ -17,33 +17,24 @@ from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
 
-#: Longer than this after the drain's end nothing waits for a row or a database: the lease brings the job back.
+#: How long to wait for a row or the database after the drain ends. Then jobs are left to their leases.
 _LAST_SECONDS = 2.0
 
-#: The exit status of a worker process that asks for a fresh one in its place, at once.
+#: The exit status of a worker that should be replaced at once.
 RECYCLED = 4
 
-#: Memory is looked at this often at most.
+#: The least time between two memory checks.
 _CHECK_SECONDS = 1.0
 
-#: So long the handlers that were given up must have been too many. The thread of a call that a job has left behind
-#: counts among them, and needs a moment to end even when its statement is cancelled at once.
+#: There must be too many hung handlers for this long. The count includes threads that are still running a call
+#: of a finished job, and these need a moment to exit.
 HUNG_SECONDS = 5.0
 
 _MEBIBYTE = 1_048_576
 
 
 class Drain:
-    """The end of one worker, from the first request to stop. Asked by the worker's main thread.
-
-    Args:
-        stopping: how urgently it is asked to stop.
-        holdings: what it holds.
-        pools: its handlers.
-        keeper: of its leases.
-        seconds: how long handlers may go on.
-        most_interruptions: how often a job may be interrupted before it is a dead letter; None is without limit.
-    """
+    """Release waiting jobs, let running jobs finish for ``DRAIN_SECONDS``, then interrupt them. Main thread only."""
 
     def __init__(self, session: Session, state: WorkerState, pools: Pools, keeper: LeaseKeeper) -> None:
         self._stopping = state.stopping
@@ -58,26 +49,21 @@ class Drain:
 
     @property
     def seconds_left(self) -> float | None:
-        """How long what runs may still go on; None while nothing drains."""
+        """The time that running jobs have left, or ``None`` before the drain."""
         return None if self._until is None else max(self._until - time.monotonic(), 0.0)
 
     @property
     def is_over(self) -> bool:
-        """Whether the worker must go, whatever it still holds."""
+        """Whether the worker must exit even if it still holds jobs."""
         return self._stopping.abort.is_set() or self.seconds_left == 0.0
 
     @property
     def is_long_over(self) -> bool:
-        """Whether there is no more time to hand anything back."""
+        """Whether the time for releasing jobs has run out too."""
         return self._until is not None and time.monotonic() >= self._until + _LAST_SECONDS
 
     def step(self, *, is_busy: bool) -> None:
-        """Do what is due; called again and again until nothing is held.
-
-        Args:
-            is_busy: whether the last turn found a row that somebody holds.
-            until: an earlier end, in monotonic seconds.
-        """
+        """Advance the drain. ``is_busy`` says whether the last poll cycle found a locked row."""
         until = self._keeper.stop_deadline if self._keeper.is_given_up else None
         if self._until is None:
             self._begin(until)
@@ -112,7 +98,7 @@ class Drain:
         )
 
     def leave_behind(self, reason: str) -> None:
-        """Let go of everything; the leases bring the jobs back."""
+        """Drop all claims. The jobs are reclaimed when their leases expire."""
         self.has_left_something = self.has_left_something or bool(self._in_flight.claims)
         for claim in self._in_flight.claims:
             message = f"Could not release the job because {reason}. It will be reclaimed when its lease expires."
@@ -121,15 +107,9 @@ class Drain:
 
 
 class Recycler:
-    """Counts what this process has done, and decides once that it is enough.
+    """Decide when to replace the process: after too many jobs, too much memory or too many hung handlers.
 
-    Args:
-        max_jobs: after so many handlers; None for no limit.
-        max_memory_mb: resident memory in MiB above which it is enough; None for no limit.
-        most_hung: so many handlers that were given up and have not ended are too many, when they have been so for
-            ``HUNG_SECONDS``.
-        measure: answers the resident bytes; by default those of this process.
-        clock: answers seconds that only grow.
+    ``measure`` returns the resident memory in bytes.
     """
 
     def __init__(
@@ -150,16 +130,16 @@ class Recycler:
         self._begun = 0
         self._ended = 0
         self._looked_at = 0.0
-        #: Why this process is to be replaced, once that is decided.
+        #: Why the process is being replaced, once that is decided.
         self.reason: str | None = None
 
     @property
     def is_exhausted(self) -> bool:
-        """Whether as many handlers as are allowed have begun: no claim is worth it any more."""
+        """Whether ``max_jobs`` handlers have started."""
         return self._max_jobs is not None and self._begun >= self._max_jobs
 
     def may_begin(self) -> bool:
-        """Count one more handler that is about to begin; False when it must not, for it would be one too many."""
+        """Count a handler that is about to start. Return ``False`` if it would exceed ``max_jobs``."""
         if self._max_jobs is None:
             return True
         with self._lock:
@@ -169,16 +149,10 @@ class Recycler:
             return True
 
     def note_ended(self, count: int) -> None:
-        """So many handlers have ended and their verdicts are committed."""
         self._ended += count
 
     def check(self, hung_count: int, *, holds_nothing: bool) -> bool:
-        """Whether it has become enough just now; told once.
-
-        Args:
-            hung_count: handlers that were given up and have not ended.
-            holds_nothing: whether no claim is left in this process, and no verdict waits.
-        """
+        """Return ``True``, once, when a limit is reached."""
         if self.reason is not None:
             return False
         if self._are_too_many(hung_count):
@@ -195,7 +169,6 @@ class Recycler:
         return True
 
     def _are_too_many(self, hung_count: int) -> bool:
-        """Whether so many hang, and have done so for a while."""
         if hung_count < self._most_hung:
             self._too_many_since = None
             return False
@@ -205,7 +178,7 @@ class Recycler:
         return now - self._too_many_since >= HUNG_SECONDS
 
     def _check_memory(self) -> str | None:
-        """Only after a job: a limit below what the bare process needs would else make it end again and again."""
+        """Only called after a job. Otherwise a limit below the idle size would restart the process forever."""
         now = self._clock()
         if now - self._looked_at < _CHECK_SECONDS or self._max_memory is None:
             return None
@@ -215,7 +188,7 @@ class Recycler:
 
 
 def measure_resident_bytes() -> int:
-    """The memory that this process occupies now; where the system does not say, the most that it ever did."""
+    """Return the current resident memory, or the peak on systems without ``/proc``."""
     try:
         return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
     except (OSError, ValueError, IndexError):

@@ -1,4 +1,4 @@
-"""Run one job in this thread, fenced like in any worker, so that a debugger can look on. For ``pgbroker_run``."""
+"""Run one job in the main thread, with a normal lease, so that you can debug it. Used by ``pgbroker_run``."""
 
 import signal
 import time
@@ -35,7 +35,7 @@ from django_pgbroker.worker.recovery import recover_commit
 from django_pgbroker.worker.session import Session, open_session
 from django_pgbroker.worker.state import WorkerState
 
-#: How long to try to record the verdict, when the database is away or somebody holds the row.
+#: How long to retry the acknowledgement while the database is unavailable or the row is locked.
 _RECORD_SECONDS = 30.0
 _PAUSE_SECONDS = 0.5
 
@@ -43,13 +43,13 @@ _ABORTED = Stop(StopKind.DRAINING, "pgbroker_run was aborted")
 
 
 class CannotClaim(PgbrokerError):
-    """The job cannot be run here and now; the message says why."""
+    """The job cannot be run now. The message says why."""
 
     code = "cannot_claim"
 
 
 class Ended(NamedTuple):
-    """What became of the job: the verdict, whether it was recorded, and the state that the database shows now."""
+    """The job's outcome, whether it was recorded, and the job's state afterwards."""
 
     verdict: Verdict
     is_recorded: bool
@@ -57,13 +57,9 @@ class Ended(NamedTuple):
 
 
 class SingleRun:
-    """One claim from its beginning to its end.
+    """Claim, run and acknowledge one job. ``tell`` prints a line for the user.
 
-    Args:
-        job_id: the job.
-        options: of a worker; its queue and its job type are replaced by those of the job.
-        ignores_due_time: run a scheduled job although it is not due.
-        tell: shows a line to the person before the screen.
+    The job's queue and type replace those in ``options``. ``ignores_due_time`` runs a scheduled job early.
     """
 
     def __init__(
@@ -78,13 +74,7 @@ class SingleRun:
         self._state = WorkerState(Stopping(), heartbeats=HandlerHeartbeats(clock=lambda: 0.0))
 
     def run(self) -> Ended:
-        """Claim the job, run its handler in this thread, the main one, and record the verdict.
-
-        Raises:
-            CannotClaim: nothing was run and nothing has changed.
-            ConfigurationError: the settings do not fit.
-            psycopg.Error, django.db.Error: the database cannot be used.
-        """
+        """Run the job. Call this in the main thread. If it raises ``CannotClaim``, nothing has changed."""
         standing = self._check_job()
         options = replace(self._options, queues=(QueueShare(standing.queue),), types=(standing.job_type,))
         require_middleware(options.job_type_names())
@@ -101,7 +91,7 @@ class SingleRun:
             session.close()
 
     def _check_job(self) -> JobStanding:
-        """Refuse what can be refused before a worker is registered."""
+        """Reject a job that cannot run, before registering a worker."""
         if not 0 < self._job_id <= LARGEST_ID:
             raise CannotClaim(f"Job {self._job_id} does not exist. IDs are between 1 and {LARGEST_ID:,}.")
         gateway = open_gateway(self._options.database, f"run {self._job_id}")
@@ -185,20 +175,20 @@ class SingleRun:
                 signal.signal(number, handler)
 
     def _receive(self, _number: int, _frame: FrameType | None) -> None:
-        """The first signal asks, every further one ends the handler where it is."""
+        """The first signal asks the handler to stop. The next one interrupts it."""
         if not self._state.stopping.drain.is_set():
             self._state.stopping.drain.set()
             self._tell("ctx.should_stop() now returns True. Press Ctrl-C again to abort and requeue the job.")
         elif self._region.is_entered:
             raise JobStopped(_ABORTED)
 
-    # -------------------------------------------------------------------------------------------- the verdict
+    # -------------------------------------------------------------------------------------------- the outcome
 
     def _record(self, session: Session, claim: ClaimedJob, verdict: Verdict) -> bool:
-        """Acknowledge; False when the claim had been lost, or could not be recorded in time."""
+        """Acknowledge the job. Return ``False`` if the lease was lost or the time ran out."""
         until = time.monotonic() + _RECORD_SECONDS
         is_lost_connection = False
-        # renewals are over: one that came after the acknowledge would find the claim lost
+        # Stop renewing. A renewal after the acknowledgement would report the lease as lost.
         self._state.in_flight.clear()
         while True:
             try:
@@ -244,7 +234,6 @@ def _is_barred(standing: JobStanding) -> bool:
 
 
 def _explain(job_id: int, standing: JobStanding) -> str:
-    """Why a job cannot be claimed."""
     match standing.state:
         case JobState.RUNNING:
             return f"Job {job_id} has been running on worker {standing.worker} since {_show(standing.leased_at)}."

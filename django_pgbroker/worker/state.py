@@ -1,4 +1,4 @@
-"""What reaches a worker's main thread: verdicts from the slots, and wakes. Safe to fill from signal handlers."""
+"""The state that a worker's main thread shares with its other threads."""
 
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
@@ -11,18 +11,18 @@ from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.handlers.link import HandlerHeartbeats, StopRequests
 from django_pgbroker.worker.handlers.progress import ProgressBuffer
 
-#: The most verdicts that one turn acknowledges.
+#: The most outcomes that one poll cycle acknowledges.
 CYCLE_LIMIT = 2000
 
 
 class Wake(NamedTuple):
-    """Something has changed: a queue may have work, or, without a name, look at everything."""
+    """A request to poll one queue, or all queues."""
 
     queue: str | None = None
 
 
 class Inbox:
-    """One queue for all that the main thread waits for, so that one wait is enough."""
+    """Outcomes and wakes for the main thread, in one queue so that one wait is enough. Safe in signal handlers."""
 
     def __init__(self) -> None:
         self._items: SimpleQueue[Verdict | Wake] = SimpleQueue()
@@ -30,15 +30,13 @@ class Inbox:
 
     @property
     def has_items(self) -> bool:
-        """Whether something waits to be read."""
         return not self._items.empty()
 
     def wake(self, queue: str | None = None) -> None:
-        """Have the main thread look at a queue, or at everything."""
         self._items.put(Wake(queue))
 
     def read(self, patience_seconds: float) -> tuple[list[Verdict], list[Wake]]:
-        """Wait for the first item, then take all that is there, up to one turn's worth of verdicts."""
+        """Wait for the first item, then return all that are available, up to ``CYCLE_LIMIT`` outcomes."""
         verdicts: list[Verdict] = []
         wakes: list[Wake] = []
         get_next = self._items.get_nowait
@@ -59,7 +57,7 @@ class Inbox:
 
 @dataclass(frozen=True)
 class WorkerState:
-    """What the main thread, the slots and the other parts all know; each value is safe to use as its class says."""
+    """Each field's class says which threads can use it."""
 
     stopping: Stopping
     inbox: Inbox = field(default_factory=Inbox)

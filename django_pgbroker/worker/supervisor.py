@@ -1,6 +1,7 @@
-"""Several worker processes under one that starts, restarts and ends them. For ``pgbroker_worker --processes``.
+"""Start, restart and stop the worker processes of ``pgbroker_worker --processes``.
 
-It opens no connection and forks nothing: each worker is a fresh interpreter.
+The supervisor opens no connection, and each worker is a new interpreter. It stops workers through a control pipe and
+not with signals, because a service manager may signal all processes too, and a second signal means abort.
 """
 
 import logging
@@ -21,10 +22,10 @@ from django_pgbroker.worker.shutdown import RECYCLED
 
 MOST_PROCESSES = 64
 
-#: The exit status of a worker process that an operator has ordered away: nobody starts it again.
+#: The exit status of a worker that an operator stopped. It is not restarted.
 ORDERED_AWAY = 3
 
-#: A worker process that has lived for so long was well: the next start comes soon again.
+#: The restart backoff is reset after a worker has run for this long.
 _SETTLED_SECONDS = 60.0
 
 _FIRST_WAIT_SECONDS = 1.0
@@ -36,11 +37,7 @@ ABORT = b"a"
 
 @dataclass
 class WorkerSlot:
-    """The place of one worker process, from one to the next.
-
-    Args:
-        number: from 1.
-    """
+    """The state of one numbered worker across restarts."""
 
     number: int
     process: subprocess.Popen[bytes] | None = None
@@ -53,13 +50,9 @@ class WorkerSlot:
 
 
 class Supervisor:
-    """Keeps a number of worker processes running until it is told to stop, or until all have done their work.
+    """Keep ``processes`` workers running. With ``until_empty``, a worker that exits with 0 is not restarted.
 
-    Args:
-        processes: how many.
-        command: the command line of the process with this number, from 1, which has the reading end of its leash at
-            this file descriptor.
-        until_empty: a process that ends with status 0 has done its work.
+    ``command`` returns a worker's command line from its number (starting at 1) and its control pipe's descriptor.
     """
 
     def __init__(
@@ -72,14 +65,9 @@ class Supervisor:
         self._told: set[bytes] = set()
 
     def run(self) -> int:
-        """Run until the last process has ended. Only in a main thread.
+        """Run until every worker has exited, and return their highest exit status. Call this in the main thread.
 
-        Returns:
-            The exit status: 0 if every process ended well or was ordered away, else the worst of their last ones, which
-            is 128 and the number of the signal for one that was killed.
-
-        Raises:
-            ValueError: not called in the main thread.
+        A worker that an operator stopped counts as 0, and a killed worker as 128 plus the signal number.
         """
         with self.stopping.on_signals(), _woken_by_signals() as woken:
             telemetry.info("supervisor.started", "Starting worker processes.", processes=len(self._slots))
@@ -120,7 +108,7 @@ class Supervisor:
             self._start_again(slot, f"Could not start a worker process: {error}", status=1)
             return
         try:
-            # a group of its own: Ctrl-C at a terminal is for the supervisor alone
+            # A separate process group, so that Ctrl-C reaches only the supervisor.
             slot.process = subprocess.Popen(  # noqa: S603 - the command line of this process
                 self._command(slot.number, reader), stdin=subprocess.DEVNULL, pass_fds=[reader], process_group=0
             )
@@ -140,7 +128,7 @@ class Supervisor:
         level = logging.WARNING if status else logging.INFO
         telemetry.emit(level, "supervisor.worker_restarted", f"{what}. Restarting in {wait:.1f}s.", process=slot.number)
 
-    # -------------------------------------------------------------------------------------------- orders and ends
+    # -------------------------------------------------------------------------------------------- stop and restart
 
     def _pass_on_orders(self) -> None:
         for order, flag in ((DRAIN, self.stopping.drain), (ABORT, self.stopping.abort)):
@@ -162,12 +150,12 @@ class Supervisor:
         if code == ORDERED_AWAY:
             slot.status, slot.is_over = 0, True
         elif code == RECYCLED:
-            # it did its work; where all are to stop, no other one follows
+            # Replace it at once, unless the supervisor is stopping.
             slot.status, slot.due_at, slot.is_over = 0, 0.0, self.stopping.drain.is_set()
             what = "A worker process reached its limit and exited." if slot.is_over else "Replacing a worker process."
             telemetry.info("supervisor.worker_recycled", what, process=slot.number)
         elif self.stopping.drain.is_set():
-            # a signal to all processes may come before this one was ready to handle it: it held nothing
+            # SIGTERM can arrive before the worker installs its handler, when it holds no jobs.
             slot.status, slot.is_over = 0 if code == -signal.SIGTERM else _exit_status(code), True
         elif code == 0 and self._until_empty:
             slot.status, slot.is_over = 0, True
@@ -181,12 +169,12 @@ def _exit_status(code: int) -> int:
 
 @contextmanager
 def _woken_by_signals() -> Iterator[int]:
-    """A file descriptor that becomes readable with every signal, one that comes just before the wait included."""
+    """Yield a file descriptor that becomes readable on every signal, including one just before the wait."""
     reader, writer = os.pipe()
     os.set_blocking(reader, False)
     os.set_blocking(writer, False)
     previous_writer = signal.set_wakeup_fd(writer, warn_on_full_buffer=False)
-    # with its default handler the end of a process would wake nobody
+    # With the default handler, a worker's exit would not write to the pipe.
     previous_handler = signal.signal(signal.SIGCHLD, lambda _number, _frame: None)
     try:
         yield reader
@@ -205,17 +193,11 @@ def _wait(woken: int, seconds: float | None) -> None:
 
 
 def follow_control_pipe(reader: int, stopping: Stopping) -> None:
-    """Obey what comes by the pipe, in a thread that lasts as long as the process.
-
-    Args:
-        reader: file descriptor of the reading end.
-        stopping: of the worker; a supervisor that is gone lets it drain.
-
-    Raises:
-        OSError: the descriptor is none.
-    """
+    """In a worker, read the supervisor's commands in a daemon thread. Drain if the supervisor dies."""
     os.set_inheritable(reader, False)
-    threading.Thread(target=_read_control_pipe, args=(reader, stopping), name="pgbroker-leash", daemon=True).start()
+    threading.Thread(
+        target=_read_control_pipe, args=(reader, stopping), name="pgbroker-control-pipe", daemon=True
+    ).start()
 
 
 def _read_control_pipe(reader: int, stopping: Stopping) -> None:

@@ -1,4 +1,4 @@
-"""See to it that a handler that was cancelled or has timed out ends, and give up one that will not. A thread."""
+"""Enforce timeouts and cancellations of running jobs."""
 
 import math
 import threading
@@ -13,7 +13,7 @@ from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.worker.handlers.link import StopRequests
 from django_pgbroker.worker.pools.base import Pools, Running
 
-#: How often it looks at what runs.
+#: How often running handlers are checked.
 _CHECK_SECONDS = 0.25
 
 
@@ -25,15 +25,9 @@ class _Escalation(NamedTuple):
 
 
 class TimeoutMonitor(threading.Thread):
-    """Asks handlers to end in three steps: gently at once, by an exception after half of the grace, then without them.
+    """Stop a handler in three steps: ask it, interrupt it after half of the grace period, then abandon it.
 
-    Args:
-        pools: where handlers run.
-        stops: what handlers are told; cancels are put there by others, time-outs by this thread.
-        clock: of the database, for deadlines.
-        grace_seconds: how long a handler has to end.
-        judge: makes the verdict of a handler that is given up, from the claim, the stop and the microseconds it ran.
-        deliver: takes that verdict.
+    ``judge`` makes an abandoned job's outcome from its claim, the stop and its run time in microseconds.
     """
 
     def __init__(
@@ -46,7 +40,7 @@ class TimeoutMonitor(threading.Thread):
         judge: Callable[[ClaimedJob, Stop, int], Verdict],
         deliver: Callable[[Verdict], None],
     ) -> None:
-        super().__init__(name="pgbroker-overseer", daemon=True)
+        super().__init__(name="pgbroker-timeout-monitor", daemon=True)
         self._pools = pools
         self._stops = stops
         self._clock = clock
@@ -58,16 +52,13 @@ class TimeoutMonitor(threading.Thread):
         self._is_stopped = False
 
     def stop(self) -> None:
-        """End the thread."""
         self._is_stopped = True
         self._called.set()
 
     def check_now(self) -> None:
-        """A stop has been added: do not wait for the next glance."""
         self._called.set()
 
     def run(self) -> None:
-        """Look again and again; never ends by an error."""
         while not self._is_stopped:
             self._called.wait(_CHECK_SECONDS)
             self._called.clear()
@@ -80,7 +71,7 @@ class TimeoutMonitor(threading.Thread):
 
     def _check(self, now: float) -> None:
         running = self._pools.running()
-        # all are told before one is pursued: jobs of one chunk end together
+        # Request all stops before interrupting anything, because the jobs of a chunk end together.
         stopped = [(each, stop) for each in running if (stop := self._find_stop(each, now))]
         for each, stop in stopped:
             self._escalate(each, stop, now)
@@ -90,7 +81,7 @@ class TimeoutMonitor(threading.Thread):
                 del self._escalations[token]
 
     def _find_stop(self, running: Running, now: float) -> Stop | None:
-        """Why this handler must end whatever it does, if it must; it is told as well."""
+        """Return the handler's cancellation or timeout, if any. A new timeout is added to the stop requests."""
         token = running.claim.lease_token
         stop = self._stops.find(token)
         if stop is None and (stop := self._find_timeout(running, now)) is not None:

@@ -1,4 +1,4 @@
-"""How soon a turn asks again for job rows that others hold. Used by the worker's main thread."""
+"""The worker's main loop: collect outcomes, run a poll cycle, and hand the claimed jobs to the pools."""
 
 import time
 from collections.abc import Callable, Iterable, Sequence
@@ -38,17 +38,17 @@ from django_pgbroker.worker.timeouts import TimeoutMonitor
 _FIRST_BUSY_SECONDS = 0.005
 _LONGEST_BUSY_SECONDS = 0.5
 
-#: How long the main thread waits at most before it looks around.
+#: The longest that the main thread sleeps.
 _CHECK_SECONDS = 1.0
 
-#: Transactional jobs that have ended are counted after so long at the latest.
+#: Finished atomic jobs are counted within this time.
 _COUNT_SECONDS = 0.05
 
 _CONNECTION_ERRORS = (psycopg.OperationalError, psycopg.InterfaceError)
 
 
 class BusyRowBackoff:
-    """At once, as most rows are free in a moment, and then less and less often: somebody may hold one for hours."""
+    """The retry delay for locked job rows. Most are free within milliseconds, but a lock can last for hours."""
 
     def __init__(self) -> None:
         self._backoff = BackoffTimer(_FIRST_BUSY_SECONDS, _LONGEST_BUSY_SECONDS)
@@ -56,7 +56,6 @@ class BusyRowBackoff:
         self.is_busy = False
 
     def learn(self, is_busy: bool) -> None:
-        """Take in whether the last turn found a row that somebody holds."""
         self.is_busy = is_busy
         if is_busy:
             self.seconds = self._backoff.next_seconds()
@@ -66,12 +65,10 @@ class BusyRowBackoff:
 
 
 class Worker:
-    """Claims, executes and acknowledges until it is asked to stop.
+    """Claim, run and acknowledge jobs until asked to stop.
 
-    Args:
-        options: how it runs.
-        on_beat: told after each heartbeat, in another thread, how many handlers run and whether it drains.
-        on_lapse: called in another thread when handlers still run while their leases lapse: it ends the process.
+    After each heartbeat, ``on_beat`` receives the number of running handlers and whether the worker is draining.
+    ``on_expiry`` must end the process: leases are expiring under running handlers. Both run in other threads.
     """
 
     def __init__(
@@ -85,7 +82,7 @@ class Worker:
         self._on_expiry = on_expiry
         self.stopping = Stopping(on_change=self._note_stopping)
         self._state = WorkerState(self.stopping)
-        #: Claims of the last turn that this process has not taken in yet.
+        #: Claims of the last poll cycle that are not dispatched yet.
         self._found: list[PollResult] = []
         self._outage = Outage()
         self._cycled_at = time.monotonic()
@@ -97,22 +94,21 @@ class Worker:
         )
         self.health = HealthState(options.name, self.stopping.drain.is_set, lambda: self._outage.is_on)
         self._session: Session | None = None
-        #: Handlers that had not ended when ``run`` returned; their jobs have been handed back.
+        #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
         #: Whether an operator asked the worker to exit. Set when ``run`` returns.
         self.is_ordered_away = False
 
     def run(self) -> int:
-        """Work until stopped, or until the queues are empty where the options say so.
+        """Run until stopped, or until the queues are empty if ``until_empty`` is set.
 
         Returns:
-            The exit status: 0 after a clean end; 1 when jobs were interrupted by a second signal or could not be handed
-            back; ``LEASES_NOT_KEPT`` when the leases of running jobs could not be renewed; ``RECYCLED`` after a clean
-            end for which a fresh process is to take its place.
+            The exit status: 0, ``RECYCLED``, ``LEASES_NOT_KEPT``, or 1 if the worker was aborted or could not
+            release its jobs.
 
         Raises:
-            ConfigurationError: the queues do not fit the settings, or the middleware does not fit the job types.
-            psycopg.Error, django.db.Error: the database cannot be used at all, for example because it is not migrated.
+            ConfigurationError: The queues, the job types or the middleware conflict with the settings.
+            psycopg.Error, django.db.Error: The database is unusable, for example because it is not migrated.
         """
         require_middleware(self.options.job_type_names())
         session = self._open_session()
@@ -260,7 +256,7 @@ class Worker:
         return min(check, self._dispatcher.seconds_to_next_poll(time.monotonic()))
 
     def _run_cycle(self, session: Session) -> None:
-        """Send what is due, and take in the claims of the turn before while the server works on it."""
+        """Send a poll cycle, and dispatch the previous cycle's claims while the server works."""
         verdicts = self._state.in_flight.begin_cycle(CYCLE_LIMIT)
         reports = self._state.progress.take(verdicts)
         recorded: list[tuple[Verdict, ClaimedJob]] = []
@@ -293,10 +289,7 @@ class Worker:
             self._take_in(session)
 
     def _is_count_due(self) -> bool:
-        """Whether transactional jobs have waited long enough for a turn with something else to do.
-
-        Each turn is a commit of its own, and theirs wait for the same disk.
-        """
+        """Return whether finished atomic jobs need a poll cycle of their own. Its commit competes with theirs."""
         return self._state.in_flight.has_recorded and time.monotonic() - self._cycled_at > _COUNT_SECONDS
 
     def _plan_polls(self) -> list[Poll]:
@@ -305,7 +298,6 @@ class Worker:
         return self._dispatcher.plan(self._found, time.monotonic())
 
     def _may_claim(self) -> bool:
-        """Not while this worker drains or has done its part, nor while it cannot keep a lease."""
         return not (self.stopping.drain.is_set() or self._keeper.is_renewal_overdue or self._recycler.is_exhausted)
 
     def _note_cycle(
@@ -332,7 +324,6 @@ class Worker:
         self._wake_queues(session, woken)
 
     def _settle_groups(self, session: Session) -> None:
-        """What ended in groups, and what waited for jobs that failed, between two turns."""
         is_idle = self._state.in_flight.is_empty and not self._found
         self._wake_queues(session, self._run_groups.settle(session.gateway, is_idle=is_idle))
 
@@ -343,11 +334,9 @@ class Worker:
                 announce(self.options.database, name)
 
     def _take_in(self, session: Session, *, is_free: bool = True) -> None:
-        """Hold the claims that were found and give them to the slots.
+        """Hold the claimed jobs and give them to their pools.
 
-        Args:
-            session: of this worker.
-            is_free: whether its connection can be asked for names; claims that need it wait until it is.
+        Without ``is_free`` the connection is in use, so jobs of tenants whose names are not loaded yet must wait.
         """
         now = time.monotonic()
         waiting, self._found = self._found, []
@@ -362,7 +351,7 @@ class Worker:
             self._dispatcher.give(found.poll.poller, found.claims)
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
-        """Whether a claim may begin: not where others may have it, nor while its handler would find no database."""
+        """Return whether a job may start. Called by the pools, from their threads, just before each handler."""
         if self._outage.is_on or self._keeper.is_renewal_overdue or self._state.in_flight.is_lost(claim.lease_token):
             return False
         return (
@@ -370,7 +359,7 @@ class Worker:
         )
 
     def _sync_breakers(self, found: Sequence[PollResult]) -> None:
-        """Tell what failed, and hear what is barred, before any claim that is found begins."""
+        """Save failures and apply breaker changes before the claims in ``found`` can start."""
         self._breaker_monitor.flush()
         if self._state.breakers.has_news:
             self._breaker_monitor.adopt([claim for each in found for claim in each.claims])
@@ -382,7 +371,7 @@ class Worker:
                 poller.wake(now)
 
     def _note_stopping(self) -> None:
-        """In a signal handler or the lease keeper: a turn that hangs must not outlast the drain."""
+        """Keep a hanging poll cycle from outlasting the drain. Called in a signal handler or by the lease keeper."""
         if self._session:
             self._session.hurry()
         self._state.inbox.wake()
@@ -390,7 +379,6 @@ class Worker:
     # -------------------------------------------------------------------------------------------- recovery
 
     def _check_recycling(self) -> None:
-        """Make room for a fresh process when this one has done its part; the drain records what it did."""
         if self._recycler.is_exhausted:
             release_waiting(self._pools, self._state.in_flight)
         if self._recycler.check(
@@ -399,7 +387,7 @@ class Worker:
             self.stopping.request_drain()
 
     def _recover(self, session: Session, error: Exception) -> None:
-        self._found = []  # strays, for the settlement
+        self._found = []  # recover_commit() releases these claims.
         self._wait_for_database(error)
         if self._drain.is_long_over:
             self._drain.leave_behind("database queries are failing")
@@ -418,7 +406,7 @@ class Worker:
                 self._drain.leave_behind("the database is unavailable")
 
     def _wait_for_database(self, error: Exception) -> None:
-        """Wait before the next try, but go on taking in verdicts and be woken by a signal."""
+        """Back off, but keep accepting outcomes and wake on a signal."""
         self._outage.note(error)
         self.health.note_iteration()
         verdicts, _ = self._state.inbox.read(self._outage.next_wait_seconds())

@@ -13,7 +13,7 @@ from django_pgbroker.models import ArchivedJob, Execution, Job
 from django_pgbroker.store.claim import claim_jobs
 from django_pgbroker.worker import recovery
 from django_pgbroker.worker.cycle import run_cycle
-from django_pgbroker.worker.fetching.fetcher import Poll
+from django_pgbroker.worker.fetching.poller import Poll
 from django_pgbroker.worker.options import WorkerOptions, parse_queues
 from django_pgbroker.worker.recovery import LateCommitRecovery, recover_commit
 from django_pgbroker.worker.session import open_session

@@ -35,7 +35,7 @@ from django_pgbroker.worker.worker import Worker
 
 
 class Place(NamedTuple):
-    """Which of how many processes of one supervisor this is, and the file descriptor of its leash."""
+    """This worker's number, the number of workers under its supervisor, and its control pipe's descriptor."""
 
     number: int
     processes: int
@@ -232,7 +232,7 @@ class Command(BaseCommand):
             follow_control_pipe(place.control_pipe, worker.stopping)
         ended = threading.Event()
         runner = MaintenanceRunner(options.database, DUTIES, ended, label=options.name) if with_maintenance else None
-        # a supervisor says when to abort: its signal and the leash may come both, and mean the same
+        # Only the supervisor can abort: a signal and a command on the control pipe may be the same request.
         with (
             answering(self._health, worker.health, self._show_health),
             worker.stopping.on_signals(escalates=place is None),

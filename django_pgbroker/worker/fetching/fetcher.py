@@ -1,4 +1,4 @@
-"""Decide how many jobs to claim, and from which queues. Asked in every turn."""
+"""Decide how many jobs to claim from each queue, and hand the claimed jobs to their pools."""
 
 import math
 import random
@@ -14,30 +14,26 @@ from django_pgbroker.worker.options import MAX_CAPACITY
 from django_pgbroker.worker.pools.base import Pool, Pools
 from django_pgbroker.worker.session import Session
 
-#: So much work waits in the process at most, by how long handlers take: fast ones get hundreds, slow ones none.
+#: Prefetch this much handler time: hundreds of fast jobs, and no slow ones.
 _PREFETCH_SECONDS = 0.1
 
-#: What would wait for longer than this goes back: other workers may have a free slot.
+#: Jobs that would wait longer than this are released, because another worker may have a free slot.
 _PATIENCE_SECONDS = 1.0
 
 #: Weight of the newest measurement in the mean.
 _SMOOTHING = 0.3
 
-#: No handler counts as shorter; a worker does other things too.
+#: The lower bound of handler time, which accounts for the worker's own overhead.
 _SHORTEST_SECONDS = 0.00001
 
-#: A backlog in which nothing moves for this long is handed back: other workers may have a free place.
+#: A backlog that has not moved for this long is released.
 _STALL_SECONDS = 1.0
 
 
 class Fetcher:
-    """Shares the free room of one worker among its queues.
+    """Share the free capacity of one pool among its queues, by weight or in strict order.
 
-    Args:
-        lanes: the queues.
-        concurrency: handlers that run at once.
-        prefetch_limit: the most jobs to claim beyond that.
-        is_strict: the queues are served in their order; a later one gets what the earlier ones do not need.
+    ``prefetch_limit`` is the most jobs to claim beyond ``concurrency``.
     """
 
     def __init__(
@@ -52,44 +48,42 @@ class Fetcher:
 
     @property
     def open_pollers(self) -> list[QueuePoller]:
-        """The queues that no operator asked this worker to leave."""
         return [poller for poller in self.pollers if not poller.is_paused]
 
     def resize(self, concurrency: int) -> None:
-        """So many handlers run at once from now on."""
         self._concurrency = concurrency
 
     @property
     def target(self) -> int:
-        """How many claims this process should hold: its slots, and what they finish within a tenth of a second.
+        """How many claims to hold: one per slot, plus the jobs that the slots can finish in ``_PREFETCH_SECONDS``.
 
-        Not what the whole process finishes: where many share the processors, each would claim ever less at once.
+        This uses handler time, not the worker's throughput, which would shrink batches when workers share CPUs.
         """
         return self._concurrency + min(self._prefetch_limit, int(self._jobs_per_second * _PREFETCH_SECONDS))
 
     @property
     def _jobs_per_second(self) -> float:
-        """What the slots could finish if they were always busy."""
+        """The throughput of the slots if they were always busy."""
         return self._concurrency / self._handler_seconds if self._handler_seconds else 0.0
 
     def measure(self, calls: float, run_seconds: float) -> None:
-        """Take in how long so many calls of handlers took together."""
+        """Update the mean handler time from ``calls`` calls that took ``run_seconds`` in total."""
         newest = max(run_seconds / calls, _SHORTEST_SECONDS)
         known = newest if self._handler_seconds is None else self._handler_seconds
         self._handler_seconds = known + _SMOOTHING * (newest - known)
 
     def is_too_long(self, backlog_size: int) -> bool:
-        """Whether the last of so many waiting claims would begin too late."""
+        """Return whether the last job of the backlog would start too late."""
         return backlog_size > self._concurrency and backlog_size > self._jobs_per_second * _PATIENCE_SECONDS
 
     def forget_rate(self) -> None:
-        """The backlog has stalled: claim for free slots alone until it is known again how long handlers take."""
+        """Stop prefetching until handler time has been measured again."""
         self._handler_seconds = None
 
     def has_room(self, held: int) -> bool:
-        """Whether a claim is worth a statement: a slot is free, or a quarter of the target.
+        """Return whether a claim is worth a statement: a slot is free, or a quarter of the target.
 
-        A queue may have jobs that are only claimed into a free slot: then nothing is claimed until there is one.
+        Some jobs can only be claimed into a free slot. While a queue has such jobs, nothing is prefetched.
         """
         if held < self._concurrency:
             return True
@@ -97,16 +91,10 @@ class Fetcher:
         return not needs_free_slot and self.target - held >= max(self.target // 4, 1)
 
     def seconds_to_next_poll(self, now: float) -> float:
-        """How long until some queue is to be looked at; infinite where all are to be left."""
         return max(0.0, min((poller.next_poll_at for poller in self.open_pollers), default=math.inf) - now)
 
     def plan(self, held: int, now: float) -> list[Poll]:
-        """The looks of this turn: the free room, shared among the queues that are due, or all of it for the next one.
-
-        Args:
-            held: slots that the claims of this process fill already.
-            now: monotonic seconds.
-        """
+        """Return the polls of this cycle, given that ``held`` slots are filled. ``now`` is monotonic."""
         if not self.has_room(held):
             self._position = 0
             return []
@@ -116,15 +104,12 @@ class Fetcher:
         return self._share(room, free, now)
 
     def _next_in_order(self, now: float) -> list[QueuePoller]:
-        """The queue to ask in strict order: only a round that found all earlier ones short comes to a later one.
-
-        So an earlier queue is asked again before each look into a later one, whether or not it is due.
-        """
+        """Return the next queue in strict order. Earlier queues are polled again first, even if they are not due."""
         pollers = self.open_pollers
         due = [position for position, poller in enumerate(pollers) if poller.next_poll_at <= now]
         if not due:
             return []
-        # an earlier queue that is due again gave all that was asked, or was woken: a new round
+        # Start a new round if an earlier queue is due again: it filled its batch, or it was woken.
         position = self._position if self._position <= due[0] else 0
         self._position = position + 1 if position < due[-1] else 0
         return [pollers[position]]
@@ -141,7 +126,7 @@ class Fetcher:
 
 
 def share_by_weight(room: int, weights: Sequence[int]) -> list[int]:
-    """Split ``room`` in proportion to ``weights``; what does not divide is drawn, so that small shares come up."""
+    """Split ``room`` in proportion to ``weights``. The remainder is drawn at random, so small weights get a share."""
     total = sum(weights)
     if room <= 0 or not total:
         return [0] * len(weights)
@@ -149,19 +134,14 @@ def share_by_weight(room: int, weights: Sequence[int]) -> list[int]:
     shares = [math.floor(share) for share in exact]
     for _ in range(room - sum(shares)):
         rests = [share - given for share, given in zip(exact, shares, strict=True)]
-        # Never all zero or below: the rests sum up to what is still to be given.
+        # At least one is positive, because they sum to the number still to be assigned.
         [winner] = random.choices(range(len(weights)), [max(rest, 0.0) for rest in rests])  # noqa: S311 - no secret
         shares[winner] += 1
     return shares
 
 
 class PoolFeeder:
-    """One pool and what feeds it.
-
-    Args:
-        pool: where the handlers run.
-        fetcher: of the lanes of this pool.
-    """
+    """A pool and its fetcher. Releases the pool's backlog when it stalls or grows too long."""
 
     def __init__(self, pool: Pool, fetcher: Fetcher) -> None:
         self.pool = pool
@@ -169,12 +149,10 @@ class PoolFeeder:
         self._measured_at = time.monotonic()
 
     def measure(self, verdicts: Iterable[Verdict], in_flight: InFlightJobs) -> None:
-        """Learn how long handlers take; what waits for them for too long goes back."""
         run_microseconds = [verdict.run_microseconds for verdict in verdicts if verdict.outcome]
         self.measure_calls(len(run_microseconds), sum(run_microseconds), in_flight)
 
     def measure_calls(self, calls: float, run_microseconds: float, in_flight: InFlightJobs) -> None:
-        """Learn from so many calls of handlers, and how long they took together."""
         now = time.monotonic()
         if calls:
             self._measured_at = now
@@ -188,13 +166,7 @@ class PoolFeeder:
 
 
 class Dispatcher:
-    """All stations of one worker.
-
-    Args:
-        stations: by the kind of their pool.
-        kinds: of the pool that runs a job, by the ids of its queue and its type.
-        chunks: by the ids of the types of which a handler takes several jobs at once: how many.
-    """
+    """Plan the polls for all pools, and give each claimed job to the pool that runs it."""
 
     def __init__(self, session: Session, pools: Pools, in_flight: InFlightJobs) -> None:
         options, directory = session.options, session.directory
@@ -215,11 +187,7 @@ class Dispatcher:
         self._only = next(iter(self._feeders.values())) if len(self._feeders) == 1 and not self._chunks else None
 
     def resize(self, concurrency: int) -> int:
-        """Have the first pool run so many handlers at once: threads, where there are none tasks, else child processes.
-
-        Returns:
-            How many it runs, which may be fewer.
-        """
+        """Resize the first pool (threads, otherwise asyncio, otherwise processes). Return its capped capacity."""
         kind, feeder = next(iter(self._feeders.items()))
         capacity = min(concurrency, MAX_CAPACITY[kind])
         feeder.pool.resize(capacity)
@@ -227,20 +195,17 @@ class Dispatcher:
         return capacity
 
     def has_room(self, found: Sequence[PollResult]) -> bool:
-        """Whether a claim for some pool is worth a statement."""
         return any(feeder.fetcher.has_room(held) for feeder, held in self._count_held(found))
 
     def seconds_to_next_poll(self, now: float) -> float:
-        """How long until some queue is to be looked at."""
         return min(feeder.fetcher.seconds_to_next_poll(now) for feeder in self._feeders.values())
 
     def plan(self, found: Sequence[PollResult], now: float) -> list[Poll]:
-        """The looks of this turn."""
         counts = self._count_held(found)
         return [poll for feeder, held in counts for poll in feeder.fetcher.plan(held, now)]
 
     def _count_held(self, found: Sequence[PollResult]) -> list[tuple[PoolFeeder, int]]:
-        """How many slots of each station are filled by claims whose verdict no turn has taken."""
+        """Count the filled slots of each pool. A job of a chunked type fills a fraction of a slot."""
         if self._only:
             return [(self._only, len(self._in_flight) + sum(map(len, found)))]
         filled = dict.fromkeys(self._feeders, 0.0)
@@ -251,18 +216,15 @@ class Dispatcher:
         return [(feeder, math.ceil(filled[kind])) for kind, feeder in self._feeders.items()]
 
     def _weigh(self, claim: ClaimedJob) -> float:
-        """Its share of a slot."""
         return 1 / self._chunks.get(claim.job_type_id, 1)
 
     def _kind_of(self, claim: ClaimedJob) -> ExecutorKind:
         return self._kinds[claim.queue_id, claim.job_type_id]
 
     def give(self, poller: QueuePoller, claims: Sequence[ClaimedJob]) -> None:
-        """Hand the claims of one lane to its pool."""
         self._feeders[poller.kind].pool.give(claims)
 
     def measure(self, verdicts: Sequence[Verdict]) -> None:
-        """Learn from verdicts that have just arrived how long handlers take."""
         if self._only:
             self._only.measure(verdicts, self._in_flight)
             return

@@ -1,4 +1,4 @@
-"""One queue as a worker sees it: when to look there next, and for what. Used by the fetcher."""
+"""Decide when to poll one queue next, and where in the claim index to start."""
 
 import math
 import random
@@ -10,44 +10,45 @@ from django_pgbroker.domain.records import ClaimedJob, Promotion
 from django_pgbroker.store.claim import NO_FLOOR
 from django_pgbroker.store.promote import NO_BUDGET
 
-#: Scheduled jobs are looked for this often even where none is known.
+#: Scheduled jobs are promoted at least this often.
 _PROMOTE_SECONDS = 1.0
 
-#: A promotion starts so far below the last one, and at the beginning so often: jobs may have been committed late.
+#: Jobs can commit late, so a promotion starts this far below the last one, and this often from the beginning.
 _PROMOTE_MARGIN_SECONDS = 1.0
 _PROMOTE_HEAD_SECONDS = 10.0
 
-#: Wakes in vain, as rivals were sooner, have the next look come within a time that doubles from here to there.
+#: After a wake that found nothing, the random delay doubles within this range.
 _FIRST_SPREAD_SECONDS = 0.001
 _LONGEST_SPREAD_SECONDS = 0.25
 
-#: A claim is dear when it takes longer than this: dead entries have piled up at the head of the claim index.
+#: A slower claim means that dead entries have piled up at the head of the claim index.
 _SLOW_SECONDS = 0.003
 
-#: What locking one candidate costs at most; a large batch is not dear for being large.
+#: The cost of locking one job. Subtracted, so that a large batch does not count as slow.
 _SECONDS_PER_JOB = 0.00002
 
-#: The head is dear when so many looks there in a row were: a single one may have waited for a processor.
+#: This many polls of the head in a row must be slow. A single one may just have waited for a CPU.
 _SAMPLES = 3
 
-#: While the head is dear, a look there comes after this at the earliest, and takes so much of the time.
+#: While the head is slow: the least time between polls of it, and the share of time that they may take.
 _HEAD_SECONDS = 1.0
 _HEAD_SHARE = 0.05
 
-#: Where claims come many times a second, fewer than one in a hundred may be a dear one, but after so long it comes.
+#: On a busy queue, poll the head once in this many polls, but at least this often.
 _POLLS_PER_HEAD_POLL = 200
 _LONGEST_HEAD_SECONDS = 10.0
 _MANY_A_SECOND = 4
 
-#: How far below the last claim a bounded one starts, past the dead entries of as long a time; what is urgent or commits
-#: later than that lies lower and waits for a look at the head.
+#: How far below the last claim a bounded poll starts. Urgent jobs and jobs that commit later than this
+#: are below the floor, and wait for a poll of the head.
 _MARGIN_SECONDS = 0.25
 
 
 class Poll(NamedTuple):
-    """One look into a queue: how many jobs to claim, how many of them begin, from where, and from where to promote.
+    """One claim statement: claim ``batch`` jobs, of which ``begin`` start at once.
 
-    ``floor`` and ``promote_floor`` are epoch seconds; None promotes nothing.
+    ``floor`` and ``promote_floor`` are the lower bounds of the claim and the promotion, in epoch seconds. Nothing is
+    promoted if ``promote_floor`` is ``None``.
     """
 
     poller: "QueuePoller"
@@ -59,18 +60,10 @@ class Poll(NamedTuple):
 
 
 class QueuePoller:
-    """The state of one queue in one worker, for the job types of one pool. All times are monotonic seconds.
+    """The polling state of one queue, for the job types of one pool. Times are monotonic seconds.
 
-    Args:
-        name: of the queue.
-        weight: beside the other lanes.
-        queue_id: of the queue.
-        kind: of the pool that runs the jobs.
-        job_type_ids: what to claim, as an array's text.
-        retry_share: while fresh jobs wait, so much of a promotion may be retries.
-        chunk: how many of its jobs one handler takes at once.
-        poll_min_seconds: the first pause after a look that found nothing.
-        poll_max_seconds: the longest pause.
+    ``job_type_ids`` is a PostgreSQL array literal. ``retry_share`` limits the share of retries in a promotion while new
+    jobs wait. ``chunk`` is the number of jobs per handler call.
     """
 
     def __init__(
@@ -94,7 +87,7 @@ class QueuePoller:
         self.retry_share = retry_share
         self.chunk = chunk
         self.is_empty = False
-        #: Whether an operator asked this worker to leave the queue.
+        #: Whether an operator paused the queue on this worker.
         self.is_paused = False
         self.needs_free_slot = False
         self.next_poll_at = 0.0
@@ -112,8 +105,8 @@ class QueuePoller:
         self._promote_head_at = -math.inf
 
     def wake(self, now: float) -> None:
-        """Look soon: there may be work, even urgent work. At once, unless others have been sooner again and again."""
-        # drawn anew by each wake, the least of many would come at once
+        """Poll soon: at once, or after a random delay if other workers keep claiming the jobs first."""
+        # Draw once. The minimum of a draw per wake would be close to zero.
         if not self._is_woken or not self._spread:
             self.next_poll_at = min(self.next_poll_at, now + self._spread * random.random())  # noqa: S311 - no secret
         self._next_due_at = 0.0
@@ -121,18 +114,17 @@ class QueuePoller:
         self._is_woken = self._has_news = True
 
     def resume(self, now: float) -> None:
-        """Look at once: this worker is to take the queue up again."""
         self.is_paused = False
         self.next_poll_at = now
         self.wake(now)
 
     def expect(self, due_at: float) -> None:
-        """A job of this queue will be due then."""
+        """Poll at ``due_at``, when a job becomes due."""
         self._next_due_at = min(self._next_due_at, due_at)
         self.next_poll_at = min(self.next_poll_at, due_at)
 
     def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
-        """The next look into this queue, for ``room`` handlers of which ``begin``, by default all, find a free slot."""
+        """Return a poll for ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
         batch = room * self.chunk
         is_woken, has_news = self._is_woken, self._has_news
         self._is_woken = self._has_news = False
@@ -148,7 +140,7 @@ class QueuePoller:
         return NO_FLOOR
 
     def learn(self, poll: Poll, claims: list[ClaimedJob], promotion: Promotion | None, now: float) -> None:
-        """Take in what a look has found and decide when the next one is due."""
+        """Schedule the next poll from the result of this one."""
         found_nothing = not claims
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
@@ -191,7 +183,7 @@ class QueuePoller:
 
 
 class ClaimFloor:
-    """How far one lane has claimed, and when it looks at the head again. Times are monotonic seconds."""
+    """Skip the head of the claim index while an old transaction fills it with dead entries (decision 11)."""
 
     def __init__(self) -> None:
         self._claimed_to = NO_FLOOR
@@ -201,7 +193,6 @@ class ClaimFloor:
 
     @property
     def next_head_at(self) -> float:
-        """When the head is looked at again at the earliest."""
         return self._head_at + _HEAD_SECONDS
 
     @property
@@ -209,12 +200,9 @@ class ClaimFloor:
         return len(self._costs) == _SAMPLES and min(self._costs) > _SLOW_SECONDS
 
     def choose(self, now: float, *, is_idle: bool, has_news: bool) -> float:
-        """The floor of the next look: the lowest ``claim_order`` to consider, in epoch seconds.
+        """Return the lowest ``claim_order`` for the next poll, in epoch seconds.
 
-        Args:
-            now: the time.
-            is_idle: the last look has found nothing.
-            has_news: there may be work that lies low, such as urgent jobs.
+        ``is_idle`` means that the last poll found nothing, and ``has_news`` that there may be jobs below the floor.
         """
         if self._is_slow and not self._is_head_due(now, is_idle=is_idle, has_news=has_news):
             self._polls_since_head += 1
@@ -234,10 +222,10 @@ class ClaimFloor:
         return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _LONGEST_HEAD_SECONDS
 
     def learn(self, floor: float, claims: list[ClaimedJob]) -> None:
-        """Take in what a look from ``floor`` has found: at least one job."""
+        """Record a poll from ``floor`` that claimed at least one job."""
         if floor != NO_FLOOR:
             self._claimed_to = max(self._claimed_to, claims[-1].claim_order)
             return
-        # Down, too: after a look that found only urgent jobs the others come when those are done.
+        # The floor can also move down: after a batch of urgent jobs, the next poll continues from them.
         self._claimed_to = claims[-1].claim_order
         self._costs.append(min(claim.claim_seconds for claim in claims) - len(claims) * _SECONDS_PER_JOB)

@@ -1,4 +1,4 @@
-"""Run a transactional job: the handler's writes, the jobs it enqueues and the acknowledge are one commit."""
+"""Run an atomic job: the handler's writes, the jobs it enqueues and its acknowledgement commit together."""
 
 from collections.abc import Callable
 from typing import Any
@@ -19,27 +19,15 @@ _STOPS = {
 
 
 def run_atomic(claim: ClaimedJob, alias: str, call: Callable[[], Any], judge: Callable[[Any], Verdict]) -> Verdict:
-    """Run a handler in a transaction that its acknowledge closes.
+    """Run ``call`` in a transaction, and record the outcome that ``judge`` makes of its result before the commit.
 
-    Where the commit fails, or nobody knows whether it has, the caller's verdict is refused by the fence if it has.
-
-    Args:
-        claim: the job.
-        alias: the database that holds the jobs.
-        call: runs the handler.
-        judge: makes the verdict of what it returned.
-
-    Returns:
-        The verdict, recorded already.
-
-    Raises:
-        BaseException: as the handler raised, or the commit; nothing of the handler's is in the database, unless the
-            connection was lost in the commit.
+    Exceptions from the handler or the commit propagate. If the connection was lost during a commit that succeeded, the
+    fencing token rejects the failure that the caller then reports.
     """
     committed: list[bool] = []
     try:
         with transaction.atomic(using=alias, durable=True):
-            # the first hook: it runs before one of the handler's can raise
+            # Registered first, so that it runs before a hook of the handler can raise.
             transaction.on_commit(lambda: committed.append(True), using=alias)
             verdict = judge(call())
             complete_job(CallerGateway(alias), verdict)

@@ -1,4 +1,4 @@
-"""What a chunked handler gets: several jobs of its type, each to be decided by itself. Made by the executor."""
+"""Chunked handlers, which receive several jobs in one call and can set an outcome for each."""
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
@@ -81,14 +81,7 @@ class ChunkJob:
 
 @dataclass(frozen=True)
 class ChunkJudge:
-    """Judges the jobs of one call.
-
-    Args:
-        judge_value: the verdict of a claim whose job came to this value.
-        judge_error: the verdict of a claim whose job came to this error.
-        find_stop: why a claim must end, if it must.
-        most_interruptions: as ``verdicts.interrupt`` takes it.
-    """
+    """Decide the outcome of each job of one call."""
 
     judge_value: Callable[[ClaimedJob, object], Verdict]
     judge_error: Callable[[ClaimedJob, BaseException], Verdict]
@@ -96,18 +89,13 @@ class ChunkJudge:
     most_interruptions: int | None
 
     def judge(self, jobs: Iterable[ChunkJob], raised: BaseException | None) -> list[Verdict]:
-        """One verdict for each job, by what the handler decided, and else by how it ended.
-
-        Args:
-            jobs: of the call.
-            raised: what the handler raised, if it did.
-        """
+        """Use the outcome that the handler set for a job, and otherwise the exception that it ``raised``, if any."""
         jobs = list(jobs)
         stops = [stop for job in jobs if (stop := self.find_stop(job.claim.lease_token))]
         return [self._judge_safely(job, raised, stops) for job in jobs]
 
     def _judge_safely(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> Verdict:
-        """What was given as a result or an error may raise when it is looked at, which is no business of the others."""
+        """Inspecting one job's result or error can raise, which must not affect the other jobs."""
         try:
             return self._judge_one(job, raised, stops)
         except BaseException as error:
@@ -115,14 +103,14 @@ class ChunkJudge:
 
     def _judge_one(self, job: ChunkJob, raised: BaseException | None, stops: Sequence[Stop]) -> Verdict:
         if isinstance(raised, OpenTransaction):
-            # what the handler wrote for any of them is rolled back
+            # The writes for all jobs of the chunk were rolled back.
             return self.judge_error(job.claim, raised)
         if job.error is not None:
             return self.judge_error(job.claim, job.error)
         if job.is_decided or raised is None:
             return self.judge_value(job.claim, job.result)
         if stops and self.find_stop(job.claim.lease_token) is None:
-            # a stop is for one job; the others of its chunk come again, as if their worker had gone
+            # A stop applies to one job. The others are requeued as if their worker had shut down.
             reason = f"another job in the chunk was stopped: {stops[0].reason}"
             return interrupt(job.claim, reason, self.most_interruptions)
         return self.judge_error(job.claim, raised)

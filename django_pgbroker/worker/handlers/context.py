@@ -1,4 +1,4 @@
-"""What a handler may know of its own job: the ``ctx`` argument and ``current_job()``."""
+"""The API of a running job: the ``ctx`` argument, ``ctx.logger`` and ``current_job()``."""
 
 import json
 import logging
@@ -268,7 +268,7 @@ class JobContext:
         await sync_to_async(self._memory.save_cursor)(value)
 
 
-#: A function, so that a job which never asks for its context does not pay for it.
+#: Holds a function, so that a context is only created for jobs that use it.
 running_job: ContextVar[Callable[[], JobContext] | None] = ContextVar("pgbroker_running_job", default=None)
 
 
@@ -279,19 +279,13 @@ def current_job() -> JobContext | None:
 
 
 class JobLogger(logging.LoggerAdapter[logging.Logger]):
-    """Adds ``record.fields``; what the caller gives as ``extra`` stays, and its ``fields`` come beside the ids.
-
-    Args:
-        job_type: the name of the job type, the last part of the logger's name.
-        fields: the ids.
-    """
+    """Add the job's IDs to ``record.fields``, keeping the caller's ``extra`` and ``fields``."""
 
     def __init__(self, job_type: str, fields: dict[str, Any]) -> None:
         super().__init__(logging.getLogger(f"{LOGGER_PREFIX}{job_type}"), {"fields": fields})
         self._fields = fields
 
     def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:
-        """Called by logging for every record that will be emitted."""
         extra = kwargs.get("extra") or {}
         kwargs["extra"] = {"event": None, **extra, "fields": {**self._fields, **extra.get("fields", {})}}
         return msg, kwargs

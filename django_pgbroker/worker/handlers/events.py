@@ -1,4 +1,4 @@
-"""Tell the receivers of ``job_started`` that a handler is about to begin. Called by the executor."""
+"""Report the start and the outcome of a job through signals, hooks and the log."""
 
 import json
 from collections.abc import Callable, Collection, Iterable
@@ -52,13 +52,11 @@ _PHRASES = {
 
 
 def send_started(job_type: JobType, get_context: Callable[[], JobContext]) -> None:
-    """Send ``job_started``; without receivers this asks for nothing."""
     if job_started.receivers:
         job_started.send_robust(job_type, **_describe_running(get_context()))
 
 
 async def asend_started(job_type: JobType, get_context: Callable[[], JobContext]) -> None:
-    """Send ``job_started`` from an event loop."""
     if job_started.receivers:
         await job_started.asend_robust(job_type, **_describe_running(get_context()))
 
@@ -80,13 +78,10 @@ def send_outcome_signals(
     refused: Collection[int] = (),
     stops: StopRequests,
 ) -> None:
-    """Have signals sent and hooks called for claims whose verdicts are committed; without any this costs nothing.
+    """Queue the signals and hooks for committed outcomes.
 
-    Args:
-        ended: verdicts and their claims.
-        directory: what the ids in the claims stand for.
-        refused: ids of jobs whose verdict changed nothing, for the claim was lost.
-        stops: of the claims; one that was to be cancelled has ended as such, whatever its verdict says.
+    ``refused`` are the IDs of jobs whose lease was lost. A job with a cancel request in ``stops`` is reported as
+    cancelled, whatever its outcome.
     """
     has_receivers = any(signal.receivers for signal in _OF_CYCLES)
     calls: list[Sending | HookCall] = []
@@ -105,17 +100,11 @@ def send_outcome_signals(
 
 
 def call_lost_hooks(lost: Iterable[tuple[Verdict, ClaimedJob]], directory: Directory) -> None:
-    """Have ``on_lost`` called for claims whose verdicts never reached a turn, for the lease was known to be lost.
-
-    Args:
-        lost: verdicts that were dropped, and their claims.
-        directory: what the ids in the claims stand for.
-    """
+    """Queue ``on_lost`` hooks for outcomes that were dropped before a poll cycle because the lease was lost."""
     send_later([call for verdict, claim in lost for call in _choose_lost_hook(verdict, claim, directory)])
 
 
 def _choose_lost_hook(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
-    """``on_lost``, where a handler has begun and there is such a hook."""
     hook = directory.job_types[claim.job_type_id].on_lost
     if hook is None or verdict.outcome is Outcome.RELEASED:
         return []
@@ -195,17 +184,9 @@ def log_outcome(
     queue: str | None = None,
     is_muted: bool = False,
 ) -> None:
-    """Log how a handler ended that did not complete its job; never raises, whatever handlers of logging do.
+    """Log an outcome other than success. Never raises, even if a logging handler does.
 
-    A dead letter is one line at level error, with the traceback of what was raised; no other line is an error.
-
-    Args:
-        job_type: of the job.
-        claim: of the job.
-        verdict: on it.
-        error: what it raised, if that is worth a traceback.
-        queue: of the job.
-        is_muted: whether a dead letter is no error but info, as operators know of its error.
+    Only a dead letter is logged as an error with a traceback, or as info if its error is muted.
     """
     for shows_traceback in (True, False):
         with suppress(BaseException):
@@ -223,7 +204,7 @@ def _log(
     is_muted: bool,
     shows_traceback: bool,
 ) -> None:
-    # its class may lie to isinstance
+    # Not isinstance(): an exception can override __class__.
     kind = type(error)
     fields = _list_fields(job_type, claim, verdict, queue)
     is_asked = issubclass(kind, Directive | JobStopped)
@@ -242,7 +223,7 @@ def _log(
     elif is_asked or error is None or verdict.outcome is Outcome.CANCELLED:
         telemetry.info(f"job.{verdict.outcome.label}", message, **fields)
     else:
-        # its traceback is in the history; the log has one for the job, when it is given up
+        # The traceback is in the job's history. It is only logged for a dead letter.
         telemetry.warning("job.failed", message, **fields)
 
 

@@ -1,4 +1,4 @@
-"""Run one claimed job and judge how it ended. Called in the slots; whatever a handler raises, a verdict comes out."""
+"""Run the handler of a claimed job. Whatever the handler returns or raises becomes an outcome."""
 
 import json
 import os
@@ -41,22 +41,22 @@ from django_pgbroker.worker.handlers.steps import JobMemory
 
 
 class PayloadMissing(Exception):
-    """The job has no payload row: somebody deleted it by hand."""
+    """The job's payload row was deleted."""
 
 
 class NothingRan(Exception):
-    """The handler returned something that would still have to be awaited or iterated: it has done nothing yet."""
+    """The handler returned an awaitable or a lazy iterator without running it."""
 
 
-#: Stops that are carried out whatever the handler does; a drain only asks.
+#: Stops that are enforced. During a drain, the handler is only asked to stop.
 _FORCED = (StopKind.CANCELLED, StopKind.TIMED_OUT)
 
-#: What runs when somebody iterates over it, and not before.
+#: Objects that do nothing until they are iterated.
 _LAZY = (GeneratorType, AsyncGeneratorType, map, filter)
 
 
 class _ContextOnDemand:
-    """Makes the context of a job when it is asked for the first time: most jobs never do."""
+    """Create a job's context on first use. Most jobs never use it."""
 
     __slots__ = ("_claim", "_context", "_job_type", "_make")
 
@@ -67,22 +67,13 @@ class _ContextOnDemand:
         self._context: JobContext | None = None
 
     def __call__(self) -> JobContext:
-        """The context, the same for everybody who asks."""
         if self._context is None:
             self._context = self._make(self._job_type, self._claim)
         return self._context
 
 
 class Executor:
-    """Runs claimed jobs, each in the thread of the slot that calls it.
-
-    Args:
-        directory: what the ids in a claim stand for.
-        result_limit_bytes: the most JSON that a result may take.
-        link: what a running job asks of its worker.
-        heartbeats: of handlers that must show progress.
-        is_muted: whether the errors of this fingerprint are to be told quietly.
-    """
+    """Run claimed jobs in the calling thread. ``is_muted`` says whether an error fingerprint is muted."""
 
     def __init__(
         self,
@@ -101,12 +92,7 @@ class Executor:
         self._chain = load_chain()
 
     def execute(self, claim: ClaimedJob, region: Region) -> Verdict:
-        """Run the handler of ``claim`` and return its verdict. Never raises.
-
-        Args:
-            claim: to run.
-            region: of this thread; ``JobStopped`` may be thrown into it while the handler runs.
-        """
+        """Run one job and return its outcome. Never raises. ``JobStopped`` can be raised in it through ``region``."""
         started = perf_counter()
         job_type = self._directory.job_types[claim.job_type_id]
         if job_type.chunk:
@@ -121,12 +107,7 @@ class Executor:
             self._heartbeats.end(claim.lease_token)
 
     def execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
-        """Run a chunked handler once and return a verdict for each of its jobs, in no order. Never raises.
-
-        Args:
-            claims: of one job type.
-            region: of this thread, as for ``execute``.
-        """
+        """Call a chunked handler once and return an outcome per job, in any order. Never raises."""
         started = perf_counter()
         job_type = self._directory.job_types[claims[0].job_type_id]
         jobs, verdicts = [], []
@@ -151,7 +132,7 @@ class Executor:
         return ChunkJob(claim, job_type.arguments(**_load_arguments(claim)), make_context)
 
     def _run_chunk(self, job_type: JobType, jobs: Sequence[ChunkJob], region: Region) -> BaseException | None:
-        """Call the handler; what it raised, or what is wrong with how it left its connections."""
+        """Call the handler. Return its exception, or ``OpenTransaction`` if it left one open."""
         try:
             drop_dead_connections()
             try:
@@ -173,7 +154,7 @@ class Executor:
         with limit_sessions(limits) if limits else nullcontext():
             process_id = os.getpid()
             try:
-                # a list of its own: what it does to that is no business of the verdicts
+                # Pass a copy, because the handler may change the list.
                 take_value(job_type.handler([*jobs]))
             finally:
                 end_fork(process_id)
@@ -221,7 +202,7 @@ class Executor:
         return verdict
 
     def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
-        """Runs in a context of its own: what a handler activates or sets does not reach the next job."""
+        """Runs in a copied context, so that context variables do not leak into the next job."""
         arguments, get_context = self._prepare(job_type, claim)
         settle_asyncio()
         send_started(job_type, get_context)
@@ -237,7 +218,7 @@ class Executor:
                 end_fork(process_id)
 
     def _prepare(self, job_type: JobType, claim: ClaimedJob) -> tuple[dict[str, Any], Callable[[], JobContext]]:
-        """The arguments of the handler, and its context; the job is what runs here from now on."""
+        """Make the job the current job, and return its arguments and a getter for its context."""
         arguments = _load_arguments(claim)
         get_context = _ContextOnDemand(self._context_of, job_type, claim)
         if job_type.takes_context:
@@ -270,7 +251,7 @@ class Executor:
                 run_microseconds=run_microseconds,
                 reason=f"could not process the error: {type(broken).__name__}",
             )
-            with suppress(BaseException):  # its traceback shows what the handler raised, too
+            with suppress(BaseException):  # The traceback includes the handler's exception.
                 verdict = verdict._replace(error=record_error(broken))
         self._log(job_type, claim, verdict, error)
         return verdict
@@ -302,7 +283,7 @@ class Executor:
         )
 
     def judge_abandoned(self, claim: ClaimedJob, stop: Stop, run_microseconds: int) -> Verdict:
-        """The verdict of a handler that is given up: it was asked to end and did not."""
+        """Return the outcome of a handler that did not stop when it was asked to."""
         job_type = self._directory.job_types[claim.job_type_id]
         given_up = stop._replace(reason=f"{stop.reason}; handler did not stop and was abandoned")
         policy = choose_retry_policy(job_type, claim.headers)
@@ -311,7 +292,7 @@ class Executor:
         return verdict
 
     def _is_forced(self, claim: ClaimedJob) -> bool:
-        """Whether its session may be in any state, as the server was asked, or will be, to end a statement in it."""
+        """Return whether the job was cancelled or timed out, which leaves its connections in an unknown state."""
         stop = self._link.find_stop(claim.lease_token)
         return stop is not None and stop.kind in _FORCED
 
@@ -330,12 +311,7 @@ def _describe_open(aliases: Sequence[str]) -> str:
 
 
 def take_value(value: Any) -> Any:
-    """What a handler returned, where it has come to its end.
-
-    Raises:
-        Directive: it returned that instead of raising it, which decides the fate of its job all the same.
-        NothingRan: what it returned would still have to be run.
-    """
+    """Return a handler's result. A returned directive is raised, and a lazy value raises ``NothingRan``."""
     if isinstance(value, Directive):
         raise value
     if isawaitable(value) or isinstance(value, _LAZY):
@@ -349,18 +325,14 @@ def take_value(value: Any) -> Any:
 
 
 def microseconds_since(started: float) -> int:
-    """How long ago ``perf_counter`` said this."""
     return int((perf_counter() - started) * 1_000_000)
 
 
 class AsyncExecutor(Executor):
-    """Runs handlers that are coroutine functions; it judges as ``Executor`` does.
-
-    Connections are no business of it: sync code runs in threads that keep theirs fit (``pools.sync_threads``).
-    """
+    """An executor that can also await handlers. ``pools.sync_threads`` looks after their connections."""
 
     async def execute_async(self, claim: ClaimedJob) -> Verdict:
-        """Run the handler of ``claim`` in the context of the current task and return its verdict. Never raises."""
+        """Run one job in the current task and return its outcome. Never raises."""
         started = perf_counter()
         job_type = self._directory.job_types[claim.job_type_id]
         if job_type.heartbeat_timeout_seconds is None:
@@ -388,14 +360,14 @@ class AsyncExecutor(Executor):
             return self._judge(job_type, claim, self._explain(claim, error), microseconds_since(started))
 
     def _explain(self, claim: ClaimedJob, error: BaseException) -> BaseException:
-        """A task that ends as cancelled while its job should stop has stopped; any other one has failed."""
+        """Treat a cancelled task as a stopped job if a stop was requested, and otherwise as a failure."""
         if _is_end_of_tasks(error) and (stop := self._link.find_stop(claim.lease_token)):
             return JobStopped(stop).with_traceback(error.__traceback__)
         return error
 
 
 def _is_end_of_tasks(error: BaseException) -> bool:
-    """Whether nothing else was raised but what ends a task, in the handler or in a group of tasks of it."""
+    """Return whether the error, or every error in the group, is a task cancellation or a stop."""
     if isinstance(error, BaseExceptionGroup):
         return error.split((CancelledError, JobStopped))[1] is None
     return isinstance(error, CancelledError)

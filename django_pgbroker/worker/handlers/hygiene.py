@@ -1,7 +1,6 @@
-"""Keep Django's connections of a slot fit for the next job: alive before it, without a transaction after it.
+"""Keep Django's connections usable from job to job, also when a handler leaves a transaction open or forks.
 
-A worker keeps connections open between jobs whatever CONN_MAX_AGE says (opening one costs milliseconds). What it asks
-instead is nearly free: is there something to read on an idle socket (then the server has gone), is a transaction open.
+Connections stay open regardless of ``CONN_MAX_AGE``, because connecting takes milliseconds. The checks run no query.
 """
 
 import os
@@ -19,32 +18,28 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
-#: A server that does not take the request to end a statement within this time is left alone.
+#: The timeout of a cancel request.
 _CANCEL_SECONDS = 2.0
 
-#: What a fork has forgotten; kept, so that no destructor says good-bye to the server on the parent's socket.
+#: Connections that a fork inherited. Kept so that no destructor closes the parent's session.
 _forgotten: list[Any] = []
 
 
 class OpenTransaction(Exception):
-    """The handler returned and left a transaction open: its writes were rolled back, so the job has failed."""
+    """The handler left a transaction open. It was rolled back, and the job failed."""
 
 
 def drop_dead_connections() -> None:
-    """Close the connections of this thread whose server has gone, so that the next query opens a new one."""
+    """Close this thread's broken connections, so that the next query reconnects."""
     for wrapper in connections.all(initialized_only=True):
         if wrapper.connection is not None and not wrapper.in_atomic_block and _has_news(wrapper):
             wrapper.close()
 
 
 def settle_connections(*, closes_all: bool = False) -> list[str]:
-    """Throw away connections of this thread with an open transaction, and give pooled ones back.
+    """Discard this thread's connections with an open transaction and return their aliases.
 
-    Args:
-        closes_all: throw the others away too: something was done to them from outside.
-
-    Returns:
-        The aliases that had a transaction open; what was written in it is rolled back.
+    Pooled connections go back to their pool. ``closes_all`` discards every connection.
     """
     left_open = []
     for wrapper in connections.all(initialized_only=True):
@@ -61,7 +56,7 @@ def settle_connections(*, closes_all: bool = False) -> list[str]:
 
 
 def _has_news(wrapper: BaseDatabaseWrapper) -> bool:
-    """An idle connection has nothing to say; one that was closed by the server is readable."""
+    """An idle connection is only readable if the server has closed it."""
     raw = wrapper.connection
     if getattr(raw, "closed", False):
         return True
@@ -85,10 +80,7 @@ def _has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
 
 
 def cancel_statement(wrapper: BaseDatabaseWrapper) -> None:
-    """Ask the server to end the statement it works on, which would go on although its client has gone.
-
-    Safe from any thread; one that is idle is not touched, and a server that does not answer is left alone.
-    """
+    """Cancel the connection's running statement, which would outlive its client. Safe from any thread."""
     raw = wrapper.connection
     info = getattr(raw, "info", None)
     if info is not None and info.transaction_status == TransactionStatus.ACTIVE:
@@ -97,7 +89,7 @@ def cancel_statement(wrapper: BaseDatabaseWrapper) -> None:
 
 
 def _throw_away(wrapper: BaseDatabaseWrapper) -> None:
-    """Close a connection in the middle of a transaction, and its wrapper too, which would stay unusable."""
+    """Close a connection and delete its wrapper, which would stay unusable after a close inside a transaction."""
     wrapper.run_on_commit = []
     cancel_statement(wrapper)
     with suppress(Exception):
@@ -106,7 +98,7 @@ def _throw_away(wrapper: BaseDatabaseWrapper) -> None:
 
 
 class _SettledThread(ThreadPoolExecutor):
-    """One thread whose connections are as fit between two calls as those of a slot between two jobs."""
+    """A thread that checks its connections before and after every call."""
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         return super().submit(_call_settled, fn, *args, **kwargs)
@@ -133,16 +125,16 @@ SyncToAsync.context_to_thread_executor[_settled_context] = _SettledThread(1, "pg
 
 
 def settle_asyncio() -> None:
-    """In the current context, see to the connections of Django's ``a…`` methods under ``asyncio.run`` of a handler.
+    """Check the connections of Django's async methods when a handler calls ``asyncio.run()``.
 
-    asgiref runs them in one thread of the whole process, whose connection nobody else would look after.
+    By default, asgiref runs them in one global thread whose connection nothing would check.
     """
     SyncToAsync.thread_sensitive_context.set(_settled_context)
 
 
 @cache
 def protect_forks() -> None:
-    """From now on every fork of this process begins without a connection of Django's."""
+    """Make forked processes open their own connections. Using or closing an inherited one corrupts the parent's."""
     os.register_at_fork(after_in_child=_forget_connections)
 
 
@@ -156,13 +148,9 @@ def _forget_connections() -> None:
 
 
 def end_fork(process_id: int) -> None:
-    """End this process where it is a fork that came back from the handler which made it.
+    """Exit if this is a fork of ``process_id`` that returned from the handler.
 
-    Else it would be a second worker without a main thread: it would judge the job that its parent still runs, and take
-    the next ones from the copy of the backlog.
-
-    Args:
-        process_id: of the process in which the handler began.
+    It would otherwise report the job that its parent is still running, and run its copy of the backlog.
     """
     if os.getpid() == process_id:
         return

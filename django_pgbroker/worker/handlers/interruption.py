@@ -1,6 +1,6 @@
-"""Throw an exception into a thread while a handler runs in it, and never at any other moment.
+"""Interrupt a running handler: raise ``JobStopped`` in its thread, and cancel the statement it waits for.
 
-CPython delivers such an exception between two bytecodes: a loop in Python ends, one in C goes on until it returns.
+CPython delivers the exception between bytecodes, so it does not interrupt a call into C.
 """
 
 import ctypes
@@ -17,17 +17,15 @@ from django_pgbroker.worker.handlers.hygiene import cancel_statement
 
 
 class Region(Protocol):
-    """Where a handler runs: told by the executor, so that nothing is thrown at any other moment."""
+    """The span between ``enter`` and ``leave`` in which a handler runs. Interrupts are only raised inside it."""
 
-    def enter(self) -> None:
-        """The handler begins."""
+    def enter(self) -> None: ...
 
-    def leave(self) -> None:
-        """The handler has ended: from here on nothing is thrown."""
+    def leave(self) -> None: ...
 
 
 class Interruptible:
-    """The part of one thread's life in which a handler runs; entered and left by that thread, thrown into by others."""
+    """The ``Region`` of one thread. That thread enters and leaves it, and other threads interrupt it."""
 
     def __init__(self) -> None:
         self._lock = threading.Lock()
@@ -36,16 +34,15 @@ class Interruptible:
 
     @property
     def is_entered(self) -> bool:
-        """Whether the handler runs, as far as a look without the lock can say; for a signal handler of this thread."""
+        """Whether a handler is running. Takes no lock, so a signal handler can use it."""
         return self._thread_id is not None
 
     def enter(self) -> None:
-        """The handler begins."""
         with self._lock:
             self._thread_id = threading.get_ident()
 
     def leave(self) -> None:
-        """The handler has ended: what was thrown and has not arrived is withdrawn."""
+        """Leave the region and withdraw an exception that has not been delivered yet."""
         while True:
             try:
                 with self._lock:
@@ -57,11 +54,9 @@ class Interruptible:
             return
 
     def throw(self, stop: Stop, is_due: Callable[[], bool]) -> bool:
-        """Have ``JobStopped`` raised in the handler as soon as its thread runs Python; False when none runs.
+        """Raise ``JobStopped`` in the running handler. Return ``False`` if there is none.
 
-        Args:
-            stop: why.
-            is_due: asked while the handler cannot leave: whether it is still the one that is meant.
+        ``is_due`` is called under the lock to confirm that it is still the intended handler.
         """
         with self._lock:
             if self._thread_id is None or not is_due():
@@ -71,19 +66,14 @@ class Interruptible:
             return True
 
     def run_inside(self, action: Callable[[int], None], is_due: Callable[[], bool]) -> None:
-        """Call ``action`` with the id of the thread if a handler runs in it; the handler cannot leave meanwhile.
-
-        Args:
-            action: what is done.
-            is_due: as for ``throw``.
-        """
+        """Call ``action`` with the thread's ID if the intended handler is running. It cannot leave meanwhile."""
         with self._lock:
             if self._thread_id is not None and is_due():
                 action(self._thread_id)
 
 
 def _make_thrown(stop: Stop) -> type[JobStopped]:
-    """CPython makes the instance itself, without arguments."""
+    """Return a subclass without arguments, because CPython creates the instance itself."""
 
     class Thrown(JobStopped):
         def __init__(self) -> None:
@@ -101,35 +91,26 @@ def _set_exception(thread_id: int, exception: type[BaseException] | None) -> Non
 
 
 class StatementCanceller:
-    """Knows Django's connections of every thread that opened one since ``start``."""
+    """Cancel the statements of other threads. Tracks the Django connections opened after ``start``."""
 
     def __init__(self) -> None:
         self._by_thread: dict[int, WeakSet[BaseDatabaseWrapper]] = {}
 
     def start(self) -> None:
-        """Note connections from now on."""
         connection_created.connect(self._note, dispatch_uid=self)
 
     def stop(self) -> None:
-        """Note none any more."""
         connection_created.disconnect(dispatch_uid=self)
 
     def _note(self, connection: BaseDatabaseWrapper, **_: Any) -> None:
         self._by_thread.setdefault(threading.get_ident(), WeakSet()).add(connection)
 
     def cancel_inside(self, region: Interruptible, is_due: Callable[[], bool]) -> None:
-        """Ask the servers to end what the handler in ``region`` waits for, if one runs there; returns at once.
-
-        The request is a connection of its own, which takes its time where the processor is busy: a thread makes it.
-
-        Args:
-            region: of the thread.
-            is_due: asked by that thread, which may come late: whether the handler is still the one that is meant.
-        """
+        """Cancel the statements of the handler in ``region``. Uses a new thread, because that can be slow."""
         arguments = (self.cancel, is_due)
         threading.Thread(target=region.run_inside, args=arguments, name="pgbroker-cancel", daemon=True).start()
 
     def cancel(self, thread_id: int) -> None:
-        """Ask the servers to end what this thread waits for, and wait until they have taken the request."""
+        """Cancel a thread's statements, and wait until the servers have received the request."""
         for wrapper in list(self._by_thread.get(thread_id, ())):
             cancel_statement(wrapper)

@@ -1,4 +1,4 @@
-"""What a running job can ask of, and tell, the worker that holds it: in its own process, or from a child process."""
+"""The interface between a running job and its worker: names, stop requests, heartbeats and progress."""
 
 import time
 from collections.abc import Callable, Mapping
@@ -17,32 +17,26 @@ from django_pgbroker.registry import JobType
 
 
 class JobLink(Protocol):
-    """Asked from the thread or the loop of the handler; nothing here runs SQL or waits."""
+    """The calls that a running job makes to its worker. None of them blocks or runs a query."""
 
     def find_stop(self, lease_token: int) -> Stop | None:
-        """Why the handler of this claim should end, if it should."""
+        """Return the reason that the handler should stop, if any."""
 
     def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:
-        """When an attempt that began so long ago must be over, by the clock of the database."""
+        """Return when an attempt that started ``elapsed_seconds`` ago must end, by the database's clock."""
 
     def beat(self, lease_token: int) -> None:
-        """The handler of this claim gets on."""
+        """Record a heartbeat of the handler."""
 
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
-        """How far the handler of this claim is; only the newest counts."""
+        """Record the job's progress. Only the latest report is saved."""
 
     def mark_memory(self, job_id: int, lease_token: int) -> None:
-        """This job remembers steps or a cursor; told once in an attempt that uses them, before anything is written."""
+        """Record that the job uses steps or a cursor. Called once per attempt, before the first write."""
 
 
 def find_deadline(claim: ClaimedJob, elapsed_seconds: float, now: float | None) -> datetime | None:
-    """When an attempt that began so long ago must be over: by its time-out or its deadline, whichever is first.
-
-    Args:
-        claim: of the job.
-        elapsed_seconds: since the handler began.
-        now: epoch seconds of the database's clock; None where it is not known yet.
-    """
+    """Return the earlier of the timeout and the deadline. ``now`` is the database's epoch time, if known."""
     ends = [] if claim.deadline_at is None else [claim.deadline_at]
     if now is not None and claim.timeout_seconds is not None:
         ends.append(now - elapsed_seconds + claim.timeout_seconds)
@@ -50,21 +44,19 @@ def find_deadline(claim: ClaimedJob, elapsed_seconds: float, now: float | None) 
 
 
 class StopRequests:
-    """Filled by the overseer and the lease keeper; safe to use from any thread. The first reason stays."""
+    """The reasons that handlers must stop, by fencing token. Thread-safe. The first reason is kept."""
 
     def __init__(self) -> None:
         self._stops: dict[int, Stop] = {}
 
     def add(self, lease_token: int, stop: Stop) -> bool:
-        """Have the handler of this claim end; False when it is asked to already."""
+        """Request a stop. Return ``False`` if one was already requested."""
         return self._stops.setdefault(lease_token, stop) is stop
 
     def find(self, lease_token: int) -> Stop | None:
-        """Why the handler of this claim must end, if it must."""
         return self._stops.get(lease_token)
 
     def forget(self, lease_token: int) -> None:
-        """The claim has a verdict."""
         self._stops.pop(lease_token, None)
 
 
@@ -75,11 +67,7 @@ class _Watch(NamedTuple):
 
 
 class HandlerHeartbeats:
-    """When each watched handler was heard of last; safe to use from any thread.
-
-    Args:
-        clock: monotonic seconds.
-    """
+    """The last heartbeat of each running handler that has a ``heartbeat_timeout``. Thread-safe."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -87,26 +75,22 @@ class HandlerHeartbeats:
         self._logged: set[int] = set()
 
     def begin(self, claim: ClaimedJob, timeout_seconds: float) -> None:
-        """Watch the handler of this claim: it must be heard of at least this often."""
         self._watched[claim.lease_token] = _Watch(claim, timeout_seconds, self._clock())
 
     def beat(self, lease_token: int) -> None:
-        """The handler of this claim lives and has got on; one that is not watched may say so too."""
         if watch := self._watched.get(lease_token):
             self._watched[lease_token] = watch._replace(heard_at=self._clock())
 
     def end(self, lease_token: int) -> None:
-        """The handler has ended."""
         self._watched.pop(lease_token, None)
         self._logged.discard(lease_token)
 
     def is_stalled(self, lease_token: int) -> bool:
-        """Whether the handler of this claim has been silent for too long."""
         watch = self._watched.get(lease_token)
         return watch is not None and self._clock() - watch.heard_at > watch.timeout_seconds
 
     def leave_out_stalled(self, claims: list[ClaimedJob]) -> list[ClaimedJob]:
-        """The claims whose lease is to be renewed; that of a stalled handler is left to lapse, and told once."""
+        """Return the claims to renew. The lease of a stalled handler is left to expire, which is logged once."""
         if not self._watched:
             return claims
         stalled = {claim.lease_token for claim in claims if self.is_stalled(claim.lease_token)}
@@ -126,7 +110,7 @@ class HandlerHeartbeats:
 
 @dataclass
 class Directory:
-    """Ids to what they stand for, as this worker's database, under this alias, knows them."""
+    """The job types, queues and tenants of one database, by ID."""
 
     job_types: Mapping[int, JobType]
     queues: Mapping[int, str]
@@ -135,5 +119,5 @@ class Directory:
 
     @cached_property
     def chunks(self) -> dict[int, int]:
-        """How many jobs at most one call takes, of the types whose handlers take several."""
+        """The chunk size of each chunked job type, by ID."""
         return {type_id: job_type.chunk for type_id, job_type in self.job_types.items() if job_type.chunk}

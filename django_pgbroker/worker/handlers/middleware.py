@@ -1,4 +1,4 @@
-"""The chain of middleware around handlers: built once a process, checked at the start, called by the executor."""
+"""Build, validate and call the middleware chain around handlers."""
 
 from collections.abc import Callable, Iterable
 from contextvars import ContextVar
@@ -17,38 +17,29 @@ from django_pgbroker.worker.handlers.context import JobContext
 
 type Call = Callable[[JobContext], Any]
 
-#: The handler at the end of the chain and its arguments, for the job that runs in this context.
+#: The job type and arguments for the innermost call of the chain.
 _waiting_call: ContextVar[tuple[JobType, dict[str, Any]]] = ContextVar("pgbroker_waiting_call")
 
 
 class Chain:
-    """Middleware around sync handlers, and the same around async ones; each is built when the first one needs it.
-
-    Args:
-        paths: dotted paths, the outermost first; at least one.
-    """
+    """The sync and async middleware chains, each built on first use. ``paths`` lists the outermost first."""
 
     def __init__(self, paths: tuple[str, ...]) -> None:
         self._paths = paths
         self._calls: dict[bool, Call] = {}
 
     def require(self, job_types: Iterable[JobType]) -> None:
-        """Build what these job types need.
-
-        Raises:
-            ConfigurationError: a middleware cannot be imported or built, or cannot serve the handler of one of them.
-        """
+        """Build the chains for these job types. Raises ``ConfigurationError`` if a middleware is unusable."""
         for job_type in job_types:
             self._call_for(job_type)
 
     def run(self, job_type: JobType, ctx: JobContext, arguments: dict[str, Any]) -> Any:
-        """Call a handler, sync or async, within the middleware, from a thread without an event loop."""
+        """Call a sync or async handler through the middleware, from a thread without an event loop."""
         call = self._call_for(job_type)
         _waiting_call.set((job_type, arguments))
         return async_to_sync(call)(ctx) if job_type.is_async else call(ctx)
 
     async def arun(self, job_type: JobType, ctx: JobContext, arguments: dict[str, Any]) -> Any:
-        """Call an async handler within the middleware, on the event loop."""
         call = self._call_for(job_type)
         _waiting_call.set((job_type, arguments))
         return await call(ctx)
@@ -78,7 +69,7 @@ class Chain:
 
 
 def is_able(factory: object, *, is_async: bool) -> bool:
-    """Whether a middleware says that it serves handlers of this kind, with the same marks as Django's."""
+    """Return whether a middleware supports this kind of handler. It uses the same attributes as in Django."""
     return bool(getattr(factory, "async_capable", False) if is_async else getattr(factory, "sync_capable", True))
 
 
@@ -123,17 +114,13 @@ def _with_context(job_type: JobType, ctx: JobContext, arguments: dict[str, Any])
 
 @lru_cache(maxsize=1)
 def load_chain() -> Chain | None:
-    """The chain of this process; None where no middleware is configured."""
+    """Return this process's chain, or ``None`` if no middleware is configured."""
     paths = get_settings().middleware
     return Chain(paths) if paths else None
 
 
 def require_middleware(job_type_names: Iterable[str]) -> None:
-    """Build the middleware that these job types need, before a worker registers itself.
-
-    Raises:
-        ConfigurationError: as ``Chain.require`` says.
-    """
+    """Validate the middleware for these job types before a worker registers."""
     if chain := load_chain():
         chain.require(registry.get(name) for name in job_type_names)
 

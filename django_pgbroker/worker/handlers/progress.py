@@ -1,4 +1,4 @@
-"""The newest progress of running jobs, until a turn of the worker writes it. Filled by handlers, through their link."""
+"""Buffer the progress of running jobs until a poll cycle saves it."""
 
 import threading
 import time
@@ -8,16 +8,12 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.progress import Progress, ProgressReport
 from django_pgbroker.domain.records import AckReport, Verdict
 
-#: However often handlers tell their progress, it is written no more often than this.
+#: The least time between two saves.
 INTERVAL_SECONDS = 1.0
 
 
 class ProgressBuffer:
-    """One report a claim, the newest; handlers fill it from any thread, the main thread takes and settles.
-
-    Args:
-        clock: monotonic seconds.
-    """
+    """The latest report of each claim. Handlers report from any thread, and the main thread saves."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -28,23 +24,18 @@ class ProgressBuffer:
         self._written_at = -INTERVAL_SECONDS
 
     def report(self, job_id: int, lease_token: int, progress: Progress) -> None:
-        """Replace what this claim has told before."""
         with self._lock:
             if lease_token not in self._refused:
                 self._reports[lease_token] = ProgressReport(job_id, lease_token, progress)
 
     def mark(self, job_id: int, lease_token: int) -> None:
-        """This job remembers steps or a cursor, which have to go when it ends."""
+        """Record that the job has steps or a cursor, which must be deleted when it finishes."""
         with self._lock:
             if lease_token not in self._refused:
                 self._reports.setdefault(lease_token, ProgressReport(job_id, lease_token, None))
 
     def take(self, verdicts: Sequence[Verdict]) -> Sequence[ProgressReport]:
-        """What the next turn is to write: all of it once a second, and always that of jobs whose verdict it records.
-
-        Args:
-            verdicts: of this turn.
-        """
+        """Return the reports to save: all of them once a second, and always those of the jobs in ``verdicts``."""
         if not self._reports:
             return ()
         now = self._clock()
@@ -55,12 +46,12 @@ class ProgressBuffer:
             else:
                 ended = [verdict.lease_token for verdict in verdicts if verdict.lease_token in self._reports]
                 self._taken = [self._reports.pop(token) for token in ended]
-        # a job has two claims here when one was lost and the other is new: the newer token counts
+        # A job can have a lost claim and a new one. The newer token wins.
         self._taken = list({report.job_id: report for report in sorted(self._taken)}.values())
         return self._taken
 
     def settle(self, answer: AckReport) -> None:
-        """The turn is over: what was busy is kept for another one, unless it is out of date."""
+        """Finish a poll cycle. Keep the reports of locked rows, and refuse further reports of stale claims."""
         taken, self._taken = self._taken, ()
         if not any(answer):
             return
@@ -77,7 +68,7 @@ class ProgressBuffer:
         telemetry.info("progress.refused", message, job=report.job_id, token=report.lease_token)
 
     def put_back(self) -> None:
-        """The turn failed: nothing of it was written."""
+        """Restore the reports of a poll cycle that failed."""
         taken, self._taken = self._taken, ()
         self._keep(taken)
 

@@ -1,4 +1,4 @@
-"""What a running job remembers from its earlier attempts, finished steps and a cursor. For ``JobContext``."""
+"""Save a job's finished steps and its cursor across attempts."""
 
 import json
 from typing import Any
@@ -19,17 +19,9 @@ _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 
 
 class JobMemory:
-    """Reads once in an attempt, at the first use, and writes each step as it is finished.
+    """The saved steps of one job. Loaded on first use, and written as each step finishes.
 
-    Both on Django's connection of the handler, so that inside ``transaction.atomic()`` a step is remembered together
-    with what it has done, or not at all.
-
-    Args:
-        job_id: the running job.
-        lease_token: of its claim.
-        link: to the worker that holds it.
-        database: the alias that holds the jobs.
-        limit_bytes: the most JSON that one result may take.
+    It uses the handler's Django connection, so inside ``transaction.atomic()`` a step commits with its writes.
     """
 
     def __init__(self, job_id: int, lease_token: int, link: JobLink, database: str, limit_bytes: int) -> None:
@@ -40,34 +32,27 @@ class JobMemory:
         self._limit = limit_bytes
         self._known: dict[str, Any] = {}
         self._is_read = False
-        #: Steps of this attempt that are under way or done.
+        #: The steps that were entered in this attempt.
         self._entered: set[str] = set()
 
     def read(self) -> None:
-        """Recall the earlier attempts, unless that has been done."""
         if not self._is_read:
-            # the worker marks the job: the handler's own transaction would hold the job's row for too long
+            # The worker marks the job, because the handler's transaction would lock its row for too long.
             self._link.mark_memory(self._job_id, self._lease_token)
             found = find_steps(CallerGateway(self._database), self._job_id)
             self._known = {name: json.loads(text) for name, text in found.items()}
             self._is_read = True
 
     async def aread(self) -> None:
-        """The same in async code."""
         if not self._is_read:
             await sync_to_async(self.read)()
 
     @property
     def cursor(self) -> Any:
-        """The cursor, after ``read``."""
         return self._known.get(CURSOR)
 
     def save_cursor(self, value: object) -> None:
-        """Replace the cursor.
-
-        Raises:
-            JobStopped: the handler must end; when the worker drains, only after a save that no rollback can undo.
-        """
+        """Save the cursor, then raise ``JobStopped`` if needed. A drain does not raise inside a transaction."""
         self.read()
         self._store(CURSOR, value, "cursor")
         stop = self._link.find_stop(self._lease_token)
@@ -79,15 +64,7 @@ class JobMemory:
         return CallerGateway(self._database).is_in_transaction
 
     def enter(self, name: str) -> bool:
-        """Begin a step, after ``read``.
-
-        Returns:
-            Whether it is new.
-
-        Raises:
-            InvalidOption: it was entered before in this attempt.
-            JobStopped: the handler should end.
-        """
+        """Start a step and return whether it is new. Call ``read`` first."""
         if stop := self._link.find_stop(self._lease_token):
             raise JobStopped(stop)
         if name in self._entered:
@@ -96,20 +73,14 @@ class JobMemory:
         return name not in self._known
 
     def forget(self, name: str) -> None:
-        """A step has failed, and may be entered again."""
+        """Allow a failed step to be entered again."""
         self._entered.discard(name)
 
     def recall(self, name: str) -> Any:
-        """The result of a step that is done."""
         return self._known[name]
 
     def store(self, name: str, result: object) -> None:
-        """Remember a step that is done.
-
-        Raises:
-            InvalidPayload: the result is no strict JSON.
-            JobStopped: the lease is lost; nothing was stored.
-        """
+        """Save a finished step. Raises ``InvalidPayload``, or ``JobStopped`` if the lease is lost."""
         try:
             self._store(name, result, f"step({name!r}).result")
         except BaseException:
@@ -155,7 +126,6 @@ class Step:
         self._result = value
 
     def __enter__(self) -> "Step":
-        """Recall it, or begin it."""
         try:
             self._memory.read()
         except SynchronousOnlyOperation as error:
@@ -165,19 +135,16 @@ class Step:
         return self._enter()
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
-        """Remember it, unless it failed."""
         if error is not None:
             self._memory.forget(self.name)
         elif self.is_new:
             self._memory.store(self.name, self._result)
 
     async def __aenter__(self) -> "Step":
-        """Recall it, or begin it."""
         await self._memory.aread()
         return self._enter()
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        """Remember it, unless it failed."""
         if error is None and self.is_new:
             await sync_to_async(self.__exit__)(kind, error, traceback)
         else:

@@ -1,1 +1,1 @@
-"""Where handlers run: one pool for each kind of executor, all with the same face."""
+"""Pools run handlers in threads, on an event loop or in child processes. ``base.Pool`` is their interface."""

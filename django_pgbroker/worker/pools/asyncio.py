@@ -1,4 +1,4 @@
-"""One event loop in a thread of its own, and whether it still turns. For the event-loop pool."""
+"""Run async handlers as tasks on an event loop."""
 
 import asyncio
 import threading
@@ -20,29 +20,23 @@ from django_pgbroker.worker.handlers.interruption import StatementCanceller
 from django_pgbroker.worker.pools.base import Running, pop_all
 from django_pgbroker.worker.pools.sync_threads import SyncThreads, job_token
 
-#: How often a loop shows that it turns.
+#: How often a loop records that it is running.
 _BEAT_SECONDS = 0.25
 
-#: After so many jobs have begun at a stretch the loop attends to those that run.
+#: Yield to running tasks after starting this many jobs.
 _MOST_AT_ONCE = 50
 
-#: A loop that has not turned for so long is held up by a handler that does not await.
+#: A loop that is silent for this long is blocked by a handler.
 _BLOCKED_SECONDS = 2.0
 
 
 class LoopThread:
-    """A daemon thread that runs one loop until it is closed.
-
-    Args:
-        number: tells the loops of one pool apart.
-        prepare: called first; what it sets in the context is seen by everything in the loop.
-        default_executor: for ``asyncio.to_thread`` and look-ups of names.
-    """
+    """An event loop in a daemon thread. ``prepare`` sets the context variables for everything in the loop."""
 
     def __init__(self, number: int, prepare: Callable[[], object], default_executor: ThreadPoolExecutor) -> None:
         self.loop = asyncio.new_event_loop()
         self.loop.set_default_executor(default_executor)
-        #: Of all that is called in the loop, whoever asks for it.
+        #: The context of every callback in the loop.
         self.context = Context()
         self.context.run(prepare)
         self._beat_at = time.monotonic()
@@ -50,26 +44,24 @@ class LoopThread:
         self._thread = threading.Thread(target=self._run, name=f"pgbroker-loop-{number}", daemon=True)
 
     def start(self) -> None:
-        """Run the loop."""
         self._thread.start()
 
     @property
     def silent_seconds(self) -> float:
-        """How long it has not turned; less than a second or so is usual."""
+        """The time since the loop last ran its timer. Normally under a second."""
         return time.monotonic() - self._beat_at
 
     @property
     def current_task(self) -> asyncio.Task[Any] | None:
-        """The task in whose code it is at this moment."""
         return asyncio.current_task(self.loop)
 
     def call(self, callback: Callable[..., object], *args: Any) -> None:
-        """Have this called in the loop, from any thread; nothing happens where it has ended."""
+        """Schedule a callback from any thread. Does nothing if the loop is closed."""
         with suppress(RuntimeError):
             self.loop.call_soon_threadsafe(callback, *args, context=self.context)
 
     def close(self, timeout_seconds: float) -> None:
-        """Cancel what still runs, give it half of the time to clean up, and end; a loop that hangs is left alone."""
+        """Cancel the tasks, give them half of the timeout to clean up, and stop. A blocked loop is left running."""
         self._is_closing = True
         self.call(lambda: self.loop.create_task(self._end(timeout_seconds / 2)))
         self._thread.join(timeout_seconds)
@@ -89,7 +81,7 @@ class LoopThread:
         while True:
             try:
                 self.loop.run_forever()
-            except BaseException as error:  # a task that a handler left behind raised SystemExit or the like
+            except BaseException as error:  # For example, SystemExit from a task that a handler left behind.
                 telemetry.error(
                     "async.loop_failed",
                     "A background task stopped the event loop. Restarting the loop.",
@@ -104,7 +96,7 @@ class LoopThread:
 
 
 class _Entry:
-    """A job that runs: its task, which begins a moment after it, and the loop of that task."""
+    """A running job, its task and the loop that the task runs on."""
 
     __slots__ = ("begun_at", "claim", "home", "task")
 
@@ -116,16 +108,9 @@ class _Entry:
 
 
 class AsyncioPool:
-    """A bounded number of tasks over one backlog, in claim order.
+    """A ``Pool`` of tasks. Their synchronous code shares ``sync_threads`` threads. ``execute`` must not raise.
 
-    A handler that never awaits holds up all others. When it is given up, a fresh loop in another thread takes what
-    comes; the jobs of the old one go on as soon as they can.
-
-    Args:
-        capacity: how many handlers run at once.
-        sync_threads: how many threads their sync code shares.
-        execute: runs a claim as a coroutine; must not raise.
-        deliver: takes the verdict; called in the loop.
+    A handler that never awaits blocks the loop. Once it is abandoned, new jobs start on a new loop.
     """
 
     kind = ExecutorKind.ASYNC
@@ -141,7 +126,7 @@ class AsyncioPool:
         self._execute = execute
         self._deliver = deliver
         self._backlog: deque[ClaimedJob] = deque()
-        #: What runs, by token. Whoever takes an entry out has the say about this claim: its task, or who abandons it.
+        #: By token. Whoever removes an entry (its task, or ``abandon``) delivers the outcome.
         self._running: dict[int, _Entry] = {}
         self._hung: dict[int, _Entry] = {}
         self._statements = StatementCanceller()
@@ -159,23 +144,20 @@ class AsyncioPool:
         return home
 
     def _prepare_context(self) -> None:
-        """Have thread-sensitive code of all that runs in this loop go to our threads."""
+        """Send thread-sensitive ``sync_to_async`` calls to this pool's threads."""
         SyncToAsync.thread_sensitive_context.set(self._sensitive_context)
 
     def start(self) -> None:
-        """Start the loop."""
         self._statements.start()
         self._home.start()
 
     def resize(self, capacity: int) -> None:
-        """Let more handlers begin, or none until fewer run."""
         self.capacity = capacity
         self._ask()
 
     # -------------------------------------------------------------------------------------------- claims
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
-        """Add claims to the backlog."""
         self._backlog.extend(claims)
         self._ask()
 
@@ -183,32 +165,28 @@ class AsyncioPool:
         self._home.call(self._begin, self._home)
 
     def take_back(self) -> list[ClaimedJob]:
-        """Empty the backlog: these claims have not begun and never will here."""
         return pop_all(self._backlog)
 
     @property
     def backlog_size(self) -> int:
-        """Claims that wait for a place."""
         return len(self._backlog)
 
     @property
     def hung_count(self) -> int:
-        """Abandoned tasks that have not ended, and threads that are still in the sync code of a job that has."""
+        """Abandoned tasks, plus threads that are still running the synchronous code of a finished job."""
         return len(self._hung) + self._threads.hung_count
 
     def running(self) -> list[Running]:
-        """The handlers that run at this moment."""
         self._check_loop()
         return [Running(entry.claim, entry.begun_at) for entry in self._running.copy().values()]
 
     def running_ids(self) -> set[int]:
-        """The jobs whose handlers run at this moment."""
         return {entry.claim.id for entry in self._running.copy().values()}
 
     # -------------------------------------------------------------------------------------------- stops
 
     def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
-        """Cancel the statement and the task; at the last call raise ``JobStopped`` in its sync code too."""
+        """Cancel the statement and the task. On the last call, also raise ``JobStopped`` in its synchronous code."""
         if (entry := self._running.get(lease_token)) is None:
             return
         if is_last_call:
@@ -221,7 +199,6 @@ class AsyncioPool:
             entry.task.cancel()
 
     def abandon(self, lease_token: int) -> bool:
-        """Leave the task to itself; another one may begin, in another loop where it holds this one up."""
         if (entry := self._running.pop(lease_token, None)) is None:
             return False
         self._hung[lease_token] = entry
@@ -230,7 +207,7 @@ class AsyncioPool:
         return True
 
     def _check_loop(self) -> None:
-        """Tell of a handler that holds up the loop, once; where it has been given up, go on in another loop."""
+        """Warn once about a handler that blocks the loop, and replace the loop if that handler was abandoned."""
         home = self._home
         seconds = home.silent_seconds
         if seconds < _BLOCKED_SECONDS:
@@ -254,7 +231,6 @@ class AsyncioPool:
             self._ask()
 
     def close(self, timeout_seconds: float) -> None:
-        """Cancel what still runs, and wait for the loop and for idle threads to end."""
         until = time.monotonic() + timeout_seconds
         for home in self._loops:
             home.close(max(until - time.monotonic(), 0.0))
@@ -264,7 +240,7 @@ class AsyncioPool:
     # -------------------------------------------------------------------------------------------- in the loop
 
     def _begin(self, home: LoopThread) -> None:
-        """Begin what there is room for. A handler that does not wait for anything ends within this call."""
+        """Start as many jobs as fit. Tasks start eagerly, so a handler that never waits finishes in this call."""
         if home is not self._home:
             return
         self._is_beginning = True

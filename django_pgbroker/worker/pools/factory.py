@@ -1,4 +1,4 @@
-"""Make the pools that a worker needs: one of each kind that some of its job types run in. Called at its start."""
+"""Create one pool for each kind of executor that a worker's job types use."""
 
 from collections.abc import Callable, Sequence
 
@@ -24,20 +24,7 @@ def make_pools(
     executor: AsyncExecutor,
     may_begin: Callable[[ClaimedJob], bool],
 ) -> Pools:
-    """The pools for the lanes of a session, not started yet.
-
-    Args:
-        session: of the worker.
-        options: of the worker.
-        executor: runs claims in threads and on the loop.
-        heartbeats: of handlers that must show progress.
-        link: what a job in a child process asks of its worker comes here in the end.
-        may_begin: asked of each claim right before it begins; where it says no, the claim is released.
-        deliver: takes the verdicts, in any thread.
-
-    Raises:
-        ConfigurationError: child processes are needed and cannot be made.
-    """
+    """Return the pools, not yet started. A claim is released if ``may_begin`` rejects it just before it starts."""
     options, deliver = session.options, state.inbox.put
 
     def execute(claim: ClaimedJob, region: Region) -> Verdict:

@@ -1,6 +1,6 @@
-"""The threads in which jobs of an event loop run their sync code: Django's ``a…`` methods and ``sync_to_async``.
+"""Run the synchronous code of async handlers: ``sync_to_async`` and Django's async methods.
 
-asgiref would run all of it in one thread of the process. Here jobs share a few, each job in the same one throughout.
+asgiref would use one thread for the whole process. Here jobs share several, and each job keeps to one of them.
 """
 
 import os
@@ -19,7 +19,7 @@ from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.worker.handlers.hygiene import OpenTransaction, drop_dead_connections, end_fork, settle_connections
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
 
-#: The lease token of the job that this code belongs to; 0 is none.
+#: The fencing token of the current job, or 0.
 job_token: ContextVar[int] = ContextVar("pgbroker_job_token", default=0)
 
 _ENDED = Stop(StopKind.CANCELLED, "job already finished")
@@ -32,7 +32,7 @@ class _Call(NamedTuple):
 
 
 class _Seat:
-    """What one thread does now, for others to see; a thread that hangs keeps its own."""
+    """The state of one thread, for other threads to read. A hung thread keeps its own."""
 
     def __init__(self) -> None:
         self.region = Interruptible()
@@ -40,16 +40,11 @@ class _Seat:
         self.is_touched = False
 
     def is_in(self, token: int) -> bool:
-        """Whether the thread is in a call of this job."""
         return self.token == token
 
 
 class _SyncThread:
-    """One daemon thread after the other over one queue of calls.
-
-    Args:
-        keeps_connections: between calls; else they are closed after each.
-    """
+    """A queue of calls, served by a daemon thread that is replaced when it hangs."""
 
     def __init__(self, name: str, *, keeps_connections: bool) -> None:
         self.name = name
@@ -62,22 +57,19 @@ class _SyncThread:
 
     @property
     def hung_count(self) -> int:
-        """Threads before the present one that are still in a call."""
         self._left = [thread for thread in self._left if thread.is_alive()]
         return len(self._left)
 
     def submit(self, call: _Call) -> None:
-        """Run it after those before it."""
         self._calls.put(call)
         if self.seat is None:
             self.begin_anew()
 
     def end_call(self) -> None:
-        """One that was counted as load is over."""
         self.load -= 1
 
     def begin_anew(self) -> None:
-        """Another thread takes what waits; the one before, if any, ends with the call that it is in."""
+        """Start a new thread. The previous one exits after its current call."""
         if self._thread is not None:
             self._left.append(self._thread)
         self.seat = _Seat()
@@ -85,12 +77,10 @@ class _SyncThread:
         self._thread.start()
 
     def close(self) -> None:
-        """End the thread when it is idle."""
         if self.seat is not None:
             self._calls.put(None)
 
     def join(self, timeout_seconds: float) -> None:
-        """Wait for the thread to end."""
         if self._thread is not None:
             self._thread.join(timeout_seconds)
 
@@ -138,13 +128,7 @@ class _SyncThread:
 
 
 class SyncThreads:
-    """The threads of one pool.
-
-    Args:
-        count: of threads that keep connections; as many more, without, serve ``asyncio.to_thread``.
-        statements: ends what their connections wait for.
-        is_running: whether the job of a token is: what it left behind after its end has no home any more.
-    """
+    """``count`` threads that keep their connections, and ``count`` more for ``asyncio.to_thread`` that do not."""
 
     def __init__(self, count: int, statements: StatementCanceller, is_running: Callable[[int], bool]) -> None:
         self._statements = statements
@@ -153,13 +137,13 @@ class SyncThreads:
         self._others = [_SyncThread(f"pgbroker-loose-{each}", keeps_connections=False) for each in range(count)]
         self._home_of: dict[int, _SyncThread] = {}
         self._callers: set[int] = set()
-        #: For thread-sensitive code: a job's calls all go to its home.
+        #: For thread-sensitive calls.
         self.sensitive: Executor = _Sensitive(self)
-        #: For the rest.
+        #: For all other calls.
         self.loose: ThreadPoolExecutor = _Loose(self)
 
     def call_at_home(self, function: Callable[[], Any]) -> Future[Any]:
-        """Run it in the thread of the current job, which it gets with its first call."""
+        """Run a function in the current job's thread, which is assigned on its first call."""
         token = job_token.get()
         if (home := self._home_of.get(token)) is None:
             home = min(self._homes, key=lambda thread: thread.load)
@@ -172,7 +156,7 @@ class SyncThreads:
         return call.future
 
     def call_elsewhere(self, function: Callable[[], Any]) -> Future[Any]:
-        """Run it in the thread that has least to do."""
+        """Run a function in the least busy thread."""
         token = job_token.get()
         thread = min(self._others, key=lambda thread: thread.load)
         thread.load += 1
@@ -187,7 +171,7 @@ class SyncThreads:
             self._callers.add(token)
 
     def leave(self, token: int) -> None:
-        """The job has ended; a thread that is still in one of its calls is told to stop, and replaced."""
+        """Forget a finished job. A thread that is still running one of its calls is interrupted and replaced."""
         if token not in self._callers:
             return
         self._callers.discard(token)
@@ -202,7 +186,7 @@ class SyncThreads:
         return [each for each in (*self._homes, *self._others) if each.seat is not None and each.seat.is_in(token)]
 
     def cancel_statements(self, token: int) -> None:
-        """End the statements that this job waits for; may take some seconds."""
+        """Cancel the job's statements. This can take a few seconds."""
         for thread in self._threads_in(token):
             if (seat := thread.seat) is not None:
                 seat.region.run_inside(partial(self._cancel, seat), partial(seat.is_in, token))
@@ -212,7 +196,6 @@ class SyncThreads:
         self._statements.cancel(thread_id)
 
     def throw(self, token: int, stop: Stop) -> None:
-        """Raise ``JobStopped`` in what this job runs in threads."""
         for thread in self._threads_in(token):
             self._throw(thread.seat, token, stop)
 
@@ -222,11 +205,9 @@ class SyncThreads:
 
     @property
     def hung_count(self) -> int:
-        """Threads that are left in a call of a job that has ended."""
         return sum(thread.hung_count for thread in (*self._homes, *self._others))
 
     def close(self, timeout_seconds: float) -> None:
-        """End the threads as soon as they are idle, and wait so long for them."""
         until = time.monotonic() + timeout_seconds
         for thread in (*self._homes, *self._others):
             thread.close()
@@ -235,23 +216,21 @@ class SyncThreads:
 
 
 class _Sensitive(Executor):
-    """The face that asgiref knows."""
+    """The executor for asgiref's thread-sensitive calls."""
 
     def __init__(self, threads: SyncThreads) -> None:
         self._threads = threads
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        """Run it in the thread of the current job."""
         return self._threads.call_at_home(partial(fn, *args, **kwargs))
 
 
 class _Loose(ThreadPoolExecutor):
-    """The face that asyncio insists on; the threads are ours, daemons, so that none keeps the process."""
+    """The loop's default executor, which must be a ``ThreadPoolExecutor``. It uses our daemon threads instead."""
 
     def __init__(self, threads: SyncThreads) -> None:
         super().__init__(max_workers=1)
         self._pgbroker_threads = threads
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
-        """Run it in some thread."""
         return self._pgbroker_threads.call_elsewhere(partial(fn, *args, **kwargs))

@@ -1,4 +1,4 @@
-"""The threads that run handlers, and the claims that wait for one. They run no SQL of the broker."""
+"""Run handlers in threads."""
 
 import threading
 import time
@@ -19,12 +19,12 @@ from django_pgbroker.worker.pools.base import Running, pop_all
 
 
 class _Slot:
-    """One place of the pool; it keeps its number, and gets a fresh thread when a handler hangs in the old one."""
+    """One thread's place in the pool. When a handler hangs, a new slot and thread take over the number."""
 
     def __init__(self, number: int) -> None:
         self.number = number
         self.region = Interruptible()
-        #: Whether another thread has its number, because a handler hangs in this one.
+        #: Whether this slot was abandoned and replaced.
         self.is_left = False
 
 
@@ -33,14 +33,9 @@ class _Bundle(list[ClaimedJob]):
 
 
 class ThreadPool:
-    """A number of daemon threads over one backlog, in claim order.
+    """A ``Pool`` of daemon threads. ``execute`` must not raise, and ``deliver`` is called in the handler's thread.
 
-    Args:
-        capacity: how many handlers run at once.
-        execute: runs a claim, throwing into the region as long as its handler runs is allowed; must not raise.
-        deliver: takes the verdict; called in the thread of the handler.
-        execute_chunk: runs several claims of one job type in one call, and answers a verdict for each.
-        chunks: by the ids of job types whose handlers take several jobs: how many at most.
+    ``chunks`` has the chunk size of each chunked job type, by ID. Those jobs go to ``execute_chunk``.
     """
 
     kind = ExecutorKind.THREAD
@@ -60,13 +55,13 @@ class ThreadPool:
         self._chunks = chunks
         self._backlog: deque[ClaimedJob | _Bundle] = deque()
         self._bell: SimpleQueue[bool] = SimpleQueue()
-        #: What runs, by token. Whoever takes an entry out has the say about this claim: its thread, or who abandons it.
+        #: By token. Whoever removes an entry (its thread, or ``abandon``) delivers the outcome.
         self._running: dict[int, tuple[ClaimedJob, float, _Slot]] = {}
-        #: By the numbers of their slots.
+        #: By slot number.
         self._threads = {number: self._make_thread(number) for number in range(capacity)}
-        #: Held while threads come and go by ``resize``.
+        #: Held while ``resize`` adds or removes threads.
         self._sizing = threading.Lock()
-        #: So many threads are to end, whichever come first: those that are idle, and those whose handler has ended.
+        #: This many threads must exit. The first to become idle do.
         self._surplus = 0
         self._abandoned: list[threading.Thread] = []
         self._statements = StatementCanceller()
@@ -75,13 +70,12 @@ class ThreadPool:
         return threading.Thread(target=self._work, args=(_Slot(number),), name=f"pgbroker-slot-{number}", daemon=True)
 
     def start(self) -> None:
-        """Start the threads."""
         self._statements.start()
         for thread in self._threads.values():
             thread.start()
 
     def resize(self, capacity: int) -> None:
-        """Start threads, or have some end as soon as they have nothing to do; call it in one thread only."""
+        """Start threads, or let some exit when they are idle. Call this from one thread only."""
         with self._sizing:
             change, self.capacity = capacity - self.capacity, capacity
             kept = min(self._surplus, max(change, 0))
@@ -89,7 +83,7 @@ class ThreadPool:
             numbers = set(range(capacity + self._surplus)) - self._threads.keys()
             fresh = {number: self._make_thread(number) for number in sorted(numbers)[: max(change - kept, 0)]}
             self._threads |= fresh
-            # one for each that is to go: no bell that was meant for a claim is missed then
+            # One wake-up per surplus thread, so that none uses up a wake-up meant for a claim.
             bells = self._surplus
         for thread in fresh.values():
             thread.start()
@@ -97,7 +91,7 @@ class ThreadPool:
             self._bell.put(True)
 
     def _may_leave(self, number: int) -> bool:
-        """Whether this thread is one too many, and then it ends now."""
+        """Return whether this thread is surplus, in which case it must exit."""
         with self._sizing:
             if not self._surplus:
                 return False
@@ -106,10 +100,9 @@ class ThreadPool:
             return True
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
-        """Add claims to the backlog."""
         items = list(self._bundle(claims)) if self._chunks else claims
         self._backlog.extend(items)
-        # A slot that is busy will find the backlog by itself; a bell too many only makes one look in vain.
+        # Busy threads check the backlog themselves. An extra wake-up is harmless.
         for _ in range(min(len(items), len(self._threads))):
             self._bell.put(True)
 
@@ -121,7 +114,6 @@ class ThreadPool:
                 yield from group
 
     def take_back(self) -> list[ClaimedJob]:
-        """Empty the backlog: these claims have not begun and never will here."""
         claims: list[ClaimedJob] = []
         for item in pop_all(self._backlog):
             claims += reversed(item) if isinstance(item, _Bundle) else [item]
@@ -129,31 +121,28 @@ class ThreadPool:
 
     @property
     def backlog_size(self) -> int:
-        """Claims that wait for a slot; those of one call count as one."""
+        """A chunk counts as one."""
         return len(self._backlog)
 
     @property
     def hung_count(self) -> int:
-        """Abandoned threads that have not ended."""
         self._abandoned = [thread for thread in self._abandoned if thread.is_alive()]
         return len(self._abandoned)
 
     def running(self) -> list[Running]:
-        """The handlers that run at this moment."""
         return [Running(claim, begun_at) for claim, begun_at, _ in self._running.copy().values()]
 
     def running_ids(self) -> set[int]:
-        """The jobs whose handlers run at this moment."""
         return {claim.id for claim, _, _ in self._running.copy().values()}
 
     def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
-        """End the statement that the handler waits for; at the last call raise ``JobStopped`` in its thread too."""
+        """Cancel the handler's statement. On the last call, also raise ``JobStopped`` in its thread."""
         if (entry := self._running.get(lease_token)) is None:
             return
         region = entry[2].region
 
         def is_due() -> bool:
-            # by now its slot may run the next job, whose statement is none of ours
+            # By now the slot may be running the next job.
             return self._running.get(lease_token) is entry
 
         if is_last_call:
@@ -161,7 +150,6 @@ class ThreadPool:
         self._statements.cancel_inside(region, is_due)
 
     def abandon(self, lease_token: int) -> bool:
-        """Leave the handler to itself; its slot gets another thread."""
         if (entry := self._running.pop(lease_token, None)) is None:
             return False
         slot = entry[2]
@@ -175,7 +163,6 @@ class ThreadPool:
         return True
 
     def close(self, timeout_seconds: float) -> None:
-        """Ask the threads to end when the backlog is empty, and wait for idle ones to close their connections."""
         until = time.monotonic() + timeout_seconds
         threads = list(self._threads.values())
         for _ in threads:
@@ -206,7 +193,7 @@ class ThreadPool:
         connections.close_all()
 
     def _run_bundle(self, bundle: _Bundle, slot: _Slot) -> bool:
-        """Run one call of a chunked handler; whether the slot is still this thread's."""
+        """Run one chunk. Return ``False`` if this thread was abandoned meanwhile."""
         self._fill(bundle)
         began_at = time.monotonic()
         self._running.update({claim.lease_token: (claim, began_at, slot) for claim in bundle})
@@ -217,7 +204,7 @@ class ThreadPool:
         return len(own) == len(verdicts)
 
     def _fill(self, bundle: _Bundle) -> None:
-        """Take what stands behind it and fits into the same call."""
+        """Add the following claims of the backlog to the chunk while they fit."""
         type_id = bundle[0].job_type_id
         while len(bundle) < self._chunks[type_id]:
             try:

@@ -1,4 +1,8 @@
-"""What a running job in a child process asks of its worker: all by the shared page, without a word between them."""
+"""The main program of a child process, which runs one job at a time.
+
+Handlers run in the main thread so that a signal can interrupt them. A second thread reads from the worker, and ends the
+process when the worker is gone.
+"""
 
 import os
 import signal
@@ -51,20 +55,15 @@ except ImportError:  # Windows
 
 _READ_BYTES = 262_144
 
-#: So much memory must be left for jobs under the limit.
+#: The least memory that the limit must leave for jobs.
 _LEAST_ROOM_BYTES = 16 * 1_048_576
 
-#: A child that is idle when its worker goes has so long to close its connections, one that has had enough to end.
+#: The time that a child has to close its connections and exit.
 _EXIT_SECONDS = 1.0
 
 
 class ChildLink:
-    """Answers from the page; see ``JobLink``.
-
-    Args:
-        page: shared with the worker.
-        send: sends it a frame, from any thread.
-    """
+    """The ``JobLink`` in a child process. It reads the shared page, and ``send`` sends a frame to the worker."""
 
     def __init__(self, page: SharedPage, send: Callable[[bytes], None]) -> None:
         self._page = page
@@ -74,19 +73,16 @@ class ChildLink:
         self._timer: threading.Timer | None = None
 
     def find_stop(self, lease_token: int) -> Stop | None:
-        """Why the handler of this claim should end, if it should."""
         return self._page.find_stop(lease_token)
 
     def deadline_of(self, claim: ClaimedJob, elapsed_seconds: float) -> datetime | None:
-        """When an attempt that began so long ago must be over, by the clock of the database."""
         return find_deadline(claim, elapsed_seconds, self._page.now())
 
     def beat(self, lease_token: int) -> None:
-        """The handler of this claim gets on."""
         self._page.beat()
 
     def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
-        """How far the handler of this claim is: the newest is sent a few times a second."""
+        """Keep the latest progress, and send it a few times a second."""
         with self._sending:
             self._newest = pack_object(Frame.PROGRESS, (job_id, lease_token, progress))
             if self._timer is None:
@@ -95,7 +91,7 @@ class ChildLink:
                 self._timer.start()
 
     def flush(self) -> None:
-        """Send the newest progress, before the verdict of its job at the latest."""
+        """Send pending progress. Also called before the job's outcome is sent."""
         if self._newest is None:
             return
         with self._sending:
@@ -104,17 +100,11 @@ class ChildLink:
             self._send(frame)
 
     def mark_memory(self, job_id: int, lease_token: int) -> None:
-        """This job remembers steps or a cursor."""
         self._send(pack_object(Frame.MEMORY, (job_id, lease_token)))
 
 
 class MainRegion:
-    """The part of the main thread's life in which a handler runs; a signal ends it there and nowhere else.
-
-    Args:
-        page: names the claim that is to end.
-        statements: ends what the handler waits for at the server.
-    """
+    """The ``Region`` of the child's main thread, which is interrupted by a signal."""
 
     def __init__(self, page: SharedPage, statements: StatementCanceller) -> None:
         self._page = page
@@ -124,15 +114,12 @@ class MainRegion:
         self._answered = 0
 
     def prepare(self, token: int) -> None:
-        """The next handler is that of this claim."""
         self._token = token
 
     def enter(self) -> None:
-        """The handler begins."""
         self._is_inside = True
 
     def leave(self) -> None:
-        """The handler has ended."""
         while self._is_inside:
             try:
                 self._is_inside = False
@@ -140,7 +127,7 @@ class MainRegion:
                 continue
 
     def answer(self, _number: int, _frame: FrameType | None) -> None:
-        """The signal: raise ``JobStopped`` in the handler that is meant, once for each call."""
+        """Handle the signal: raise ``JobStopped`` in the intended handler, once per request."""
         calls = self._page.calls
         if not self._is_inside or calls == self._answered:
             return
@@ -153,13 +140,6 @@ class MainRegion:
 
 
 class Child:
-    """One child process.
-
-    Args:
-        connection: to the worker.
-        page: shared with it.
-    """
-
     def __init__(self, connection: socket.socket, page: SharedPage) -> None:
         self._connection = connection
         self._page = page
@@ -173,7 +153,7 @@ class Child:
         self._directory = Directory({}, {}, {})
 
     def run(self) -> None:
-        """Run jobs until there is no worker any more, or this process has had enough."""
+        """Run jobs until the worker is gone or this process reaches a limit."""
         signal.signal(signal.SIGUSR1, self._region.answer)
         os.register_at_fork(after_in_child=self._detach_fork)
         protect_forks()
@@ -255,7 +235,7 @@ class Child:
             return judge_error(claim, error, 0, Exponential())
         try:
             return self._executor.execute(claim, self._region)
-        except JobStopped as stopped:  # the signal came between the handler and its verdict
+        except JobStopped as stopped:  # The signal arrived just after the handler returned.
             return self._executor.judge_abandoned(claim, stopped.stop, 0)
         finally:
             self._region.leave()
@@ -265,7 +245,7 @@ class Child:
             with self._sending:
                 self._connection.sendall(data)
         except OSError:
-            os._exit(1)  # no worker is there that could hear it
+            os._exit(1)  # The worker is gone.
 
     # -------------------------------------------------------------------------------------------- the reader
 
@@ -276,7 +256,7 @@ class Child:
                     self._obey(frame, content)
         self._bell.put(False)
         if self._page.current_job:
-            os.killpg(0, signal.SIGKILL)  # with what the handler has started: nobody would wait for it
+            os.killpg(0, signal.SIGKILL)  # Also kill the processes that the handler started.
         threading.Event().wait(_EXIT_SECONDS)
         os._exit(0)
 
@@ -296,7 +276,7 @@ class Child:
     # -------------------------------------------------------------------------------------------- forks
 
     def _detach_fork(self) -> None:
-        """In a fork of a handler's: it is no child of the worker, and dies by the usual signals."""
+        """In a handler's fork, restore the default signal handlers and close the worker's socket."""
         with suppress(ValueError):
             for number in (signal.SIGTERM, signal.SIGUSR1):
                 signal.signal(number, signal.SIG_DFL)
@@ -305,18 +285,14 @@ class Child:
 
 
 def _end_in_time(status: int) -> None:
-    """See to the end of this process: threads that handlers have started would keep it, and its place, for ever."""
+    """Force an exit soon. Threads that a handler started could keep the process alive forever."""
     timer = threading.Timer(_EXIT_SECONDS, os._exit, [status])
     timer.daemon = True
     timer.start()
 
 
 def _require_room(limit_mb: int) -> None:
-    """Refuse a limit under which no job could succeed.
-
-    Raises:
-        ConfigurationError: this process fills it already.
-    """
+    """Raise ``ConfigurationError`` if the memory limit leaves no room for a job."""
     try:
         bytearray(_LEAST_ROOM_BYTES)
     except MemoryError:
@@ -327,7 +303,7 @@ def _require_room(limit_mb: int) -> None:
 
 
 def _finds_job_type(name: str, module: str) -> bool:
-    """A job type that is registered outside of a jobs.py comes with the module of its handler."""
+    """Return whether a job type is registered, importing its handler's module if it is not in a jobs.py."""
     if not registry.knows(name):
         with suppress(Exception):
             import_module(module)
@@ -335,18 +311,14 @@ def _finds_job_type(name: str, module: str) -> bool:
 
 
 def _is_out_of_memory(verdict: Verdict) -> bool:
-    """After that the heap may be too full for any other job."""
+    """After a ``MemoryError``, the heap may be too full for another job."""
     return "MemoryError" in (verdict.error.error_class if verdict.error else verdict.reason or "")
 
 
 def main(arguments: list[str]) -> None:
-    """Run as a process.
-
-    Args:
-        arguments: the file descriptors of the socket and of the page.
-    """
+    """Run a child. The arguments are the file descriptors of the socket and the shared page."""
     for number in (signal.SIGINT, signal.SIGTERM):
-        # the worker decides; not SIG_IGN, which programs that a handler starts would inherit
+        # The worker decides when to stop. Not SIG_IGN, which a handler's subprocesses would inherit.
         signal.signal(number, lambda _number, _frame: None)
     socket_descriptor, page_descriptor = map(int, arguments)
     os.set_inheritable(socket_descriptor, False)

@@ -1,4 +1,4 @@
-"""Child processes that run handlers, and the claims that wait for one. A dead child costs its own job an attempt."""
+"""Run handlers in child processes. A crash costs only the running job an attempt."""
 
 import selectors
 import socket
@@ -28,10 +28,10 @@ from django_pgbroker.worker.pools.process.protocol import (
 )
 from django_pgbroker.worker.pools.process.spawner import ChildProcess, ProcessSpawner
 
-#: How often it looks at what its children do.
+#: How often the children are checked.
 _CHECK_SECONDS = 0.25
 
-#: A child holds so much work at most, and so many jobs, so that it needs not wait for more.
+#: A child is sent up to this much handler time and this many jobs in advance, so that it stays busy.
 _WORK_SECONDS = 0.02
 _MOST_HELD = 64
 _SHORTEST_SECONDS = 0.0001
@@ -39,25 +39,17 @@ _SHORTEST_SECONDS = 0.0001
 #: Weight of the newest job in the mean.
 _SMOOTHING = 0.1
 
-#: The worker waits so long for its first child before it claims jobs.
+#: How long the worker waits for its first child before it claims jobs.
 _START_SECONDS = 10.0
 
-#: What becomes of recalled claims.
+#: Where recalled claims go: to other children, or back to their queue.
 _TO_OTHERS, _TO_QUEUE = b"o", b"q"
 
 
 class ProcessPool:
-    """A number of child processes over one backlog; a thread of the worker talks to them all.
+    """A ``Pool`` of child processes. One thread in the worker talks to all of them, and calls ``deliver``.
 
-    Args:
-        capacity: how many children there are.
-        brief: what each is told first.
-        directory: what the ids in a claim stand for.
-        heartbeats: of handlers that must show progress.
-        find_stop: asked again and again why the handler of a claim should end.
-        may_begin: asked before a claim is sent to a child; where it says no, the claim is released.
-        now: the time of the database in epoch seconds, where it is known.
-        deliver: takes the verdict; called in the thread of the pool.
+    A claim is released if ``may_begin`` rejects it. ``now`` returns the database's epoch time, if known.
     """
 
     kind = ExecutorKind.PROCESS
@@ -95,10 +87,10 @@ class ProcessPool:
         self._heard_at: dict[int, float] = {}
         self._thread = threading.Thread(target=self._run, name="pgbroker-children", daemon=True)
 
-    # -------------------------------------------------------------------------------------------- asked from outside
+    # -------------------------------------------------------------------------------------------- the Pool interface
 
     def start(self) -> None:
-        """Start the children, and wait until the first one is ready or has failed."""
+        """Start the children, and wait until the first is ready or has failed."""
         for end in (self._bell, self._bell_end):
             end.setblocking(False)
         self._selector.register(self._bell_end, selectors.EVENT_READ, None)
@@ -106,17 +98,15 @@ class ProcessPool:
         self._spawner.is_first_over.wait(_START_SECONDS)
 
     def resize(self, capacity: int) -> None:
-        """Have the thread start or dismiss children."""
         self.capacity = self._spawner.capacity = capacity
         self._ring()
 
     def give(self, claims: Sequence[ClaimedJob]) -> None:
-        """Add claims to the backlog."""
         self._backlog.extend(claims)
         self._ring()
 
     def take_back(self) -> list[ClaimedJob]:
-        """Empty the backlog; what a child holds and has not begun is delivered as released soon."""
+        """Empty the backlog. Claims that wait inside a child are recalled, and delivered as released later."""
         claims = pop_all(self._backlog)
         if any(len(child.held) > 1 for child in list(self._children)):
             self._is_wanted_back = True
@@ -125,25 +115,22 @@ class ProcessPool:
 
     @property
     def backlog_size(self) -> int:
-        """Claims that wait, here or in a child behind the one that runs."""
         return len(self._backlog) + sum(max(len(child.held) - 1, 0) for child in list(self._children))
 
     def running(self) -> list[Running]:
-        """The handlers that run at this moment."""
         found = [child.running for child in list(self._children)]
         return [Running(each[0], each[1].begun_at) for each in found if each]
 
     def running_ids(self) -> set[int]:
-        """The jobs whose handlers run at this moment."""
         return {running.claim.id for running in self.running()}
 
     def interrupt(self, lease_token: int, stop: Stop, *, is_last_call: bool) -> None:
-        """Raise ``JobStopped`` in the handler by a signal, and again at the last call."""
+        """Raise ``JobStopped`` in the handler with a signal, on both calls."""
         if child := self._find_runner(lease_token):
             child.interrupt(lease_token, stop)
 
     def abandon(self, lease_token: int) -> bool:
-        """Kill the child; another one takes its place."""
+        """Kill the child. A new one replaces it."""
         if (child := self._find_runner(lease_token)) is None or child.held.pop(lease_token, None) is None:
             return False
         current_job = child.page.current_job
@@ -160,7 +147,7 @@ class ProcessPool:
         return None
 
     def close(self, timeout_seconds: float) -> None:
-        """Let the children go, whatever they do; those that do not within most of the time are killed."""
+        """Disconnect the children, and kill those that have not exited after most of the timeout."""
         self._until = time.monotonic() + timeout_seconds * 0.8
         self._ring()
         if self._thread.is_alive():
@@ -213,7 +200,6 @@ class ProcessPool:
                 self._selector.modify(child.connection, events, child)
 
     def _hear(self, child: ChildProcess) -> None:
-        """Take in what a child says; bury it where it will say no more."""
         try:
             for frame, content in child.read():
                 self._take_in(child, frame, content)
@@ -255,7 +241,7 @@ class ProcessPool:
             for claim in claims:
                 self._deliver(release(claim))
         else:
-            self._backlog.extendleft(claims)  # the last comes first
+            self._backlog.extendleft(claims)  # They arrive newest first.
 
     def _forget_heartbeat(self, token: int) -> None:
         if self._heard_at.pop(token, None) is not None:
@@ -264,7 +250,7 @@ class ProcessPool:
     # -------------------------------------------------------------------------------------------- claims to children
 
     def _send_claims(self) -> None:
-        """Share the backlog among the children that run short."""
+        """Share the backlog among the children that are running out of jobs."""
         depth = min(max(int(_WORK_SECONDS / self._handler_seconds), 1), _MOST_HELD)
         short = [
             each
@@ -288,22 +274,21 @@ class ProcessPool:
                     self._deliver(release(claim))
         return claims
 
-    # -------------------------------------------------------------------------------------------- births and deaths
+    # -------------------------------------------------------------------------------------------- supervision
 
     def _supervise(self, now: float) -> None:
-        """Look after the children, and after their number."""
         clock = self._now()
         for child in self._children.copy():
             child.page.set_clock(clock)
             self._check_child(child, now)
             if child.process.poll() is not None:
                 self._hear(child)
-                self._reap(child)  # a program that it started may keep the socket open
+                self._reap(child)  # One of its subprocesses may be keeping the socket open.
         self._dismiss_surplus()
         self._spawner.replenish()
 
     def _dismiss_surplus(self) -> None:
-        """Let children go that are too many by now, those that run something when it has finished."""
+        """After a resize, let the extra children exit once their running job finishes."""
         for child in self._children[self.capacity :]:
             if not child.held:
                 if child.is_ready:
@@ -338,7 +323,7 @@ class ProcessPool:
         self._heard_at[token] = heard_at
 
     def _reap(self, child: ChildProcess) -> None:
-        """Account for what a dead child held: only the job that ran in it has lost anything."""
+        """Record the outcome of a dead child's running job, and return its other claims to the backlog."""
         if child not in self._children:
             return
         self._selector.unregister(child.connection)
@@ -358,7 +343,7 @@ class ProcessPool:
         claim, (token, begun_at) = running
         self._forget_heartbeat(token)
         if child.killed_for is not None:
-            # it had begun when its child was killed for the job before it
+            # This job had just started when the child was killed because of the previous one.
             self._deliver(interrupt(claim, "child process killed because of another job"))
             return
         ran = int((time.monotonic() - begun_at) * 1_000_000)

@@ -1,4 +1,4 @@
-"""What a worker and its child processes say to each other: frames over a socket. The page says what must not wait."""
+"""The protocol between a worker and a child process: frames on a socket, and a page of shared memory."""
 
 import math
 import mmap
@@ -22,13 +22,13 @@ _SIZE = 1024
 _REASON = slice(128, 640)
 _KINDS = list(StopKind)
 
-#: Positions of the whole numbers, in bytes 0 to 63, and of the times, in bytes 64 to 127.
+#: Indexes of the integers (bytes 0 to 63) and of the times (bytes 64 to 127).
 _RUNNING, _STOPPED, _KIND, _CALLS, _REASON_SIZE = range(5)
 _BEGUN_AT, _HEARD_AT, _CLOCK_OFFSET = range(3)
 
 
 class Frame(Enum):
-    """What a frame says; to the child: BRIEF, CLAIMS and RECALL; from it: the others, and RECALL as the answer."""
+    """The worker sends CONFIG, CLAIMS and RECALL. The child sends the rest, and RECALL as its reply."""
 
     CONFIG = b"b"
     CLAIMS = b"c"
@@ -43,19 +43,9 @@ class Frame(Enum):
 
 
 class ChildConfig(NamedTuple):
-    """What a child must know before its first job.
+    """The first message to a child.
 
-    Args:
-        settings_module: of Django.
-        sys_path: of the worker.
-        python_path: the environment's ``PYTHONPATH`` as the worker has it.
-        databases: by alias, what of its settings says where the server and the database are.
-        job_types: by id, the name and the module of the handler.
-        queues: by id, the name.
-        database: the alias of the database that holds the jobs.
-        result_limit_bytes: the most JSON that a result may take.
-        memory_limit_mb: of the process; None is without limit.
-        max_jobs: after which it ends; None is never.
+    ``databases`` has the connection settings by alias. ``job_types`` maps each ID to a name and the handler's module.
     """
 
     settings_module: str
@@ -71,34 +61,30 @@ class ChildConfig(NamedTuple):
 
 
 def pack(frame: Frame, content: bytes = b"") -> bytes:
-    """One frame."""
     return _HEADER.pack(frame.value, len(content)) + content
 
 
 def pack_object(frame: Frame, content: object) -> bytes:
-    """One frame with anything that our own code has made."""
     return pack(frame, pickle.dumps(content))
 
 
 def unpack_object(content: bytes) -> Any:
-    """What ``pack_object`` was given; both ends of the socket are ours."""
+    """Unpickling is safe here, because both ends of the socket are our own processes."""
     return pickle.loads(content)  # noqa: S301
 
 
 def pack_claims(claims: Sequence[ClaimedJob], tenants: Mapping[int, str]) -> bytes:
-    """Claims to run, and the names of their tenants."""
     names = {claim.tenant_id: tenants[claim.tenant_id] for claim in claims}
     return pack_object(Frame.CLAIMS, ([tuple(claim) for claim in claims], names))
 
 
 def unpack_claims(content: bytes) -> tuple[list[ClaimedJob], dict[int, str]]:
-    """As ``pack_claims`` was given them."""
     rows, names = unpack_object(content)
     return [ClaimedJob._make(row) for row in rows], names
 
 
 def pack_verdict(verdict: Verdict) -> bytes:
-    """A verdict; the most usual one in few bytes."""
+    """Pack an outcome. A success without a result has a compact format."""
     job_id, token, outcome, _, _, ran, result, _, reason, is_recorded = verdict
     if outcome is Outcome.COMPLETED and result is None and reason is None and not is_recorded:
         return pack(Frame.COMPLETED, _COMPLETED.pack(job_id, token, ran))
@@ -106,19 +92,16 @@ def pack_verdict(verdict: Verdict) -> bytes:
 
 
 def unpack_completed(content: bytes) -> Verdict:
-    """The verdict of a COMPLETED frame."""
     job_id, token, ran = _COMPLETED.unpack(content)
     return Verdict(job_id, token, Outcome.COMPLETED, JobState.COMPLETED, 0.0, ran)
 
 
 class FrameReader:
-    """Cuts what arrives into frames."""
-
     def __init__(self) -> None:
         self._buffer = bytearray()
 
     def feed(self, data: bytes) -> Iterator[tuple[Frame, bytes]]:
-        """The frames that are complete with this data."""
+        """Yield the frames that ``data`` completes."""
         buffer = self._buffer
         buffer += data
         position = 0
@@ -136,14 +119,14 @@ class FrameReader:
 
 
 class CurrentJob(NamedTuple):
-    """What a child runs: the token of the claim, and since when, in monotonic seconds."""
+    """The fencing token of the job that a child is running, and its monotonic start time."""
 
     token: int
     begun_at: float
 
 
 def make_page_file() -> int:
-    """A file descriptor of a new, empty page; it has no name."""
+    """Return the file descriptor of a new anonymous page."""
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create("pgbroker-child")
     else:
@@ -154,10 +137,9 @@ def make_page_file() -> int:
 
 
 class SharedPage:
-    """The page behind a file descriptor, which may be closed after.
+    """Shared memory for the running job, its heartbeat and stop requests. The descriptor can be closed afterwards.
 
-    Args:
-        descriptor: as ``make_page_file`` made it.
+    Each number is eight aligned bytes and has one writer, so no locks are needed.
     """
 
     def __init__(self, descriptor: int) -> None:
@@ -168,20 +150,17 @@ class SharedPage:
     # -------------------------------------------------------------------------------------------- by the child
 
     def begin(self, token: int) -> None:
-        """A handler is about to run."""
         self._times[_BEGUN_AT] = self._times[_HEARD_AT] = time.monotonic()
         self._numbers[_RUNNING] = token
 
     def end(self) -> None:
-        """Its verdict is on the way: whatever happens now, it will arrive."""
+        """Clear the running job. Call this only after its outcome has been sent."""
         self._numbers[_RUNNING] = 0
 
     def beat(self) -> None:
-        """The handler gets on."""
         self._times[_HEARD_AT] = time.monotonic()
 
     def find_stop(self, token: int) -> Stop | None:
-        """Why the handler of this claim should end, if it should."""
         if self._numbers[_STOPPED] != token:
             return None
         reason = bytes(self._bytes[_REASON])[: self._numbers[_REASON_SIZE]]
@@ -189,11 +168,11 @@ class SharedPage:
 
     @property
     def calls(self) -> int:
-        """How often the worker has called for an end, of whatever claim."""
+        """The total number of interrupts that the worker has requested."""
         return self._numbers[_CALLS]
 
     def now(self) -> float | None:
-        """The time of the database in epoch seconds, where the worker knows it."""
+        """Return the database's epoch time, if the worker knows it."""
         offset = self._times[_CLOCK_OFFSET]
         return None if math.isnan(offset) else offset + time.monotonic()
 
@@ -201,17 +180,15 @@ class SharedPage:
 
     @property
     def current_job(self) -> CurrentJob | None:
-        """What runs at this moment."""
         token = self._numbers[_RUNNING]
         return CurrentJob(token, self._times[_BEGUN_AT]) if token else None
 
     @property
     def heard_at(self) -> float:
-        """When the handler was heard of last, in monotonic seconds."""
         return self._times[_HEARD_AT]
 
     def tell(self, token: int, stop: Stop) -> None:
-        """Have the handler of this claim end; it reads it when it asks."""
+        """Store a stop request for the handler to read."""
         reason = stop.reason.encode()[: _REASON.stop - _REASON.start]
         self._bytes[_REASON.start : _REASON.start + len(reason)] = reason
         self._numbers[_REASON_SIZE] = len(reason)
@@ -219,9 +196,8 @@ class SharedPage:
         self._numbers[_STOPPED] = token
 
     def call(self) -> None:
-        """A signal follows: the handler is not only to be told, but to be interrupted."""
+        """Count an interrupt request. The signal follows."""
         self._numbers[_CALLS] += 1
 
     def set_clock(self, epoch_seconds: float | None) -> None:
-        """The time of the database now."""
         self._times[_CLOCK_OFFSET] = math.nan if epoch_seconds is None else epoch_seconds - time.monotonic()

@@ -1,4 +1,4 @@
-"""One child process as its worker sees it: the process, the socket, the page, and the claims that it holds."""
+"""Start, replace and stop the child processes of a pool."""
 
 import os
 import signal
@@ -37,35 +37,29 @@ _PROGRAM = "django_pgbroker.worker.pools.process.child"
 _FIRST_PAUSE_SECONDS = 0.5
 _LONGEST_PAUSE_SECONDS = 30.0
 
-#: A child that is killed is gone within this time, but for one that waits for a disk.
+#: A killed child exits within this time, unless it is waiting for a disk.
 _DEATH_SECONDS = 1.0
 
-#: What may differ between the settings module and this process, as in a test run.
+#: Connection settings that can differ from the settings module, for example in tests.
 _PLACES = ("NAME", "USER", "PASSWORD", "HOST", "PORT")
 
 
 class ChildProcess:
-    """A child from its start to its burial.
+    """The worker's handle on one child. ``config`` is its first frame. Raises ``OSError`` if it cannot start.
 
-    The thread of the pool alone talks to it; any thread may look at its page, interrupt it and kill it.
-
-    Args:
-        brief: its first frame.
-
-    Raises:
-        OSError: the system grants no further process.
+    Only the pool's thread uses the socket. Any thread can read the page, interrupt the child or kill it.
     """
 
     def __init__(self, config: bytes) -> None:
-        #: Claims without a verdict, in the order in which they begin. Whoever takes one out has the say about it.
+        #: Unfinished claims in start order. Whoever removes one delivers its outcome.
         self.held: dict[int, ClaimedJob] = {}
         self.is_ready = False
         self.is_retired = False
         self.has_run = False
         self.is_recalled = False
-        #: The claim that was given up; the process was killed for it.
+        #: The token of the abandoned claim that the process was killed for.
         self.killed_for: int | None = None
-        #: What it said of why it could not start.
+        #: The error that it reported at startup.
         self.failure: str | None = None
         self._frames = FrameReader()
         self._outgoing = bytearray(config)
@@ -91,43 +85,36 @@ class ChildProcess:
 
     @property
     def running(self) -> tuple[ClaimedJob, CurrentJob] | None:
-        """The claim whose handler runs at this moment."""
         current_job = self.page.current_job
         if current_job is None or (claim := self.held.get(current_job.token)) is None:
             return None
         return claim, current_job
 
-    # -------------------------------------------------------------------------------------------- words
+    # ------------------------------------------------------------------------------------------- frames
 
     def give(self, claims: Sequence[ClaimedJob], tenants: Mapping[int, str]) -> None:
-        """Have it run these after those that it holds."""
         self.held.update((claim.lease_token, claim) for claim in claims)
         self._outgoing += pack_claims(claims, tenants)
         self.flush()
 
     def recall(self, purpose: bytes) -> None:
-        """Ask for the claims that have not begun; the answer comes with the purpose."""
+        """Ask for the claims that have not started. The reply echoes ``purpose``."""
         self.is_recalled = True
         self._outgoing += pack(Frame.RECALL, purpose)
         self.flush()
 
     def flush(self) -> None:
-        """Send as much as it takes now."""
-        with suppress(OSError):  # it is full, or gone, which its reader will see
+        """Send as much as the socket accepts without blocking."""
+        with suppress(OSError):  # The socket is full, or closed, which read() will report.
             while self._outgoing:
                 del self._outgoing[: self.connection.send(self._outgoing)]
 
     @property
     def has_unsent(self) -> bool:
-        """Whether ``flush`` is to be called again."""
         return bool(self._outgoing)
 
     def read(self) -> Iterator[tuple[Frame, bytes]]:
-        """The frames that have come. It ends where there is nothing more now.
-
-        Raises:
-            EOFError: nothing will come any more.
-        """
+        """Yield the frames that have arrived. Raises ``EOFError`` when the child has closed the socket."""
         while True:
             try:
                 data = self.connection.recv(_READ_BYTES)
@@ -142,12 +129,12 @@ class ChildProcess:
     # -------------------------------------------------------------------------------------------- stops
 
     def tell(self, token: int, stop: Stop) -> None:
-        """Let the handler of this claim know, if it asks."""
+        """Ask a handler to stop without interrupting it."""
         with self._telling:
             self.page.tell(token, stop)
 
     def interrupt(self, token: int, stop: Stop) -> None:
-        """End the handler of this claim by a signal; another one will not notice."""
+        """Interrupt a handler with a signal. If another handler is running by then, it is not affected."""
         with self._telling:
             self.page.tell(token, stop)
             self.page.call()
@@ -155,18 +142,18 @@ class ChildProcess:
             self.process.send_signal(signal.SIGUSR1)
 
     def hang_up(self) -> None:
-        """It ends by itself when it notices, even in the middle of a handler."""
+        """Close the socket, which makes the child exit even during a handler."""
         with suppress(OSError):
             self.connection.shutdown(socket.SHUT_RDWR)
 
     def kill(self) -> None:
-        """End it and what its handlers have started, at once."""
+        """Kill the child and the processes that its handlers started."""
         if self.process.poll() is None:
             with suppress(OSError):
                 os.killpg(self.process.pid, signal.SIGKILL)
 
     def describe_end(self) -> str:
-        """How the process ended, once it has: ``by signal 9 (SIGKILL)`` or ``with status 1``."""
+        """Return text such as ``on signal 9 (SIGKILL)`` or ``with status 1``."""
         status = self.process.returncode
         if status is None:
             return "for an unknown reason"
@@ -180,13 +167,7 @@ class ChildProcess:
 
 
 class ProcessSpawner:
-    """The children of one pool; changed by the thread of the pool alone.
-
-    Args:
-        capacity: how many there should be.
-        brief: what each is told first.
-        on_start: told of each new one.
-    """
+    """Keep ``capacity`` children running, with a backoff when they fail to start. Used by the pool's thread only."""
 
     def __init__(self, capacity: int, config: bytes, on_start: Callable[[ChildProcess], None]) -> None:
         self.capacity = capacity
@@ -195,11 +176,10 @@ class ProcessSpawner:
         self._pause = BackoffTimer(_FIRST_PAUSE_SECONDS, _LONGEST_PAUSE_SECONDS)
         self._start_at = 0.0
         self.children: list[ChildProcess] = []
-        #: Set when the first one is ready, or has failed.
+        #: Set when the first child is ready or has failed.
         self.is_first_over = threading.Event()
 
     def replenish(self) -> None:
-        """Start what is missing, unless the last ones have failed a moment ago."""
         while len(self.children) < self.capacity and time.monotonic() >= self._start_at:
             try:
                 child = ChildProcess(self._config)
@@ -211,18 +191,16 @@ class ProcessSpawner:
             self._on_start(child)
 
     def note_ready(self, child: ChildProcess) -> None:
-        """It can run jobs."""
         child.is_ready = True
         self.is_first_over.set()
 
     def note_verdict(self, child: ChildProcess) -> None:
-        """It has run a job."""
         if not child.has_run:
             child.has_run = True
             self._pause.reset()
 
     def remove(self, child: ChildProcess) -> None:
-        """A child has closed its end, or is dead: see to it that nothing is left of it."""
+        """Clean up after a child that has died or closed its socket."""
         self.children.remove(child)
         child.connection.close()
         if child.is_retired:
@@ -233,12 +211,7 @@ class ProcessSpawner:
             child.process.wait(_DEATH_SECONDS)
 
     def explain(self, child: ChildProcess, claim: ClaimedJob | None) -> None:
-        """Tell why a child has died, and wait before the next start where no job was the cause.
-
-        Args:
-            child: that was removed.
-            claim: of the job that ran in it.
-        """
+        """Log why a child died while running ``claim``, and delay the next start if no job caused it."""
         if not child.is_ready:
             self._note_failure(child.failure or f"It exited {child.describe_end()} during startup.")
         elif not child.is_retired and child.killed_for is None:
@@ -259,7 +232,7 @@ class ProcessSpawner:
         self.is_first_over.set()
 
     def dismiss(self, until: float) -> None:
-        """Let all go, whatever they do: those that have not gone at this monotonic time are killed."""
+        """Disconnect all children, and kill those that are still alive at the monotonic time ``until``."""
         for child in self.children:
             child.hang_up()
         for child in self.children:
@@ -274,11 +247,7 @@ class ProcessSpawner:
 
 
 def make_child_config(directory: Directory, settings: Settings) -> ChildConfig:
-    """The brief for children of this process.
-
-    Raises:
-        ConfigurationError: Django was set up without a settings module, which a fresh process could not repeat.
-    """
+    """Return the configuration for this process's children. They need a settings module to set up Django."""
     settings_module = os.environ.get(ENVIRONMENT_VARIABLE)
     if not settings_module:
         raise ConfigurationError(
