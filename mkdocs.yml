@@ -44,6 +44,8 @@ nav:
   - How-to guides:
       - Write jobs:
           - how-to/testing.md
+          - how-to/enqueue-many.md
+          - how-to/enqueue-from-sql.md
           - how-to/transactional-jobs.md
           - how-to/executors.md
           - how-to/long-jobs.md

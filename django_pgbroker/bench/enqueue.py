@@ -1,6 +1,7 @@
-"""How fast jobs are enqueued one by one, beside the same statement sent bare through the same Django cursor."""
+"""Measure enqueueing, next to the same SQL sent directly through a Django cursor."""
 
 from collections.abc import Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from time import perf_counter
 
@@ -11,6 +12,8 @@ from django_pgbroker.bench.report import Report, conditions, middle, rounded
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.enqueue import enqueue
+from django_pgbroker.operations.job_types import Producer
+from django_pgbroker.registry import registry
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -31,23 +34,30 @@ class EnqueueReport(Report):
         )
 
 
-def measure_enqueue(alias: str, *, jobs: int, runs: int, tell: Callable[[str], None] = lambda _: None) -> EnqueueReport:
-    """Enqueue ``jobs`` jobs in one transaction per hundred, and send the recorded statement as often.
-
-    They take turns after each transaction: what else the machine does meets both.
+def measure_enqueue(
+    alias: str,
+    *,
+    jobs: int,
+    runs: int,
+    batch: int = 100,
+    many: bool = False,
+    tell: Callable[[str], None] = lambda _: None,
+) -> EnqueueReport:
+    """Enqueue jobs and send the recorded SQL as often, alternating after each commit so that noise affects both.
 
     Args:
         alias: its server is used, in a database of its own.
         jobs: of one run.
         runs: pairs; the medians count.
+        batch: the number of jobs per commit.
+        many: enqueue each batch with one call to ``enqueue_many()``.
         tell: given a line after each run.
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:
         enqueue(JOB_TYPE, ARGUMENTS, using=alias)
-        text = _record_statement(alias)
         for number in range(1, runs + 1):
-            bare_seconds, own_seconds = _take_turns(alias, text, jobs)
+            bare_seconds, own_seconds = _take_turns(alias, jobs, batch, many)
             floor, rate = jobs / bare_seconds, jobs / own_seconds
             pairs.append({"jobs_per_second": rate, "floor_jobs_per_second": floor, "ratio": rate / floor})
             tell(f"run {number}: {rate:,.0f} jobs/s, baseline {floor:,.0f}, ratio {rate / floor:.2f}")
@@ -62,46 +72,45 @@ def measure_enqueue(alias: str, *, jobs: int, runs: int, tell: Callable[[str], N
     )
 
 
-def _record_statement(alias: str) -> str:
-    """The text of one enqueue as it went to the server, its values in it."""
+def _take_turns(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, float]:
+    """Return the seconds that the recorded SQL and the API take for ``jobs`` jobs each."""
+    sizes = [min(batch, jobs - done) for done in range(0, jobs, batch)]
+    recorded = {size: _record(alias, size, many) for size in set(sizes)}
+    bare_seconds = own_seconds = 0.0
+    for size in sizes:
+        began = perf_counter()
+        with _commit(alias, size, many), connections[alias].cursor() as cursor:
+            for text in recorded[size]:
+                cursor.execute(text)
+        ended = perf_counter()
+        _enqueue(alias, size, many)
+        bare_seconds += ended - began
+        own_seconds += perf_counter() - ended
+    return bare_seconds, own_seconds
+
+
+def _record(alias: str, size: int, many: bool) -> list[str]:
     seen: list[str] = []
 
     def note(execute, sql, params, many, context):  # type: ignore[no-untyped-def]
         seen.append(context["cursor"].mogrify(sql, params))
         return execute(sql, params, many, context)
 
-    with transaction.atomic(alias), connections[alias].execute_wrapper(note):
-        enqueue(JOB_TYPE, ARGUMENTS, using=alias)
-    return max(seen, key=len)
+    with connections[alias].execute_wrapper(note):
+        _enqueue(alias, size, many)
+    return seen
 
 
-def _take_turns(alias: str, text: str, jobs: int) -> tuple[float, float]:
-    """The seconds of the bare statement and of enqueue, for so many jobs each."""
-    bare_seconds = own_seconds = 0.0
-    for count in _hundreds(jobs):
-        began = perf_counter()
-        _send_bare(alias, text, count)
-        ended = perf_counter()
-        bare_seconds += ended - began
-        _enqueue(alias, count)
-        own_seconds += perf_counter() - ended
-    return bare_seconds, own_seconds
+def _enqueue(alias: str, size: int, many: bool) -> None:
+    producer = Producer(registry.get(JOB_TYPE), alias=alias)
+    with _commit(alias, size, many):
+        if many:
+            producer.enqueue_many([ARGUMENTS] * size)
+        else:
+            for _ in range(size):
+                producer.enqueue(**ARGUMENTS)
 
 
-def _send_bare(alias: str, text: str, count: int) -> None:
-    with transaction.atomic(alias), connections[alias].cursor() as cursor:
-        for _ in range(count):
-            cursor.execute(text)
-            cursor.nextset()
-            cursor.fetchall()
-
-
-def _enqueue(alias: str, count: int) -> None:
-    with transaction.atomic(alias):
-        for _ in range(count):
-            enqueue(JOB_TYPE, ARGUMENTS, using=alias)
-
-
-def _hundreds(jobs: int) -> list[int]:
-    """The sizes of the transactions; the last one takes what is left."""
-    return [min(100, jobs - done) for done in range(0, jobs, 100)]
+def _commit(alias: str, size: int, many: bool) -> AbstractContextManager[None]:
+    """One call commits by itself."""
+    return nullcontext() if many or size == 1 else transaction.atomic(alias)

@@ -50,8 +50,9 @@ def test_drain_by_several_processes_beside_one():
 
 
 @pytest.mark.drill
-def test_enqueue_one_by_one_with_a_rest_of_a_transaction():
-    report = run_bench("enqueue", "--jobs", "150", "--runs", "3")
+@pytest.mark.parametrize("arguments", [(), ("--batch", "1"), ("--many",)])
+def test_enqueue_with_a_last_batch_that_is_smaller(arguments):
+    report = run_bench("enqueue", "--jobs", "150", "--runs", "3", *arguments)
     check_conditions(report, "enqueue")
     for run in report["runs"]:
         assert is_quotient(run, "jobs_per_second", "floor_jobs_per_second")

@@ -2,12 +2,14 @@
 
 import re
 from datetime import UTC, datetime
+from pathlib import Path
 
 import psycopg
 import pytest
 
 from django_pgbroker import JobHandle, JobState
 from django_pgbroker.models import Job, JobPayload
+from django_pgbroker.runtime.listener import CHANNEL
 from django_pgbroker.store.statement import expand, statement
 from operations.jobs import add
 
@@ -73,3 +75,16 @@ def test_the_public_function_refuses_bad_input(observer, call, sqlstate, named):
 
     assert raised.value.sqlstate == sqlstate
     assert observer.job_ids() == [known.id]
+
+
+def test_the_documented_grants_are_enough_to_run_the_documented_examples(observer):
+    add.enqueue(1)
+    page = (Path(__file__).parents[2] / "docs/how-to/enqueue-from-sql.md").read_text()
+    examples, wake, grants = re.findall(r"```sql\n(.*?)```", page.replace("shop.send_receipt", "tests.add"), re.DOTALL)
+
+    with observer.connection.transaction(force_rollback=True):
+        observer.connection.execute(
+            f"create role billing; {grants} set local role billing; {examples} {wake}", prepare=False
+        )
+        assert len(observer.job_ids()) == 3
+    assert CHANNEL in wake

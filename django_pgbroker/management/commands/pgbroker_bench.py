@@ -65,9 +65,9 @@ def _drain(alias: str, *, processes: int, **options: Any) -> Report:
 
 MEASUREMENTS = {
     "enqueue": Measurement(
-        "Measure single-job enqueues against the equivalent raw SQL.",
+        "Measure enqueueing against the equivalent raw SQL.",
         "--jobs 20000 --runs 5",
-        {"jobs": _JOBS, "runs": _RUNS},
+        {"jobs": _JOBS, "runs": _RUNS, "batch": Option(100, 1, 100_000, "Commit after this many jobs.")},
         measure_enqueue,
     ),
     "drain": Measurement(
@@ -177,6 +177,8 @@ class Command(BaseCommand):
             one.add_argument(
                 "--database", help="Use the server of this database alias. Defaults to PGBROKER['DATABASE']."
             )
+            if what == "enqueue":
+                one.add_argument("--many", action="store_true", help="Enqueue each batch with enqueue_many().")
             if what == "drain":
                 one.add_argument("--explain", action="store_true", help="Print the baseline SQL first.")
                 one.add_argument(
@@ -210,7 +212,7 @@ class Command(BaseCommand):
         alias = options["database"] or get_settings().database
         own = {
             name: options[name]
-            for name in (*MEASUREMENTS[what].options, "handler", "listens", "shape")
+            for name in (*MEASUREMENTS[what].options, "handler", "listens", "many", "shape")
             if name in options
         }
         _check(what, own, alias, explain=options.get("explain", False))
