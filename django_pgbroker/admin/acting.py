@@ -1,5 +1,6 @@
-"""Screens with verbs: buttons on the pages of objects, actions on selections, and verbs for all that match."""
+"""Screens with actions: buttons on the pages of objects, actions on selections, and actions for all that match."""
 
+from collections.abc import Callable
 from typing import Any, ClassVar, override
 
 from admin_extra_buttons.mixins import ExtraButtonsMixin
@@ -13,8 +14,8 @@ from django.forms import Media
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.urls import reverse
 from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.act import Act
 from django_pgbroker.admin.choice import (
     Choice,
     choose_jobs,
@@ -27,22 +28,22 @@ from django_pgbroker.admin.confirmation import CONFIRMED, confirm_or_carry_out
 from django_pgbroker.admin.display import is_key
 from django_pgbroker.admin.filters import RunGroupFilter
 from django_pgbroker.admin.keyset import AFTER, BEFORE
+from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.screen import ReadOnlyScreen
 from django_pgbroker.admin.text import count_words
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import actions_on
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.operations.job_changes import Matches, count_matching
 from django_pgbroker.operations.permissions import may
 
 
 class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
-    """A screen whose rows are still never edited: what changes goes through the operations.
+    """An admin page whose rows change only through actions. Decorate subclasses with ``with_actions``."""
 
-    The decorator ``offers`` says which acts it has.
-    """
-
-    acts: ClassVar[tuple[Act, ...]] = ()
+    #: The actions for selected rows and for all rows that match the filters.
+    bulk_actions: ClassVar[tuple[Action, ...]] = ()
 
     #: Of the rows, for the filters of a list; empty where no act is for all that match.
     states: ClassVar[frozenset[JobState]] = frozenset()
@@ -86,7 +87,7 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         """This row in few words, for the button."""
         return self.phrase_of(row)
 
-    def remark_on(self, act: Act, row: Any) -> str:
+    def remark_on(self, action: Action, row: Any) -> str:
         """What else is to be known before this is done to this row."""
         return ""
 
@@ -94,18 +95,18 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         """Queue and tenant of this row, for the permission."""
         return {}
 
-    def is_permitted(self, request: HttpRequest, verb: Verb, row: Any = None) -> bool:
+    def is_permitted(self, request: HttpRequest, action: Action, row: Any = None) -> bool:
         """Whether the user may see this screen and do this, in general or to one row."""
         place = {} if row is None else self.place_of(row)
-        return self.has_view_permission(request, row) and may(request.user, verb, **place)
+        return self.has_view_permission(request, row) and may(request.user, action, **place)
 
-    def require(self, request: HttpRequest, verb: Verb, row: Any = None) -> None:
+    def require(self, request: HttpRequest, action: Action, row: Any = None) -> None:
         """Go on only if the user may.
 
         Raises:
             PermissionDenied: the user may not.
         """
-        if not self.is_permitted(request, verb, row):
+        if not self.is_permitted(request, action, row):
             raise PermissionDenied
 
     def listed_states(self, request: HttpRequest) -> frozenset[JobState]:
@@ -134,16 +135,16 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
             }
         return ""
 
-    def is_offered_for_one(self, request: HttpRequest, act: Act, row: Any) -> bool:
+    def is_offered_for_one(self, request: HttpRequest, action: Action, row: Any) -> bool:
         """Whether the page of this row has the button."""
-        return row is not None and act.applies_to(row) and self.is_permitted(request, act.verb, row)
+        return row is not None and _applies_to(action, row) and self.is_permitted(request, action, row)
 
-    def is_offered_for_all(self, request: HttpRequest, act: Act) -> bool:
+    def is_offered_for_all(self, request: HttpRequest, action: Action) -> bool:
         """Whether the list has the button for all that match."""
         return (
             not self.why_not_all(request)
-            and bool(self.listed_states(request) & act.verb.filter_states)
-            and self.is_permitted(request, act.verb)
+            and bool(self.listed_states(request) & action.filter_states)
+            and self.is_permitted(request, action)
         )
 
     def filter_names(self) -> list[str]:
@@ -152,16 +153,16 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
 
     @override
     def get_actions(self, request: HttpRequest, action_location: Any = None) -> dict[str, Any]:
-        """The acts that the user may do; none of the site's own, which could not bear these tables."""
+        """The actions that the user may do; none of the site's own, which could not bear these tables."""
         location = () if action_location is None else (action_location,)
-        permitted = {act.name for act in self.bulk_acts() if self.is_permitted(request, act.verb)}
+        permitted = {action.slug for action in self.bulk_actions if self.is_permitted(request, action)}
         found = super().get_actions(request, *location)
         return {name: each for name, each in found.items() if name in permitted}
 
     @override
     def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
         """The list, knowing whether it has a menu for all that match."""
-        offered = any(self.is_offered_for_all(request, act) for act in self.bulk_acts())
+        offered = any(self.is_offered_for_all(request, action) for action in self.bulk_actions)
         return super().changelist_view(request, {"offers_for_all": offered, **(extra_context or {})})
 
     @override
@@ -170,10 +171,6 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         if not all(is_key(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME)):
             return None
         return super().response_action(request, *args, **options)
-
-    def bulk_acts(self) -> list[Act]:
-        """Those for many."""
-        return [act for act in self.acts if act.is_bulk]
 
     def list_url(self, filters: QueryDict | None = None) -> str:
         """The list, on this site."""
@@ -186,27 +183,27 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         name = f"admin:{self.opts.app_label}_{self.opts.model_name}_change"
         return reverse(name, args=(pk,), current_app=self.admin_site.name)
 
-    def act_on_one(self, request: HttpRequest, act: Act, pk: int) -> HttpResponse:
+    def act_on_one(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
         """The button on the page of a row; a row that is gone leads to that page, which says so."""
-        self.require(request, act.verb)
+        self.require(request, action)
         row = self.get_object(request, str(pk))
         if row is None:
             return HttpResponseRedirect(self.page_url(pk))
-        self.require(request, act.verb, row)
+        self.require(request, action, row)
         choice = Choice(
-            self.target_of(row),
+            action.select(self.target_of(row)),
             self.phrase_of(row),
             self.page_url(pk),
             subject=row,
             short=self.short_phrase_of(row),
-            remark=self.remark_on(act, row),
+            remark=self.remark_on(action, row),
         )
-        response = confirm_or_carry_out(self, request, act, choice)
+        response = confirm_or_carry_out(self, request, action, choice)
         if response.status_code == 302 and self.get_object(request, str(pk)) is None:
             return HttpResponseRedirect(self.list_url())
         return response
 
-    def act_on_selection(self, request: HttpRequest, act: Act) -> HttpResponse | None:
+    def act_on_selection(self, request: HttpRequest, action: Action) -> HttpResponse | None:
         """The action on the rows with a tick; never on more, whatever is posted."""
         ids = sorted({int(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME) if is_key(each)})
         ids = ids[: self.list_per_page]
@@ -217,27 +214,30 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
             self.message_user(request, describe_gone(gone), messages.WARNING)
         if not rows:
             return None
-        return confirm_or_carry_out(
-            self, request, act, choose_jobs(rows, gone, self.kind, request.get_full_path(), act.name)
-        )
+        choice = self.choose_rows(rows, gone, request.get_full_path(), action.slug)
+        return confirm_or_carry_out(self, request, action, choice)
 
-    def act_on_matching(self, request: HttpRequest, act: Act) -> HttpResponse:
+    def choose_rows(self, rows: list[Any], gone: int, back_url: str, slug: str) -> Choice:
+        """Describe the selected rows for the confirmation page."""
+        return choose_jobs(rows, gone, self.kind, back_url, slug)
+
+    def act_on_matching(self, request: HttpRequest, action: Action) -> HttpResponse:
         """The button above the list, for all that its filters leave."""
-        self.require(request, act.verb)
+        self.require(request, action)
         if why_not := self.why_not_all(request):
             self.message_user(request, why_not, messages.ERROR)
             return HttpResponseRedirect(self.list_url())
         filters = {name: request.GET[name] for name in self.filter_names() if name in request.GET}
-        states = self.listed_states(request) & act.verb.filter_states
+        states = self.listed_states(request) & action.filter_states
         if not states:
             words = _("The “%(action)s” action does not apply to jobs in this state. Nothing was changed.") % {
-                "action": _(act.verb.label)
+                "action": _(action.label)
             }
             self.message_user(request, words, messages.WARNING)
             return HttpResponseRedirect(self.list_url())
         try:
             chosen = read_filter(states, filters)
-            matches = count_matching(act.verb, chosen)
+            matches = count_matching(action, chosen)
         except PgbrokerError as error:
             self.message_user(request, str(error), messages.ERROR)
             return HttpResponseRedirect(self.list_url())
@@ -255,7 +255,58 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
             remark=remark_on_matches(matches),
             is_many=True,
         )
-        return confirm_or_carry_out(self, request, act, choice)
+        return confirm_or_carry_out(self, request, action, choice)
+
+
+def with_actions[S: type[ActingScreen]](subject: str) -> Callable[[S], S]:
+    """Add the buttons, URLs and list actions for every action that is declared on a subject."""
+
+    def add(screen: S) -> S:
+        actions = [action for action in actions_on(subject) if action.title]
+        if screen.states:
+            actions = [action for action in actions if action.states & screen.states]
+        screen.bulk_actions = tuple(action for action in actions if action.is_bulk or screen.states)
+        screen.actions = [_make_list_action(action) for action in screen.bulk_actions]  # type: ignore[assignment]
+        matching = [action for action in screen.bulk_actions if action.filter_states & screen.states]
+        for name, handler in [*map(_make_button_for_one, actions), *map(_make_button_for_all, matching)]:
+            setattr(screen, name, handler)
+        return screen
+
+    return add
+
+
+def _make_button_for_one(action: Action) -> tuple[str, Any]:
+    return make_button(
+        action,
+        lambda screen, request, pk: screen.act_on_one(request, action, pk),
+        is_offered=lambda screen, request, row: screen.is_offered_for_one(request, action, row),
+        is_for_one=True,
+    )
+
+
+def _make_button_for_all(action: Action) -> tuple[str, Any]:
+    return make_button(
+        action,
+        lambda screen, request: screen.act_on_matching(request, action),
+        is_offered=lambda screen, request, _: screen.is_offered_for_all(request, action),
+        is_for_one=False,
+        is_for_all=True,
+    )
+
+
+def _make_list_action(action: Action) -> Callable[..., HttpResponse | None]:
+    def run(screen: ActingScreen, request: HttpRequest, _: Any) -> HttpResponse | None:
+        return screen.act_on_selection(request, action)
+
+    run.__name__ = action.slug
+    run.short_description = gettext_lazy(action.label)  # type: ignore[attr-defined]
+    return run
+
+
+def _applies_to(action: Action, row: Any) -> bool:
+    if action.condition:
+        return action.condition(row)
+    return action.subject != "job" or action.applies_to(JobState(row.state))
 
 
 def _is_destructive(handler: Any) -> bool:

@@ -11,8 +11,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin import job_acts
-from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.argument_pages import with_argument_pages
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import (
@@ -38,7 +37,6 @@ from django_pgbroker.admin.job_sections import (
     retry_sections,
     shorten_error,
 )
-from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.progress import memory_sections, progress_section, read_archived
 from django_pgbroker.admin.schedules.occurrence_section import occurrence_sections
 from django_pgbroker.admin.screen import Rows
@@ -53,7 +51,7 @@ from django_pgbroker.operations.audit_log import AuditQuery
 
 @admin.register(ArchivedJob)
 @with_argument_pages
-@offers(*job_acts.ON_FINISHED)
+@with_actions("job")
 class ArchivedJobScreen(ActingScreen):
     """Finished jobs, the latest enqueued first."""
 

@@ -19,12 +19,12 @@ from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.arguments_form import ArgumentsForm, CloneForm, EnqueueForm
 from django_pgbroker.admin.confirmation import CONFIRMED
 from django_pgbroker.admin.display import link
-from django_pgbroker.admin.outcome import tell_outcome
+from django_pgbroker.admin.outcome import show_result
 from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.text import job_label
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
-from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.verbs import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB, Verb
 from django_pgbroker.models import Job
 from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name, is_for_hands
 from django_pgbroker.operations.enqueue_form import list_fields
@@ -51,8 +51,8 @@ class JobTypeForm(forms.Form):
 
 def with_argument_pages[S: type[ActingScreen]](screen: S) -> S:
     """Give a screen of jobs the buttons to clone and to edit one."""
-    for verb, answer in ((EDIT_JOB, _edit), (CLONE_JOB, _clone)):
-        name, handler = make_button(verb, answer, is_offered=_is_offered(verb), is_for_one=True)
+    for action, answer in ((EDIT_JOB, _edit), (CLONE_JOB, _clone)):
+        name, handler = make_button(action, answer, is_offered=_is_offered(action), is_for_one=True)
         setattr(screen, name, handler)
     return screen
 
@@ -70,10 +70,8 @@ def with_enqueue[S: type[ActingScreen]](screen: S) -> S:
     return screen
 
 
-def _is_offered(verb: Verb) -> Callable[..., bool]:
-    return lambda screen, request, job: (
-        job is not None and verb.applies_to(JobState(job.state)) and screen.is_permitted(request, verb, job)
-    )
+def _is_offered(action: Action) -> Callable[..., bool]:
+    return lambda screen, request, job: screen.is_offered_for_one(request, action, job)
 
 
 def _enqueue(screen: ActingScreen, request: HttpRequest) -> HttpResponse:
@@ -92,9 +90,9 @@ def _enqueue_type(screen: ActingScreen, request: HttpRequest, job_type: JobType)
     context = {"submit": _("Enqueue"), "hidden": [("job_type", job_type.name)], "back_url": screen.list_url()}
     title = _("Enqueue %(job_type)s") % {"job_type": job_type.name}
     if CONFIRMED not in request.POST:
-        form = EnqueueForm(fields_of_type=fields, verb=ENQUEUE_JOB)
+        form = EnqueueForm(fields_of_type=fields, action=ENQUEUE_JOB)
         return _draw(screen, request, title, {**context, "form": form})
-    form = EnqueueForm(request.POST, fields_of_type=fields, verb=ENQUEUE_JOB)
+    form = EnqueueForm(request.POST, fields_of_type=fields, action=ENQUEUE_JOB)
     handle = _attempt(
         form,
         lambda arguments: enqueue_by_name(
@@ -121,7 +119,7 @@ def _clone(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
 def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
     def carry_out(form: ArgumentsForm, arguments: dict[str, Any]) -> HttpResponse:
         report = edit_job(pk, arguments, actor=request.user, source="ui", reason=_reason(form))
-        tell_outcome(screen, request, EDIT_JOB, job_label(pk), report)
+        show_result(screen, request, EDIT_JOB, job_label(pk), report)
         return HttpResponseRedirect(screen.page_url(pk))
 
     return _answer_about_one(screen, request, pk, EDIT_JOB, ArgumentsForm, carry_out)
@@ -131,15 +129,15 @@ def _answer_about_one(  # noqa: PLR0917
     screen: ActingScreen,
     request: HttpRequest,
     pk: int,
-    verb: Verb,
+    action: Action,
     form_class: type[ArgumentsForm],
     carry_out: Callable[[ArgumentsForm, dict[str, Any]], HttpResponse],
 ) -> HttpResponse:
-    screen.require(request, verb)
+    screen.require(request, action)
     job = screen.get_object(request, str(pk))
     if job is None:
         return HttpResponseRedirect(screen.page_url(pk))
-    screen.require(request, verb, job)
+    screen.require(request, action, job)
     try:
         job_type: JobType = registry.get(job.job_type.name)
     except UnknownJobType as error:
@@ -153,16 +151,16 @@ def _answer_about_one(  # noqa: PLR0917
         return HttpResponseRedirect(screen.page_url(pk))
     stored = _stored_arguments(job)
     fields = list_fields(job_type, stored)
-    heading = _("Edit the arguments of %(target)s") if verb is EDIT_JOB else _("Clone %(target)s")
+    heading = _("Edit the arguments of %(target)s") if action is EDIT_JOB else _("Clone %(target)s")
     title = heading % {"target": screen.phrase_of(job)}
     context: dict[str, Any] = {
-        "submit": _("Save") if verb is EDIT_JOB else _(verb.label),
+        "submit": _("Save") if action is EDIT_JOB else _(action.label),
         "back_url": screen.page_url(pk),
     }
     seen = mark_of(stored)
-    if verb is EDIT_JOB:
+    if action is EDIT_JOB:
         context["hidden"] = [(STORED, seen)]
-    is_outdated = verb is EDIT_JOB and request.POST.get(STORED, seen) != seen
+    is_outdated = action is EDIT_JOB and request.POST.get(STORED, seen) != seen
     if is_outdated:
         words = _(
             "The arguments were changed while you were editing them. Your changes were not saved. The form "
@@ -170,9 +168,9 @@ def _answer_about_one(  # noqa: PLR0917
         )
         screen.message_user(request, words, messages.ERROR)
     if CONFIRMED not in request.POST or is_outdated:
-        form = form_class(fields_of_type=fields, verb=verb)
+        form = form_class(fields_of_type=fields, action=action)
         return _draw(screen, request, title, {**context, "form": form})
-    form = form_class(request.POST, fields_of_type=fields, verb=verb)
+    form = form_class(request.POST, fields_of_type=fields, action=action)
     response = _attempt(form, lambda arguments: carry_out(form, arguments))
     return response or _draw(screen, request, title, {**context, "form": form})
 

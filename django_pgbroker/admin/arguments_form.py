@@ -8,11 +8,16 @@ from django import forms
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.act_forms import LONGEST_LIST, MomentField, ReasonForm, list_queues, offer_names
+from django_pgbroker.admin.action_form import (
+    LONGEST_LIST,
+    PriorityField,
+    ReasonForm,
+    TimeField,
+    list_queues,
+    offer_names,
+)
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, PgbrokerError
-from django_pgbroker.domain.priorities import HIGHEST_PRIORITY, LOWEST_PRIORITY
-from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.enqueue_form import (
     OTHER_ARGUMENTS,
@@ -30,9 +35,9 @@ class ArgumentsForm(ReasonForm):
         fields_of_type: from ``list_fields``.
     """
 
-    def __init__(self, *args: Any, fields_of_type: tuple[ArgumentField, ...], verb: Verb, **options: Any) -> None:
+    def __init__(self, *args: Any, fields_of_type: tuple[ArgumentField, ...], **options: Any) -> None:
         self.fields_of_type = fields_of_type
-        super().__init__(*args, verb=verb, **options)
+        super().__init__(*args, **options)
         own = {_key_of(each.name): _make_field(each) for each in fields_of_type}
         self.fields = {**own, **self.fields}
 
@@ -85,17 +90,13 @@ class PlacedForm(ArgumentsForm):
     priority_help = gettext_lazy("From -100 to 100, or a named level. Leave blank to use the job type's priority.")
 
     queue = forms.ChoiceField(required=False, label=gettext_lazy("Queue"))
-    priority = forms.CharField(required=False, label=gettext_lazy("Priority"))
+    priority = PriorityField(required=False, label=gettext_lazy("Priority"))
 
     def fill(self, subject: Any) -> None:
         """Offer the queues there are, and those that the settings declare."""
         declared = get_settings().queues or {}
         offer_names(self, "queue", sorted({*list_queues(), *declared}), empty=str(self.default_queue))
         self.fields["priority"].help_text = self.priority_help
-
-    def clean_priority(self) -> int | str:
-        """A number where it is one, else the name of a level."""
-        return _read_priority(self.cleaned_data["priority"])
 
 
 class EnqueueForm(PlacedForm):
@@ -107,7 +108,7 @@ class EnqueueForm(PlacedForm):
         label=gettext_lazy("Delay in seconds"),
         help_text=gettext_lazy("Leave blank to run the job immediately."),
     )
-    run_at = MomentField(label=gettext_lazy("Or run at"))
+    run_at = TimeField(label=gettext_lazy("Or run at"))
     tenant = forms.ChoiceField(required=False, label=gettext_lazy("Tenant"))
 
     def fill(self, subject: Any) -> None:
@@ -127,22 +128,6 @@ class CloneForm(PlacedForm):
 def _key_of(argument: str) -> str:
     """What the field of an argument is called; options have no point in their name."""
     return f"argument.{argument.replace(' ', '-')}"
-
-
-def _read_priority(text: str) -> int | str:
-    levels = get_settings().priority_levels
-    if not text or text in levels:
-        return text
-    # the length first: no number of thousands of digits is worth reading
-    if len(text) < 5 and text.removeprefix("-").isdecimal() and LOWEST_PRIORITY <= int(text) <= HIGHEST_PRIORITY:
-        return int(text)
-    if levels:
-        message = _("Enter a whole number from %(lowest)s to %(highest)s, or one of these levels: %(levels)s.")
-    else:
-        message = _("Enter a whole number from %(lowest)s to %(highest)s.")
-    raise forms.ValidationError(
-        message % {"lowest": LOWEST_PRIORITY, "highest": HIGHEST_PRIORITY, "levels": ", ".join(levels)}
-    )
 
 
 def _make_field(field: ArgumentField) -> forms.Field:

@@ -16,7 +16,7 @@ from django_pgbroker.admin.text import job_label, run_group_label, source_label
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 
-#: A search by a job finds the newest acts on it, up to so many.
+#: A search by a job finds the newest actions on it, up to so many.
 _FOUND_ACTS = 1_000
 
 #: So many of the jobs of an entry are named on the list.
@@ -50,7 +50,7 @@ class AuditEntryScreen(ReadOnlyScreen):
         return super().get_queryset(request).select_related("tenant")
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """The acts on the job with this number, by the index of targets."""
+        """The actions on the job with this number, by the index of targets."""
         term = search_term.strip().removeprefix("#")
         if not term:
             return queryset, False

@@ -12,12 +12,12 @@ from django_pgbroker.admin.text import source_label
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 
-#: Older acts are left to the audit log itself.
+#: Older actions are left to the audit log itself.
 SHOWN_ACTS = 50
 
 
 def audit_sections(site: AdminSite, request: HttpRequest, query: AuditQuery, read_at: datetime) -> list[Section]:
-    """The newest acts on something, in a section of their own.
+    """The newest actions on something, in a section of their own.
 
     Args:
         site: for the links.

@@ -1,4 +1,4 @@
-"""What a verb is to be done to, in words for the confirmation page: one row, a selection, or what filters leave."""
+"""What an action is to be done to, in words for the confirmation page: one row, a selection, or what filters leave."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
@@ -33,6 +33,7 @@ class Choice:
         remark: what else is to be known about the choice.
         hidden: what the confirmation must send again.
         is_many: whether it may be more than one.
+        initial: initial values for the form.
     """
 
     target: Any
@@ -44,6 +45,7 @@ class Choice:
     remark: str = ""
     hidden: Sequence[tuple[str, str]] = ()
     is_many: bool = False
+    initial: dict[str, str] | None = None
 
 
 def choose_jobs(jobs: Sequence[Any], gone: int, name: str, back_url: str, action: str) -> Choice:
@@ -110,7 +112,7 @@ def describe_gone(count: int) -> str:
 
 
 def read_filter(states: frozenset[JobState], filters: dict[str, str]) -> JobFilter:
-    """The filters of a list as those of a verb.
+    """The filters of a list as those of an action.
 
     Args:
         states: of the jobs that are meant.

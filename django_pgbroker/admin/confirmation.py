@@ -1,5 +1,6 @@
-"""From a button to its deed: ask where it must be asked, call the operation, tell the outcome. Called by every act."""
+"""The confirmation page of an action: show its form, call its function and report the result."""
 
+from functools import partial
 from typing import Any
 
 from django.contrib import messages
@@ -8,66 +9,70 @@ from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
 from django.utils.translation import gettext as _
 
-from django_pgbroker.admin.act import Act
+from django_pgbroker.admin.action_form import ActionForm
 from django_pgbroker.admin.choice import Choice
-from django_pgbroker.admin.outcome import tell_outcome
+from django_pgbroker.admin.outcome import show_result
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
 from django_pgbroker.domain.job_filter import JobFilter
+from django_pgbroker.domain.verb_report import RefusalKind
+from django_pgbroker.operations.action_results import apply_to_each, load_function
 
 #: What a confirmation sends beside its form.
 CONFIRMED = "confirmed"
 
-#: A button that would say more says the verb alone.
+#: A button that would say more says the action alone.
 _LONGEST_BUTTON = 32
 
 TEMPLATE = "django_pgbroker/admin/confirmation.html"
 
 
-def confirm_or_carry_out(screen: Any, request: HttpRequest, act: Act, choice: Choice) -> HttpResponse:
-    """Answer a button or an action.
-
-    Args:
-        screen: where it stands.
-        request: a POST, of a user whose permission has been checked.
-        act: what is to be done.
-        choice: to what.
-    """
-    form_class = act.bulk_form if act.bulk_form and isinstance(choice.target, JobFilter) else act.form
-    if CONFIRMED not in request.POST and (choice.is_many or act.always_asks):
-        form = form_class(verb=act.verb, subject=choice.subject)
-        return _ask(screen, request, act, choice, form)
-    form = form_class(request.POST, verb=act.verb, subject=choice.subject)
+def confirm_or_carry_out(screen: Any, request: HttpRequest, action: Action, choice: Choice) -> HttpResponse:
+    """Handle the POST of a button or list action. The caller has checked the user's permission."""
+    make_form = partial(
+        ActionForm, action=action, subject=choice.subject, is_filter=isinstance(choice.target, JobFilter)
+    )
+    needs_confirmation = choice.is_many or action.tone or action.needs_reason or action.parameters
+    if needs_confirmation and CONFIRMED not in request.POST:
+        return _ask(screen, request, action, choice, make_form(initial=choice.initial))
+    form = make_form(request.POST)
     if not form.is_valid():
-        return _ask(screen, request, act, choice, form)
+        return _ask(screen, request, action, choice, form)
+    reason = form.cleaned_data["reason"] or None
+    call = partial(load_function(action), **form.values(), actor=request.user, reason=reason, source="ui")
     try:
-        result = act.carry_out(
-            choice.target, **form.values(), actor=request.user, reason=form.cleaned_data["reason"] or None, source="ui"
-        )
+        if choice.target is None:
+            result = call()
+        elif isinstance(choice.target, list) and action.subject != "job":
+            result = apply_to_each(action, call, choice.target, {PgbrokerError: RefusalKind.WRONG_STATE})
+        else:
+            result = call(choice.target)
     except NotPermitted as error:
         raise PermissionDenied(str(error)) from error
     except PgbrokerError as error:
         if CONFIRMED in request.POST:
             form.add_error(None, str(error))
-            return _ask(screen, request, act, choice, form)
+            return _ask(screen, request, action, choice, form)
         screen.message_user(request, str(error), messages.ERROR)
     else:
-        tell_outcome(screen, request, act.verb, choice.phrase, result)
+        show_result(screen, request, action, choice.phrase, result)
     return HttpResponseRedirect(choice.back_url)
 
 
-def _ask(screen: Any, request: HttpRequest, act: Act, choice: Choice, form: Any) -> HttpResponse:
+def _ask(screen: Any, request: HttpRequest, action: Action, choice: Choice, form: Any) -> HttpResponse:
     request.current_app = screen.admin_site.name
-    whole = act.question % {"target": choice.short}
+    whole = _(action.title) % {"target": choice.short}
     context = {
         **screen.admin_site.each_context(request),
         "opts": screen.model._meta,
         "media": screen.media,
-        "title": act.question % {"target": choice.phrase},
-        "prompt": act.prompt % {"target": choice.short or choice.phrase},
-        "act": act,
+        "title": _(action.title) % {"target": choice.phrase},
+        "prompt": _(action.prompt) % {"target": choice.short or choice.phrase},
+        "action": action,
+        "consequence": _(action.consequence),
         "choice": choice,
         "form": form,
         "confirmed": CONFIRMED,
-        "answer": whole if choice.short and len(whole) <= _LONGEST_BUTTON else _(act.verb.label),
+        "answer": whole if choice.short and len(whole) <= _LONGEST_BUTTON else _(action.label),
     }
     return TemplateResponse(request, TEMPLATE, context)

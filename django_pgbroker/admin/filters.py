@@ -11,8 +11,8 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_key
 from django_pgbroker.admin.text import Text, source_label
+from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, Outcome
-from django_pgbroker.domain.verbs import VERBS
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
 from django_pgbroker.models.querysets import in_group
 from django_pgbroker.models.state_labels import state_label
@@ -176,14 +176,14 @@ class WordFilter(SimpleListFilter):
 
 
 class ActFilter(WordFilter):
-    """By verb."""
+    """By action."""
 
     title = gettext_lazy("action")
     parameter_name = column = "action"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The verbs there are."""
-        return [(verb.name, verb.name) for verb in VERBS]
+        """The actions there are."""
+        return [(action.name, action.name) for action in ACTIONS]
 
 
 class ActorFilter(WordFilter):
@@ -193,7 +193,7 @@ class ActorFilter(WordFilter):
     parameter_name = column = "actor"
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """Who did one of the latest acts: to find all actors would read the whole log."""
+        """Who did one of the latest actions: to find all actors would read the whole log."""
         latest = AuditEntry.objects.order_by("-pk").values_list("actor", flat=True)[:_LATEST_ACTS]
         return [(actor, actor) for actor in sorted(set(latest))]
 

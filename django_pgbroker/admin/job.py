@@ -12,8 +12,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
-from django_pgbroker.admin import job_acts
-from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.argument_pages import with_argument_pages, with_enqueue
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, is_key, job_type, link, moment
@@ -29,7 +28,6 @@ from django_pgbroker.admin.job_sections import (
     retry_sections,
 )
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.progress import memory_sections, progress_cell, progress_section
 from django_pgbroker.admin.schedules.occurrence_section import occurrence_sections
 from django_pgbroker.admin.screen import Rows
@@ -62,7 +60,7 @@ class JobChangeList(KeysetChangeList):
 @admin.register(Job)
 @with_enqueue
 @with_argument_pages
-@offers(*job_acts.ON_LIVE)
+@with_actions("job")
 class JobScreen(ActingScreen):
     """Jobs that wait or run, the latest first."""
 

@@ -21,7 +21,7 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.keyset import AFTER, BEFORE
 from django_pgbroker.admin.text import Text
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.domain.action import Action
 
 type View = Callable[..., HttpResponseBase]
 
@@ -101,30 +101,28 @@ class PostHandler(ButtonHandler):
 
 
 def make_button(
-    verb: Verb,
+    action: Action,
     answer: View,
     *,
     is_offered: Callable[[Any, HttpRequest, Any], bool],
     is_for_one: bool,
     label: Text | None = None,
-    tone: str = "",
     is_for_all: bool = False,
 ) -> tuple[str, PostHandler]:
-    """A button and its address: ``<id>/<verb>/`` for one object, ``<verb>/`` for a list.
+    """A button and its address: ``<id>/<action>/`` for one object, ``<action>/`` for a list.
 
     Args:
-        verb: what it does; the address is called after it.
+        action: what it does; the address is called after it.
         answer: called with the screen, the request and, for one object, its key.
         is_offered: whether to draw it, of the screen, the request and the object (``None`` on a list).
         is_for_one: whether it stands on the page of an object.
-        label: in place of the verb's.
-        tone: the class that says what it does, where it takes something away.
+        label: in place of the action's.
         is_for_all: whether it is for all rows that the filters of a list leave.
 
     Returns:
         The name of the attribute of the screen under which it must stand, and the handler.
     """
-    word = verb.name.partition(".")[2]
+    word = action.slug
     name = f"{word}_one" if is_for_one else f"{word}_matching"
 
     def on_page(screen: Any, request: HttpRequest, pk: int) -> HttpResponseBase:
@@ -138,12 +136,12 @@ def make_button(
     handler = PostHandler(
         view,
         pattern=f"<int:pk>/{word}/" if is_for_one else f"{word}/",
-        verb=verb,
-        label=gettext_lazy(verb.label) if label is None else label,
+        action=action,
+        label=gettext_lazy(action.label) if label is None else label,
         change_form=is_for_one,
         change_list=not is_for_one,
         is_offered=is_offered,
-        tone=tone,
+        tone=action.tone and f"pgb-{action.tone}",
         is_for_all=is_for_all,
     )
     return name, handler

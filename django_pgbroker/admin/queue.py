@@ -11,19 +11,17 @@ from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin import queue_acts
-from django_pgbroker.admin.act import Act
-from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, link, list_link, moment
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import PURGE_QUEUE
 from django_pgbroker.domain.durations import describe_age
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.states import LIVE_STATES, JobState
-from django_pgbroker.domain.verbs import PURGE_QUEUE
 from django_pgbroker.models import Breaker, Job, Queue
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
@@ -45,7 +43,7 @@ class QueueChangeList(KeysetChangeList):
 
 
 @admin.register(Queue)
-@offers(*queue_acts.ALL)
+@with_actions("queue")
 class QueueScreen(ActingScreen):
     """Queues with their sampled figures."""
 
@@ -67,9 +65,9 @@ class QueueScreen(ActingScreen):
         """Operations call a queue by its name."""
         return row.name
 
-    def remark_on(self, act: Act, row: Any) -> str:
+    def remark_on(self, action: Action, row: Any) -> str:
         """How many a purge would take, as far as that was sampled."""
-        if act.verb is not PURGE_QUEUE:
+        if action is not PURGE_QUEUE:
             return ""
         if row.sampled_at is None:
             return _("The number of pending jobs is unknown because this queue has not been sampled yet.")

@@ -8,12 +8,10 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin import worker_acts
-from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, link, moment
 from django_pgbroker.admin.filters import StoppedFilter
-from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.section import Section, Table
 from django_pgbroker.admin.text import job_label
 from django_pgbroker.domain.durations import describe_seconds
@@ -28,7 +26,7 @@ _SHOWN_JOBS = 100
 
 
 @admin.register(Worker)
-@offers(*worker_acts.ALL)
+@with_actions("worker")
 class WorkerScreen(ActingScreen):
     """Worker processes, the latest started first."""
 

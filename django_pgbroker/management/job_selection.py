@@ -13,10 +13,6 @@ from django_pgbroker.management.paging import read_fingerprint_word, read_id
 _TEXTS = ("queue", "type", "tenant", "error_class", "error", "fingerprint")
 _TIMES = ("created_after", "created_before", "finished_after", "finished_before")
 
-#: A trial counts up to here what a job of the broker would do.
-MOST_COUNTED = 1_000_000
-ROWS_COUNTED = 20_000_000
-
 FILTER_EXAMPLES = "--state dead --queue mail --error 'no such order' --finished-after 2h"
 
 
@@ -51,16 +47,6 @@ def add_selection(parser: CommandParser) -> None:
     """Declare ids and the options of a filter."""
     parser.add_argument("ids", nargs="*", type=read_id, metavar="ID", help="Job IDs. Omit them to use a filter.")
     add_filter_options(parser)
-    add_foreground_option(parser)
-
-
-def add_foreground_option(parser: CommandParser) -> None:
-    """Declare where a large number is done."""
-    parser.add_argument(
-        "--foreground",
-        action="store_true",
-        help="Apply a large change in this process instead of in a background job.",
-    )
 
 
 def read_filter(options: Namespace) -> JobFilter:

@@ -4,8 +4,8 @@ from django.db import models
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
+from django_pgbroker.domain.actions import permissions_of
 from django_pgbroker.domain.states import LIVE_STATES, JobState
-from django_pgbroker.domain.verbs import permissions_of
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.identifiers import IdentifierList
 from django_pgbroker.models.links import link_to

@@ -9,6 +9,8 @@ from typing import Any
 from django.contrib.auth import get_user_model
 
 from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import get_action
 from django_pgbroker.domain.directives import Cancel
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.job_filter import JobFilter
@@ -16,7 +18,6 @@ from django_pgbroker.domain.names import BULK_JOB_TYPE
 from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.domain.verbs import Verb, find_verb
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -56,7 +57,7 @@ def change_jobs_in_background(
 ) -> dict[str, int]:
     """Do what ``leave_to_job`` was asked for; a killed attempt is gone on with where its last transaction ended."""
     request = _Request(
-        find_verb(verb),
+        get_action(verb),
         JobFilter.from_json(chosen),
         options,
         actor=read_stored_actor(actor),
@@ -121,7 +122,7 @@ class _Request:
 
     def __init__(
         self,
-        verb: Verb,
+        verb: Action,
         chosen: JobFilter,
         options: Mapping[str, Any],
         *,

@@ -2,7 +2,7 @@
 
 from enum import Enum
 
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
 from django_pgbroker.operations.actors import Acting
 from django_pgbroker.operations.named_changes import change_job, raise_refusal
 
@@ -51,6 +51,6 @@ def cancel_job(
         cancel_job(job_id, actor=request.user, reason="Order withdrawn")
         ```
     """
-    report = change_job(verbs.CANCEL_JOB, job_id, actor=actor, reason=reason, source=source, using=using)
+    report = change_job(actions.CANCEL_JOB, job_id, actor=actor, reason=reason, source=source, using=using)
     raise_refusal(report)
     return CancelResult.REQUESTED if report.requested else CancelResult.CANCELLED

@@ -10,16 +10,17 @@ from typing import Any
 from django.db import OperationalError
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, REDRIVE_JOB, RETRY_JOB
 from django_pgbroker.domain.names import OWN_JOB_TYPES
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verb_report import MOST_NAMED, Refusal, RefusalKind, VerbReport
-from django_pgbroker.domain.verbs import CLONE_JOB, EDIT_JOB, REDRIVE_JOB, RETRY_JOB, Verb
+from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.job_actions import Outcome, find_action
 from django_pgbroker.operations.permissions import is_allowed
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.listener import name_cancel
-from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import is_passing
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob, find_existing, lock_jobs
@@ -55,13 +56,13 @@ class JobChange:
         noted_as: the verb that the audit has for a batch, where the whole has an entry of its own.
     """
 
-    verb: Verb
+    verb: Action
     options: Mapping[str, Any]
     actor: Actor
     gateway: CallerGateway
     states: frozenset[JobState] = frozenset()
     origin: Mapping[str, Any] = field(default_factory=dict)
-    noted_as: Verb | None = None
+    noted_as: Action | None = None
     _permitted: dict[tuple[str, str], bool] = field(default_factory=dict)
 
     def change_by_id(self, ids: Sequence[int]) -> VerbReport:
@@ -190,17 +191,12 @@ class JobChange:
         if len(changed) == 1:
             [job] = changed
             before = {"state": job.state.label, "queue": job.queue, "priority": job.priority}
-        write_audit(
-            self.gateway,
-            actor=self.actor.name,
-            source=self.actor.source,
-            action=(self.noted_as or self.verb).name,
+        ActionRun(self.noted_as or self.verb, self.actor, self.gateway).audit(
             target={
                 "jobs": [job.id for job in changed],
                 "queues": sorted({job.queue for job in changed}),
                 **self.origin,
             },
-            reason=self.actor.reason,
             before={**before, **(outcome.before or {})},
             after={**outcome.after, **reached},
             count=len(changed),
@@ -219,7 +215,7 @@ def _without(ids: Sequence[int], moved: Sequence[int]) -> list[int]:
     return sorted(set(ids) - set(moved))
 
 
-def describe_wrong_state(verb: Verb, state: JobState) -> str:
+def describe_wrong_state(verb: Action, state: JobState) -> str:
     """Why a verb cannot take a job from this state, and from which it can."""
     *others, last = sorted(each.label for each in verb.states)
     possible = f"{', '.join(others)} or {last}" if others else last

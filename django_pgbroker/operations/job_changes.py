@@ -6,12 +6,13 @@ from datetime import datetime, timedelta
 from typing import Any, NotRequired, Required, TypedDict
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import RETRY_JOB
 from django_pgbroker.domain.errors import InvalidOption, UnknownJobType, UnknownQueue
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.domain.verbs import RETRY_JOB, Verb
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
 from django_pgbroker.operations.bulk_job import describe_obstacle, leave_to_job
@@ -65,7 +66,7 @@ class Matches:
 
 
 def change_jobs(
-    verb: Verb,
+    verb: Action,
     selection: Selection,
     options: Mapping[str, Any],
     *,
@@ -97,7 +98,7 @@ def change_jobs(
 
 
 def count_matching(
-    verb: Verb,
+    verb: Action,
     chosen: JobFilter,
     *,
     most: int = MOST_AT_ONCE,
@@ -122,7 +123,7 @@ def count_matching(
         return _count(gateway, _narrow(verb, chosen), read_states(verb, chosen), most, rows)
 
 
-def read_states(verb: Verb, chosen: JobFilter) -> frozenset[JobState]:
+def read_states(verb: Action, chosen: JobFilter) -> frozenset[JobState]:
     """The states that a filter means for a verb: all of them live, or all of them finished.
 
     Raises:
@@ -161,7 +162,7 @@ def _change_matching(change: JobChange, chosen: JobFilter, in_background: bool |
     return BulkChange(change, chosen, cutoff, pace).run()
 
 
-def _narrow(verb: Verb, chosen: JobFilter) -> JobFilter:
+def _narrow(verb: Action, chosen: JobFilter) -> JobFilter:
     """To try again is for jobs that were tried."""
     return replace(chosen, tried=True) if verb is RETRY_JOB else chosen
 

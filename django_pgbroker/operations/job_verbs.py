@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Any, Unpack
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import (
     InvalidOption,
     InvalidPayload,
@@ -51,7 +51,7 @@ def cancel_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
         InvalidName: A queue, job type or tenant name is invalid.
         BrokerDatabaseError: A database error occurred. Batches that were already committed stay changed.
     """
-    return change_jobs(verbs.CANCEL_JOB, selection, {}, **asking)
+    return change_jobs(actions.CANCEL_JOB, selection, {}, **asking)
 
 
 def run_jobs_now(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
@@ -59,7 +59,7 @@ def run_jobs_now(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
 
     Arguments and exceptions are the same as for `cancel_jobs()`.
     """
-    return change_jobs(verbs.RUN_JOB_NOW, selection, {}, **asking)
+    return change_jobs(actions.RUN_JOB_NOW, selection, {}, **asking)
 
 
 def retry_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
@@ -69,7 +69,7 @@ def retry_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
     filter selects only scheduled retries, so use `redrive_jobs()` to select dead letters with a filter. Arguments and
     exceptions are the same as for `cancel_jobs()`.
     """
-    return change_jobs(verbs.RETRY_JOB, selection, {}, **asking)
+    return change_jobs(actions.RETRY_JOB, selection, {}, **asking)
 
 
 def postpone_jobs(
@@ -90,8 +90,8 @@ def postpone_jobs(
         raise InvalidOption("Exactly one of delay and run_at is required.")
     if run_at is not None:
         options = {"run_at": read_time("run_at", run_at).isoformat()}
-        return change_jobs(verbs.POSTPONE_JOB, selection, options, **asking)
-    return change_jobs(verbs.POSTPONE_JOB, selection, {"delay_seconds": read_duration("delay", delay)}, **asking)
+        return change_jobs(actions.POSTPONE_JOB, selection, options, **asking)
+    return change_jobs(actions.POSTPONE_JOB, selection, {"delay_seconds": read_duration("delay", delay)}, **asking)
 
 
 def set_job_priorities(selection: Selection, priority: int | str, **asking: Unpack[Asking]) -> VerbReport:
@@ -105,7 +105,7 @@ def set_job_priorities(selection: Selection, priority: int | str, **asking: Unpa
         **asking: `actor` (required), `reason`, `source`, `using` and `in_background`. See `cancel_jobs()`.
     """
     number = resolve_priority(priority, get_settings().priority_levels)
-    return change_jobs(verbs.SET_JOB_PRIORITY, selection, {"priority": number}, **asking)
+    return change_jobs(actions.SET_JOB_PRIORITY, selection, {"priority": number}, **asking)
 
 
 def move_jobs(selection: Selection, queue: str, **asking: Unpack[Asking]) -> VerbReport:
@@ -119,7 +119,7 @@ def move_jobs(selection: Selection, queue: str, **asking: Unpack[Asking]) -> Ver
     Raises:
         UnknownQueue: The queue does not exist. See `cancel_jobs()` for other exceptions.
     """
-    return change_jobs(verbs.MOVE_JOB, selection, {"queue": check_queue_name(queue)}, **asking)
+    return change_jobs(actions.MOVE_JOB, selection, {"queue": check_queue_name(queue)}, **asking)
 
 
 def release_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
@@ -129,7 +129,7 @@ def release_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
     filter selects only parked jobs, so pass blocked jobs by ID. Arguments and exceptions are the same as for
     `cancel_jobs()`.
     """
-    return change_jobs(verbs.RELEASE_JOB, selection, {}, **asking)
+    return change_jobs(actions.RELEASE_JOB, selection, {}, **asking)
 
 
 def redrive_jobs(
@@ -159,7 +159,7 @@ def redrive_jobs(
     options: dict[str, Any] = {"keep_attempts": bool(keep_attempts)}
     if per_second is not None:
         options["per_second"] = _read_pace(per_second)
-    return change_jobs(verbs.REDRIVE_JOB, selection, options, **asking)
+    return change_jobs(actions.REDRIVE_JOB, selection, options, **asking)
 
 
 def discard_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
@@ -168,7 +168,7 @@ def discard_jobs(selection: Selection, **asking: Unpack[Asking]) -> VerbReport:
     Discarded jobs become cancelled and are later deleted by retention. Arguments and exceptions are the same as for
     `cancel_jobs()`.
     """
-    return change_jobs(verbs.DISCARD_JOB, selection, {}, **asking)
+    return change_jobs(actions.DISCARD_JOB, selection, {}, **asking)
 
 
 def purge_queue(queue: str, **asking: Unpack[Asking]) -> VerbReport:
@@ -184,7 +184,7 @@ def purge_queue(queue: str, **asking: Unpack[Asking]) -> VerbReport:
         UnknownQueue: The queue does not exist. See `cancel_jobs()` for other exceptions.
     """
     chosen = JobFilter(states=(JobState.PENDING.label,), queue=queue)
-    return change_jobs(verbs.PURGE_QUEUE, chosen, {}, **asking)
+    return change_jobs(actions.PURGE_QUEUE, chosen, {}, **asking)
 
 
 def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Asking]) -> VerbReport:
@@ -202,7 +202,7 @@ def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Aski
         NotPermitted: The user does not have permission for this action.
     """
     options = {"arguments": _check_mapping(arguments)}
-    return change_jobs(verbs.EDIT_JOB, read_job_id(job_id), options, **asking)
+    return change_jobs(actions.EDIT_JOB, read_job_id(job_id), options, **asking)
 
 
 def clone_job(
@@ -233,7 +233,7 @@ def clone_job(
         options["queue"] = check_queue_name(queue)
     if priority is not None:
         options["priority"] = resolve_priority(priority, get_settings().priority_levels)
-    report = change_jobs(verbs.CLONE_JOB, read_job_id(job_id), options, **asking)
+    report = change_jobs(actions.CLONE_JOB, read_job_id(job_id), options, **asking)
     raise_refusal(report)
     return JobHandle(report.created[0], asking.get("using") or get_settings().database)
 

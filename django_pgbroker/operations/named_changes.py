@@ -7,6 +7,7 @@ from itertools import batched, islice
 from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import (
     InvalidOption,
     JobFinished,
@@ -17,7 +18,6 @@ from django_pgbroker.domain.errors import (
 )
 from django_pgbroker.domain.options import LARGEST_ID, read_whole
 from django_pgbroker.domain.verb_report import RefusalKind, VerbReport
-from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.job_batch import BATCH, JobChange
@@ -29,7 +29,7 @@ MOST_IDS = 10_000
 
 
 def change_job(
-    verb: Verb, job_id: int, *, actor: Acting, reason: str | None, source: str, using: str | None
+    verb: Action, job_id: int, *, actor: Acting, reason: str | None, source: str, using: str | None
 ) -> VerbReport:
     """Carry out a verb without options on one job; see ``cancel_jobs`` for arguments, answer and errors."""
     asked = read_actor(actor, source, reason)
@@ -99,7 +99,7 @@ def read_job_id(job_id: object) -> int:
 
 
 @contextmanager
-def wrapping_errors(verb: Verb) -> Iterator[None]:
+def wrapping_errors(verb: Action) -> Iterator[None]:
     """Have errors of the database say what was tried.
 
     Raises:

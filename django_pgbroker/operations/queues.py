@@ -2,24 +2,23 @@
 
 from collections.abc import Callable
 from datetime import UTC, datetime
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidOption, UnknownQueue
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.options import Instant, Moment, read_moment, read_whole
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.permissions import require
 from django_pgbroker.operations.reordering import reorder_queue
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.store import pause
-from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import find_queue_names
@@ -82,7 +81,7 @@ def pause_queue(
     def change(gateway: CallerGateway, acting: Actor) -> bool:
         return pause.pause_queue(gateway, queue, acting.name, acting.source, acting.reason, end)
 
-    return _change(verbs.PAUSE_QUEUE, change, queue, read_actor(actor, source, reason), using)
+    return _change(actions.PAUSE_QUEUE, change, queue, read_actor(actor, source, reason), using)
 
 
 def resume_queue(
@@ -96,7 +95,7 @@ def resume_queue(
     def change(gateway: CallerGateway, acting: Actor) -> bool:
         return pause.resume_queue(gateway, queue, acting.name, acting.source, acting.reason)
 
-    is_changed = _change(verbs.RESUME_QUEUE, change, queue, read_actor(actor, source, reason), using)
+    is_changed = _change(actions.RESUME_QUEUE, change, queue, read_actor(actor, source, reason), using)
     if is_changed:
         _announce(queue, using)
     return is_changed
@@ -138,12 +137,13 @@ def set_queue(
     def change(gateway: CallerGateway, acting: Actor) -> bool:
         return set_queue_ageing(gateway, queue, seconds, acting.name, acting.source, acting.reason)
 
-    is_changed = _change(verbs.SET_QUEUE, change, queue, acting, using)
+    is_changed = _change(actions.SET_QUEUE, change, queue, acting, using)
     gateway = open_caller_gateway(using or get_settings().database)
     try:
         moved, is_complete = reorder_queue(gateway, queue)
         if moved:
-            _audit_order(gateway, queue, acting, {"ageing_seconds": seconds, "reordered": moved})
+            after = {"ageing_seconds": seconds, "reordered": moved}
+            ActionRun(actions.SET_QUEUE, acting, gateway).audit({"queue": queue}, after=after, count=moved)
     except (DatabaseError, InterfaceError) as error:
         raise wrap_database_error(error, f"reorder the jobs in queue {queue!r}") from error
     if moved:
@@ -161,18 +161,13 @@ def read_ageing(value: object) -> int:
 
 
 def _change(
-    verb: Verb, change: Callable[[CallerGateway, Actor], bool], queue: str, acting: Actor, using: str | None
+    action: Action, change: Callable[[CallerGateway, Actor], bool], queue: str, acting: Actor, using: str | None
 ) -> bool:
     check_queue_name(queue)
-    require(acting, verb, queue=queue)
-    gateway = open_caller_gateway(using or get_settings().database)
-    try:
-        is_changed = change(gateway, acting)
-        names = [] if is_changed else find_queue_names(gateway)
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"change queue {queue!r}") from error
-    if not is_changed and queue not in names:
-        raise UnknownQueue(f"Unknown queue {queue!r}. {suggest(queue, names)}".rstrip())
+    with performing(action, acting, using, f"change queue {queue!r}", queue=queue) as run:
+        is_changed = change(run.gateway, acting)
+        if not is_changed and queue not in (names := find_queue_names(run.gateway)):
+            raise UnknownQueue(f"Unknown queue {queue!r}. {suggest(queue, names)}".rstrip())
     return is_changed
 
 
@@ -181,19 +176,6 @@ def _read_end(until: Moment | None) -> Instant:
     if end.seconds == 0 or (end.at is not None and end.at <= datetime.now(UTC)):
         raise InvalidOption(f"until must be in the future, got {until}. Omit it to pause indefinitely.")
     return end
-
-
-def _audit_order(gateway: CallerGateway, queue: str, acting: Actor, after: dict[str, Any]) -> None:
-    write_audit(
-        gateway,
-        actor=acting.name,
-        source=acting.source,
-        action=verbs.SET_QUEUE.name,
-        target={"queue": queue},
-        reason=acting.reason,
-        after=after,
-        count=after["reordered"],
-    )
 
 
 def _announce(queue: str, using: str | None) -> None:

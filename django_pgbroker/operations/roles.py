@@ -7,9 +7,9 @@ from django.apps import apps
 from django.contrib.auth.models import Group, Permission
 from django.db import router, transaction
 
+from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.roles import Role
-from django_pgbroker.domain.verbs import VERBS
 
 _APP = "django_pgbroker"
 
@@ -34,7 +34,7 @@ class RoleReport:
 def list_permissions(role: Role) -> frozenset[str]:
     """Codenames of all that a role may do: see every table of the broker, and its verbs and those of lesser roles."""
     views = {f"view_{model._meta.model_name}" for model in apps.get_app_config(_APP).get_models()}
-    return frozenset(views | {verb.permission for verb in VERBS if verb.role <= role})
+    return frozenset(views | {verb.permission for verb in ACTIONS if verb.role <= role})
 
 
 def create_roles(*, is_trial: bool = False) -> list[RoleReport]:

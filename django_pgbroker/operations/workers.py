@@ -3,24 +3,14 @@
 from collections.abc import Callable
 from dataclasses import asdict, replace
 
-from django.db import DatabaseError, InterfaceError
-
-from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import QueueNotServed, WorkerNotFound
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.options import LARGEST_ID, read_whole
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.permissions import require
-from django_pgbroker.store.audit import write_audit
-from django_pgbroker.store.errors import wrap_database_error
-from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.orders import Standing, hold_worker, order_worker
-
-#: What the largest pool of a worker can run at once, tasks of an event loop; threads and child processes are fewer.
-MOST_CONCURRENCY = 10_000
 
 
 def drain_worker(
@@ -48,7 +38,7 @@ def drain_worker(
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     acting = read_actor(actor, source, reason)
-    return _order(verbs.DRAIN_WORKER, worker_id, lambda now: replace(now, drain=True), acting, using)
+    return _order(actions.DRAIN_WORKER, worker_id, lambda now: replace(now, drain=True), acting, using)
 
 
 def stop_worker(
@@ -60,7 +50,7 @@ def stop_worker(
     the same as for `drain_worker()`.
     """
     acting = read_actor(actor, source, reason)
-    return _order(verbs.STOP_WORKER, worker_id, lambda now: replace(now, stop=True), acting, using)
+    return _order(actions.STOP_WORKER, worker_id, lambda now: replace(now, stop=True), acting, using)
 
 
 def resize_worker(
@@ -87,13 +77,13 @@ def resize_worker(
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         using: The database alias. Defaults to the `DATABASE` setting.
     """
-    size = read_whole("concurrency", concurrency, 1, MOST_CONCURRENCY)
+    size = read_whole("concurrency", concurrency, 1, actions.MOST_CONCURRENCY)
     acting = read_actor(actor, source, reason)
 
     def change(now: Standing) -> Standing:
         return replace(now, ordered_concurrency=size)
 
-    return _order(verbs.RESIZE_WORKER, worker_id, change, acting, using)
+    return _order(actions.RESIZE_WORKER, worker_id, change, acting, using)
 
 
 def pause_queue_on_worker(
@@ -125,7 +115,7 @@ def pause_queue_on_worker(
     def change(now: Standing) -> Standing:
         return replace(_require_served(now, queue), paused_queues=tuple(sorted({*now.paused_queues, queue})))
 
-    return _order(verbs.PAUSE_ON_WORKER, worker_id, change, read_actor(actor, source, reason), using, queue=queue)
+    return _order(actions.PAUSE_ON_WORKER, worker_id, change, read_actor(actor, source, reason), using, queue=queue)
 
 
 def resume_queue_on_worker(
@@ -146,11 +136,11 @@ def resume_queue_on_worker(
     def change(now: Standing) -> Standing:
         return replace(_require_served(now, queue), paused_queues=tuple(sorted({*now.paused_queues} - {queue})))
 
-    return _order(verbs.RESUME_ON_WORKER, worker_id, change, read_actor(actor, source, reason), using, queue=queue)
+    return _order(actions.RESUME_ON_WORKER, worker_id, change, read_actor(actor, source, reason), using, queue=queue)
 
 
 def _order(
-    verb: Verb,
+    action: Action,
     worker_id: int,
     change: Callable[[Standing], Standing],
     acting: Actor,
@@ -159,18 +149,16 @@ def _order(
     queue: str | None = None,
 ) -> bool:
     worker_id = read_whole("worker_id", worker_id, 1, LARGEST_ID)
-    require(acting, verb, queue=queue)
-    gateway = open_caller_gateway(using or get_settings().database)
-    try:
-        with gateway.all_or_nothing():
-            standing = _require_running(hold_worker(gateway, worker_id), worker_id)
-            wanted = change(standing)
-            if wanted == standing:
-                return False
-            order_worker(gateway, worker_id, wanted)
-            _audit(gateway, verb, worker_id, acting, standing, wanted)
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"send a control command to worker {worker_id}") from error
+    with performing(action, acting, using, f"send a control command to worker {worker_id}", queue=queue) as run:
+        standing = _require_running(hold_worker(run.gateway, worker_id), worker_id)
+        wanted = change(standing)
+        if wanted == standing:
+            return False
+        order_worker(run.gateway, worker_id, wanted)
+        before, after = asdict(standing), asdict(wanted)
+        changed = [key for key in before if before[key] != after[key]]
+        target = {"worker": worker_id, "name": standing.name}
+        run.audit(target, {key: before[key] for key in changed}, {key: after[key] for key in changed})
     return True
 
 
@@ -190,20 +178,3 @@ def _require_served(standing: Standing, queue: str) -> Standing:
             f"{', '.join(sorted(standing.queues))}. {suggest(queue, standing.queues)}".rstrip()
         )
     return standing
-
-
-def _audit(  # noqa: PLR0917
-    gateway: CallerGateway, verb: Verb, worker_id: int, acting: Actor, before: Standing, after: Standing
-) -> None:
-    was, is_now = asdict(before), asdict(after)
-    changed = [key for key in was if was[key] != is_now[key]]
-    write_audit(
-        gateway,
-        actor=acting.name,
-        source=acting.source,
-        action=verb.name,
-        target={"worker": worker_id, "name": before.name},
-        reason=acting.reason,
-        before={key: was[key] for key in changed},
-        after={key: is_now[key] for key in changed},
-    )

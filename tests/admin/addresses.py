@@ -125,7 +125,7 @@ def find_addresses() -> list[Address]:
         screen.get_urls()
         for handler in screen.extra_button_handlers.values():
             name = str(model._meta.model_name)
-            found.append(Address(name, handler.config["verb"], handler.url_name, bool(handler.change_form)))
+            found.append(Address(name, handler.config["action"], handler.url_name, bool(handler.change_form)))
     return found
 
 

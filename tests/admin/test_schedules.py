@@ -53,7 +53,8 @@ def test_a_selection_is_disabled_each_by_itself(operator: Client):
         list_url("schedule"), {**chosen, "confirmed": "1", "reason": "holidays"}, follow=True
     ).content.decode()
 
-    assert numbers_in(notices_in(page, "success")) == numbers_in(notices_in(page, "warning")) == [1]
+    assert numbers_in(notices_in(page, "success")) == [1]
+    assert numbers_in(notices_in(page, "warning")) == [1, two.pk]
     assert list(Schedule.objects.filter(is_enabled=True)) == [other]
 
 

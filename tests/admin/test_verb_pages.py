@@ -15,7 +15,7 @@ from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
 from django_pgbroker.admin.choice import describe_filter, remark_on_matches
-from django_pgbroker.admin.job_acts import CANCEL
+from django_pgbroker.domain.actions import CANCEL_JOB
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, AuditEntry, Job, Queue, Worker
@@ -375,7 +375,7 @@ def test_a_question_costs_few_queries_and_counts_nothing_but_what_is_bounded(ope
 def test_acts_that_take_something_away_stand_last_and_look_so(operator: Client):
     page = operator.get(detail_url("job", factories.JobFactory(scheduled=True).pk)).content.decode()
     assert re.findall(r'action="[^"]*/(\w+)/', page.partition('class="pgb-tools"')[2])[-1] == "cancel"
-    assert CANCEL.is_destructive
+    assert CANCEL_JOB.tone == "danger"
 
 
 def test_every_button_of_an_object_has_an_address_of_its_own():

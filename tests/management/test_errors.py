@@ -121,7 +121,7 @@ def test_what_is_no_fingerprint_is_wrong_usage(word):
 
 def test_mute_and_unmute_and_what_they_say_the_second_time():
     make()
-    assert mentions(errors("mute", HEX, "--reason", "known", terminal=True).out, 1, HEX)
+    assert mentions(errors("mute", HEX, "--reason", "known", terminal=True).out, HEX)
     again = errors("mute", HEX, "--reason", "known")
     assert (again.status, again.code, HEX in again.error) == (5, "verb_refused", True)
     assert errors("unmute", HEX, "--json").json["changed"] == 1

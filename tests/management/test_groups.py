@@ -225,14 +225,14 @@ def test_a_group_without_open_members_is_only_sealed(group):
 
     ran = groups("cancel", "daily", "--yes", terminal=True)
 
-    assert (ran.status, mentions(ran.out, 1, "daily")) == (0, True)
+    assert (ran.status, mentions(ran.out, "daily")) == (0, True)
     group.refresh_from_db()
     assert group.sealed_at is not None
 
 
 def test_sealing_is_told_once():
     RunGroup.objects.update(sealed_at=None)
-    assert mentions(groups("seal", "daily", terminal=True).out, 1, "daily")
+    assert mentions(groups("seal", "daily", terminal=True).out, "daily")
     assert groups("seal", "daily").status == 5
 
 

@@ -126,7 +126,7 @@ def test_refusals_stand_in_a_table_on_a_terminal():
     assert ran.status == 3
     assert len(ran.out.splitlines()) == 2
     assert ran.out.splitlines()[1].startswith("999 ")
-    assert sorted(numbers_in(ran.error)) == [1, 1, job.pk]
+    assert numbers_in(ran.error) == [job.pk, 1]
 
 
 def test_a_running_job_is_asked_to_end_once():

@@ -88,7 +88,7 @@ def test_a_pause_and_its_end_and_a_resume_are_audited(mail):
         ("queue.pause", "command"),
         ("queue.resume", "command"),
     ]
-    assert mentions(queues("pause", "mail", terminal=True).out, 1, "mail")
+    assert mentions(queues("pause", "mail", terminal=True).out, "mail")
 
 
 def test_a_change_that_is_none_says_so_by_its_status(mail):

@@ -29,7 +29,7 @@ def test_a_dead_letter_goes_back_as_the_same_job_with_all_attempts():
 
     ran = redrive(str(dead.pk), "--reason", "bank is back", terminal=True)
 
-    assert (ran.status, numbers_in(ran.out)) == (0, [1, dead.pk])
+    assert (ran.status, numbers_in(ran.out)) == (0, [dead.pk])
     job = Job.objects.get(pk=dead.pk)
     assert (job.state, job.attempt) == (JobState.PENDING, 0)
     assert not ArchivedJob.objects.exists()

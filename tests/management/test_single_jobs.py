@@ -53,7 +53,7 @@ def test_a_clone_is_a_new_job(job):
     [new] = ran.json["created"]
     assert new != job.pk
     assert Job.objects.get(pk=new).queue.name == "other"
-    assert numbers_in(jobs("clone", str(job.pk), terminal=True).out) == [1, job.pk, new + 1]
+    assert numbers_in(jobs("clone", str(job.pk), terminal=True).out) == [job.pk, new + 1]
 
 
 def test_a_dry_run_clones_nothing(job):

@@ -141,4 +141,4 @@ def test_what_is_no_id_or_no_size_is_refused(words):
 
 
 def test_a_person_reads_a_sentence(one):
-    assert numbers_in(workers("drain", str(one.pk), terminal=True).out) == [1, one.pk]
+    assert numbers_in(workers("drain", str(one.pk), terminal=True).out) == [one.pk]

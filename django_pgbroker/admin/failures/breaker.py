@@ -9,12 +9,10 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, breakable, exact_moment, link, moment
-from django_pgbroker.admin.failures import breaker_acts
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section, Table
 from django_pgbroker.admin.text import format_count, job_label
@@ -27,7 +25,7 @@ from django_pgbroker.operations.failures.breaker_overview import HISTORY_LIMIT, 
 
 
 @admin.register(Breaker)
-@offers(*breaker_acts.ALL)
+@with_actions("breaker")
 class BreakerScreen(ActingScreen):
     """Breakers, those that hold something back first."""
 

@@ -13,8 +13,7 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
-from django_pgbroker.admin.act import Act
-from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import (
     NOTHING,
@@ -25,7 +24,6 @@ from django_pgbroker.admin.display import (
     list_link,
     moment,
 )
-from django_pgbroker.admin.failures import error_acts
 from django_pgbroker.admin.failures.error_filters import (
     DeadFilter,
     MemberJobTypeFilter,
@@ -35,10 +33,10 @@ from django_pgbroker.admin.failures.error_filters import (
 )
 from django_pgbroker.admin.job_sections import shorten_error
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
-from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section, Table
 from django_pgbroker.admin.text import format_count, job_label
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
@@ -71,7 +69,7 @@ def _in_microseconds(key: tuple[Any, ...]) -> Key:
 
 
 @admin.register(ErrorGroup)
-@offers(*error_acts.ALL)
+@with_actions("error")
 class ErrorGroupScreen(ActingScreen):
     """Errors, the latest seen first."""
 
@@ -120,9 +118,9 @@ class ErrorGroupScreen(ActingScreen):
         """The kind alone: fingerprints are long."""
         return _("this error group")
 
-    def remark_on(self, act: Act, row: ErrorGroup) -> str:
+    def remark_on(self, action: Action, row: ErrorGroup) -> str:
         """How many dead letters there are."""
-        if act not in {error_acts.REDRIVE, error_acts.DISCARD}:
+        if action.subject != "job":
             return ""
         return ngettext(
             "This error group had %(count)s dead letter a few seconds ago. More than 2,000 are processed by a"

@@ -10,12 +10,10 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, breakable, exact_moment, link, list_link, moment
-from django_pgbroker.admin.failures import job_type_acts
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.section import Section, Table
 from django_pgbroker.admin.text import format_count
 from django_pgbroker.admin.whole_list import WholeChangeList
@@ -28,7 +26,7 @@ from django_pgbroker.registry import registry
 
 
 @admin.register(JobType)
-@offers(*job_type_acts.ALL)
+@with_actions("job_type")
 class JobTypeScreen(ActingScreen):
     """Job types, those in quarantine first."""
 

@@ -2,22 +2,17 @@
 
 from typing import Any, ClassVar
 
-from django.contrib import admin, messages
-from django.contrib.admin.helpers import ACTION_CHECKBOX_NAME
-from django.http import HttpRequest, HttpResponse
+from django.contrib import admin
+from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.act import Act
-from django_pgbroker.admin.acting import ActingScreen
-from django_pgbroker.admin.choice import choose_named, describe_gone
-from django_pgbroker.admin.confirmation import CONFIRMED, confirm_or_carry_out
+from django_pgbroker.admin.acting import ActingScreen, with_actions
+from django_pgbroker.admin.choice import Choice, choose_named
 from django_pgbroker.admin.display import NOTHING, breakable, is_key, link, moment
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.offers import offers
-from django_pgbroker.admin.schedules import schedule_acts
 from django_pgbroker.admin.schedules.schedule_filters import (
     OwnerFilter,
     ScheduledTypeFilter,
@@ -54,7 +49,7 @@ class ScheduleChangeList(KeysetChangeList):
 
 @admin.register(Schedule)
 @with_schedule_pages
-@offers(*schedule_acts.ALL)
+@with_actions("schedule")
 class ScheduleScreen(ActingScreen):
     """Schedules, the newest first."""
 
@@ -87,18 +82,9 @@ class ScheduleScreen(ActingScreen):
         """A number is found by an index; the beginning of a name among a bounded number of schedules."""
         return term.strip().startswith("#")
 
-    def act_on_selection(self, request: HttpRequest, act: Act) -> HttpResponse | None:
-        """The action on the schedules with a tick."""
-        ids = sorted({int(each) for each in request.POST.getlist(ACTION_CHECKBOX_NAME) if is_key(each)})
-        ids = ids[: self.list_per_page]
-        rows = list(self.get_queryset(request).filter(pk__in=ids).order_by("pk"))
-        gone = len(ids) - len(rows)
-        if gone and (CONFIRMED in request.POST or not rows):
-            self.message_user(request, describe_gone(gone), messages.WARNING)
-        if not rows:
-            return None
-        choice = choose_named(rows, gone, self.kind, request.get_full_path(), act.name)
-        return confirm_or_carry_out(self, request, act, choice)
+    def choose_rows(self, rows: list[Any], gone: int, back_url: str, slug: str) -> Choice:
+        """List the selected schedules by name."""
+        return choose_named(rows, gone, self.kind, back_url, slug)
 
     def place_of(self, row: Any) -> dict[str, str]:
         """Its tenant."""

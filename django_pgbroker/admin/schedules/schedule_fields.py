@@ -8,7 +8,7 @@ from typing import Any
 from django import forms
 from django.utils.translation import gettext_lazy as _
 
-from django_pgbroker.admin.act_forms import ReasonForm
+from django_pgbroker.admin.action_form import ReasonForm
 from django_pgbroker.admin.schedules.schedule_inputs import SpanField
 from django_pgbroker.admin.schedules.schedule_words import DAY_RULES, MISFIRES, MISSING, OVERLAPS, REPEATED
 from django_pgbroker.admin.text import Text

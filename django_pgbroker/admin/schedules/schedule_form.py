@@ -9,7 +9,7 @@ from django import forms
 from django.utils import timezone
 from django.utils.translation import gettext as _
 
-from django_pgbroker.admin.act_forms import LONGEST_LIST, list_queues, offer_names
+from django_pgbroker.admin.action_form import LONGEST_LIST, list_queues, offer_names
 from django_pgbroker.admin.schedules.schedule_fields import GROUPS, Group, ScheduleFields
 from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_span, write_time
 from django_pgbroker.admin.schedules.schedule_words import DAY_RULES

@@ -12,22 +12,22 @@ from django.utils.html import format_html
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
-from django_pgbroker.admin.act_forms import ReasonForm
 from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.action_form import ReasonForm
 from django_pgbroker.admin.argument_pages import STORED, mark_of
 from django_pgbroker.admin.confirmation import CONFIRMED
 from django_pgbroker.admin.display import link
-from django_pgbroker.admin.outcome import tell_outcome
+from django_pgbroker.admin.outcome import show_result
 from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.schedules.schedule_form import ScheduleForm
 from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_time
 from django_pgbroker.admin.schedules.schedule_sections import preview_sections
 from django_pgbroker.admin.text import format_count
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.actions import BACKFILL_SCHEDULE, CREATE_SCHEDULE, EDIT_SCHEDULE
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.domain.schedules.schedule_words import describe_owner
-from django_pgbroker.domain.verbs import BACKFILL_SCHEDULE, CREATE_SCHEDULE, EDIT_SCHEDULE
 from django_pgbroker.models import Schedule
 from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.schedules.schedule_preview import preview_spec
@@ -103,7 +103,7 @@ def with_schedule_pages[S: type[ActingScreen]](screen: S) -> S:
 def _create(screen: ActingScreen, request: HttpRequest) -> HttpResponse:
     screen.require(request, CREATE_SCHEDULE)
     begun = CONFIRMED in request.POST or PREVIEW in request.POST
-    form = ScheduleForm(request.POST if begun else None, verb=CREATE_SCHEDULE)
+    form = ScheduleForm(request.POST if begun else None, action=CREATE_SCHEDULE)
     context = {"form": form, "back_url": screen.list_url(), "submit": _("Create")}
     if CONFIRMED in request.POST and form.is_valid():
         given = form.cleaned_data
@@ -151,7 +151,7 @@ def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
     begun = (CONFIRMED in request.POST or PREVIEW in request.POST) and not is_outdated
     form = ScheduleForm(
         request.POST if begun else None,
-        verb=EDIT_SCHEDULE,
+        action=EDIT_SCHEDULE,
         subject=row.definition,
         name=row.name,
         tenant=row.tenant.name,
@@ -166,7 +166,7 @@ def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
         except PgbrokerError as error:
             form.blame(error)
         else:
-            tell_outcome(screen, request, EDIT_SCHEDULE, screen.phrase_of(row), changed)
+            show_result(screen, request, EDIT_SCHEDULE, screen.phrase_of(row), changed)
             return HttpResponseRedirect(screen.page_url(pk))
     return _draw_form(screen, request, _("Edit schedule %(name)s") % {"name": row.name}, context)
 
@@ -187,7 +187,7 @@ def _backfill(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpRespon
         return HttpResponseRedirect(screen.page_url(pk))
     screen.require(request, BACKFILL_SCHEDULE, row)
     begun = CONFIRMED in request.POST or PREVIEW in request.POST
-    form = BackfillForm(request.POST if begun else None, verb=BACKFILL_SCHEDULE, subject=row)
+    form = BackfillForm(request.POST if begun else None, action=BACKFILL_SCHEDULE, subject=row)
     context: dict[str, Any] = {"form": form, "back_url": screen.page_url(pk)}
     if begun and form.is_valid():
         is_dry = CONFIRMED not in request.POST

@@ -11,18 +11,16 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.act import Act
-from django_pgbroker.admin.acting import ActingScreen
+from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.display import NOTHING, is_key, link, moment
 from django_pgbroker.admin.filters import SwitchFilter
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.offers import offers
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
 from django_pgbroker.admin.text import format_count, job_label, run_group_label
-from django_pgbroker.admin.workflows import group_acts
 from django_pgbroker.admin.workflows.edge_words import group_badge, group_bar, group_title, mark_badges
 from django_pgbroker.admin.workflows.group_sections import group_sections
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.models.clock import Clock
@@ -87,7 +85,7 @@ class RunGroupChangeList(KeysetChangeList):
 
 
 @admin.register(RunGroup)
-@offers(*group_acts.ALL)
+@with_actions("run_group")
 class RunGroupScreen(ActingScreen):
     """Run groups, the newest first."""
 
@@ -136,7 +134,7 @@ class RunGroupScreen(ActingScreen):
         """Its tenant."""
         return {"tenant": row.tenant.name}
 
-    def remark_on(self, act: Act, row: Any) -> str:
+    def remark_on(self, action: Action, row: Any) -> str:
         """How far it is."""
         [overview] = overview_groups([row])
         return _("Members: %(summary)s. Unfinished: %(count)s.") % {

@@ -1,17 +1,13 @@
 """The screen of signals: which were sent, when and by whom, and a button that sends one."""
 
-import json
 from typing import Any, ClassVar
 
-from django import forms
 from django.contrib import admin
 from django.http import HttpRequest, HttpResponse
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.act import Act
-from django_pgbroker.admin.act_forms import ReasonForm
 from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.choice import Choice
@@ -23,78 +19,11 @@ from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.section import Section
 from django_pgbroker.admin.workflows.signal_links import send_url
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
-from django_pgbroker.domain.errors import VerbRefused
-from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.options import LONGEST_TEXT
+from django_pgbroker.domain import actions
 from django_pgbroker.models import Signal, Tenant
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.clock import read_clock
-from django_pgbroker.operations.workflows.send_signal import send_signal
-from django_pgbroker.operations.workflows.signal_overview import describe_sent, list_awaited_signals
-
-
-class SignalForm(ReasonForm):
-    """Which signal, and what it carries."""
-
-    name = forms.CharField(
-        max_length=LONGEST_TEXT,
-        label=gettext_lazy("Name"),
-        help_text=gettext_lazy("A signal can be sent only once. It also applies to jobs that are enqueued later."),
-    )
-    payload = forms.CharField(
-        required=False,
-        label=gettext_lazy("Payload"),
-        widget=forms.Textarea(attrs={"rows": 4, "class": "pgb-code"}),
-        help_text=gettext_lazy("A JSON value. Leave blank for no payload."),
-    )
-    tenant = forms.CharField(
-        initial=DEFAULT_TENANT,
-        label=gettext_lazy("Tenant"),
-        help_text=gettext_lazy("The tenant whose jobs are waiting for the signal."),
-    )
-
-    def fill(self, subject: Any) -> None:
-        """With the signal beside whose name the button stood."""
-        self.initial.update(subject or {})
-
-    def clean_payload(self) -> Any:
-        """The value.
-
-        Raises:
-            ValidationError: it is no JSON.
-        """
-        text = self.cleaned_data["payload"].strip()
-        try:
-            return json.loads(text) if text else None
-        except (ValueError, RecursionError) as error:
-            raise forms.ValidationError(_("Enter valid JSON (%(error)s).") % {"error": error}) from error
-
-    def clean_tenant(self) -> str:
-        """One that exists: a typing error would make another.
-
-        Raises:
-            ValidationError: there is none of this name.
-        """
-        name: str = self.cleaned_data["tenant"]
-        if not Tenant.objects.filter(name=name).exists():
-            raise forms.ValidationError(_("There is no tenant with this name."))
-        return name
-
-
-def _send(_target: object, **given: Any) -> bool:
-    if not send_signal(**given):
-        raise VerbRefused(describe_sent(given["name"], tenant=given["tenant"]))
-    return True
-
-
-SEND = Act(
-    verbs.SEND_SIGNAL,
-    _send,
-    gettext_lazy("Send %(target)s"),
-    form=SignalForm,
-    consequence=gettext_lazy("Jobs stop waiting for this signal. A signal that was already sent is not changed."),
-)
+from django_pgbroker.operations.workflows.signal_overview import list_awaited_signals
 
 
 @admin.register(Signal)
@@ -169,16 +98,16 @@ class SignalScreen(ActingScreen):
 
     def answer_send(self, request: HttpRequest) -> HttpResponse:
         """Ask which, then send it."""
-        self.require(request, verbs.SEND_SIGNAL)
+        self.require(request, actions.SEND_SIGNAL)
         given = {name: request.GET[name] for name in ("name", "tenant") if request.GET.get(name)}
-        choice = Choice(None, _("a signal"), self.list_url(), short=_("a signal"), subject=given)
-        return confirm_or_carry_out(self, request, SEND, choice)
+        choice = Choice(None, _("a signal"), self.list_url(), short=_("a signal"), initial=given)
+        return confirm_or_carry_out(self, request, actions.SEND_SIGNAL, choice)
 
 
 _name, _handler = make_button(
-    verbs.SEND_SIGNAL,
+    actions.SEND_SIGNAL,
     lambda screen, request: screen.answer_send(request),
-    is_offered=lambda screen, request, _: screen.is_permitted(request, verbs.SEND_SIGNAL),
+    is_offered=lambda screen, request, _: screen.is_permitted(request, actions.SEND_SIGNAL),
     is_for_one=False,
     label=gettext_lazy("Send a signal"),
 )

@@ -9,7 +9,7 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 
-from django_pgbroker.domain.verbs import SEND_SIGNAL
+from django_pgbroker.domain.actions import SEND_SIGNAL
 from django_pgbroker.models import Signal
 from django_pgbroker.operations.permissions import may
 

@@ -1,34 +1,29 @@
 """``manage.py pgbroker_breakers``: list circuit breakers, show one with its history, open and close them by hand."""
 
 from argparse import Namespace
-from collections.abc import Callable
 from dataclasses import asdict
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.errors import VerbRefused
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.management.action_command import ActionCommand
 from django_pgbroker.management.listing import write_json, write_moment, write_rows
-from django_pgbroker.management.verb_command import VerbCommand
 from django_pgbroker.operations.failures.breaker_overview import (
     BreakerOverview,
     find_breaker,
     list_breakers,
     read_history,
 )
-from django_pgbroker.operations.failures.breakers import close_breaker, open_breaker
 
 _HEAD = ("breaker", "state", "failures", "successes", "since", "probes", "by", "reason")
 _HISTORY_HEAD = ("when", "from", "to", "by", "reason")
 
 
-class Command(VerbCommand):
-    """Lists breakers and changes them."""
-
+class Command(ActionCommand):
+    subject = "breaker"
+    noun = "breaker"
     help = (
         "List, open and close circuit breakers. You declare breakers in code with @job(breaker=CircuitBreaker(...)). "
         "Run `pgbroker_breakers SUBCOMMAND --help` for details."
@@ -41,7 +36,6 @@ manage.py pgbroker_breakers close resource:stripe
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the subcommands."""
         listing = self.add_subcommand(
             parser,
             "list",
@@ -50,23 +44,15 @@ manage.py pgbroker_breakers close resource:stripe
             "manage.py pgbroker_breakers list\nmanage.py pgbroker_breakers list --json",
         )
         self.add_read_options(listing)
-        show = self._add(parser, "show", self.show, "Show a breaker's rules, job types and recent state changes.")
-        self.add_read_options(show)
-        opening = self._add(parser, "open", self.open, "Open a breaker. Its jobs wait until you close it.")
-        self.add_verb_options(opening, verbs.OPEN_BREAKER)
-        closing = self._add(parser, "close", self.close, "Close a breaker and reset its counts.")
-        self.add_verb_options(closing, verbs.CLOSE_BREAKER)
+        purpose = "Show a breaker's rules, job types and recent state changes."
+        self.add_show(parser, self.show, purpose, "resource:stripe")
+        self.add_actions(parser)
 
-    def _add(self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str) -> CommandParser:
-        example = f"manage.py pgbroker_breakers {name} resource:stripe"
-        own = self.add_subcommand(parser, name, run, purpose, example)
-        own.add_argument(
-            "breaker", metavar="BREAKER", help="The breaker name: type:JOB_TYPE, queue:QUEUE or resource:RESOURCE."
-        )
-        return own
+    def add_target(self, parser: CommandParser, action: Action | None) -> None:
+        text = "The breaker name: type:JOB_TYPE, queue:QUEUE or resource:RESOURCE."
+        parser.add_argument("target", metavar="BREAKER", help=text)
 
     def list_all(self, options: Namespace) -> None:
-        """Read all and print them."""
         breakers = list_breakers(options.database)
         if options.json:
             write_json(self.stdout, {"breakers": [_as_json(each) for each in breakers]})
@@ -74,8 +60,7 @@ manage.py pgbroker_breakers close resource:stripe
             write_rows(self.stdout, _HEAD, [_row(each) for each in breakers], empty="No circuit breakers are declared.")
 
     def show(self, options: Namespace) -> None:
-        """Read one and print it."""
-        breaker = find_breaker(options.breaker, options.database)
+        breaker = find_breaker(options.target, options.database)
         history = read_history(breaker.id, options.database)
         if options.json:
             write_json(self.stdout, _as_json(breaker) | {"history": [asdict(change) for change in history]})
@@ -87,24 +72,6 @@ manage.py pgbroker_breakers close resource:stripe
             for each in history
         ]
         write_rows(self.stdout, _HISTORY_HEAD, rows, empty="No state changes yet.")
-
-    def open(self, options: Namespace) -> None:
-        """Open one."""
-        self._steer(options, verbs.OPEN_BREAKER, open_breaker, "was already opened manually")
-
-    def close(self, options: Namespace) -> None:
-        """Close one."""
-        self._steer(options, verbs.CLOSE_BREAKER, close_breaker, "is already closed")
-
-    def _steer(self, options: Namespace, verb: Verb, act: Callable[..., bool], otherwise: str) -> None:
-        asking = self.read_asking(options)
-
-        def steer() -> VerbReport:
-            if not act(options.breaker, **asking):
-                raise VerbRefused(f"Breaker {options.breaker!r} {otherwise}. Nothing was changed.")
-            return VerbReport(verb.name, changed=1)
-
-        self.carry_out(options, steer, is_many=False, target=options.breaker)
 
 
 def _as_json(breaker: BreakerOverview) -> dict[str, object]:

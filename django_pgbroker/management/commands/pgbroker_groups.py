@@ -1,37 +1,32 @@
 """``manage.py pgbroker_groups``: list run groups, show one, draw what waits for what, cancel, redrive and seal them."""
 
 from argparse import BooleanOptionalAction, Namespace
-from collections.abc import Callable
 from functools import partial
 
 from django.core.management.base import CommandError, CommandParser
 
-from django_pgbroker.domain import verbs
-from django_pgbroker.domain.errors import VerbRefused
-from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_filter import GroupFilter
+from django_pgbroker.management.action_command import ActionCommand, Call
 from django_pgbroker.management.graph_drawing import can_draw, draw_graph, encode_graph
 from django_pgbroker.management.group_page import encode_group_detail, write_group_detail
 from django_pgbroker.management.group_rows import GROUP_HEAD, encode_group, group_row
-from django_pgbroker.management.job_selection import add_foreground_option
 from django_pgbroker.management.listing import write_json, write_rows
 from django_pgbroker.management.paging import add_paging_options, read_id, tell_more
-from django_pgbroker.management.verb_command import VerbCommand
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.job_changes import Matches
 from django_pgbroker.operations.workflows.dependency_graph import MOST_NODES, read_group_graph, read_job_graph
 from django_pgbroker.operations.workflows.group_overview import find_group, list_groups
-from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group, seal_group
 
 #: So many acts are shown with one group.
 _SHOWN_ACTS = 20
 
 
-class Command(VerbCommand):
-    """Lists run groups and changes them."""
-
+class Command(ActionCommand):
+    subject = "run_group"
+    noun = "run group"
     help = "List, inspect, cancel, redrive and seal run groups. Run `pgbroker_groups SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_groups list --state failed
@@ -41,33 +36,15 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the subcommands."""
         self._add_listing(parser)
-        show = self._add(parser, "show", self.show, "Show a run group's progress, members and dependent jobs.")
-        self.add_read_options(show)
+        purpose = "Show a run group's progress, members and dependent jobs."
+        self.add_show(parser, self.show, purpose, "daily-2026-11-30")
         self._add_graph(parser)
-        cancel = self._add(
-            parser,
-            "cancel",
-            self.cancel,
-            "Cancel a run group and its nested groups: seal them, cancel waiting jobs and ask running jobs to stop.",
-            " --reason 'wrong data' --yes",
-        )
-        add_foreground_option(cancel)
-        self.add_verb_options(cancel, verbs.CANCEL_GROUP)
-        redrive = self._add(
-            parser,
-            "redrive",
-            self.redrive,
-            "Return the dead, cancelled and expired jobs of a run group and its nested groups to their queues.",
-            " --reason 'the bank is back' --yes",
-        )
-        text = "Allow one more attempt instead of resetting the attempt count."
-        redrive.add_argument("--keep-attempts", action="store_true", help=text)
-        add_foreground_option(redrive)
-        self.add_verb_options(redrive, verbs.REDRIVE_GROUP)
-        seal = self._add(parser, "seal", self.seal, "Seal a run group, so that it accepts no more jobs and can finish.")
-        self.add_verb_options(seal, verbs.SEAL_GROUP)
+        self.add_actions(parser)
+
+    def add_target(self, parser: CommandParser, action: Action | None) -> None:
+        parser.add_argument("target", metavar="GROUP", help="The group's name, ID or #ID.")
+        _add_tenant(parser)
 
     def _add_listing(self, parser: CommandParser) -> None:
         listing = self.add_subcommand(
@@ -109,17 +86,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         graph.add_argument("--ascii", action="store_true", help="Use only ASCII characters.")
         self.add_read_options(graph)
 
-    def _add(
-        self, parser: CommandParser, name: str, run: Callable[[Namespace], None], purpose: str, example: str = ""
-    ) -> CommandParser:
-        line = f"manage.py pgbroker_groups {name} daily-2026-11-30{example}"
-        own = self.add_subcommand(parser, name, run, purpose, line)
-        own.add_argument("group", metavar="GROUP", help="The group's name, ID or #ID.")
-        _add_tenant(own)
-        return own
-
     def list_matching(self, options: Namespace) -> None:
-        """Read one page and print it."""
         chosen = GroupFilter(
             state=options.state,
             unsealed=options.unsealed,
@@ -136,8 +103,7 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
-        """Read one and print it."""
-        detail = find_group(options.group, tenant=options.tenant, using=options.database)
+        detail = find_group(options.target, tenant=options.tenant, using=options.database)
         query = AuditQuery(run_group=detail.overview.pk)
         acts = read_audit(query, limit=_SHOWN_ACTS, using=options.database).rows
         if options.json:
@@ -167,42 +133,14 @@ manage.py pgbroker_groups redrive daily-2026-11-30 --dry-run
         drawn = draw_graph(graph, is_plain=options.ascii or not can_draw(self.stdout), home=home, paint=paint)
         self.stdout.write("\n".join(drawn or ["The run group has no members."]))
 
-    def cancel(self, options: Namespace) -> None:
-        """Cancel one."""
-        self._change(options, verbs.CANCEL_GROUP, partial(cancel_group, options.group, tenant=options.tenant))
-
-    def redrive(self, options: Namespace) -> None:
-        """Redrive one."""
-        keep_attempts = options.keep_attempts
-        act = partial(redrive_group, options.group, tenant=options.tenant, keep_attempts=keep_attempts)
-        self._change(options, verbs.REDRIVE_GROUP, act)
-
-    def seal(self, options: Namespace) -> None:
-        """Seal one."""
-        asking = self.read_asking(options)
-        act: Callable[..., bool] = partial(seal_group, options.group, tenant=options.tenant)
-
-        def seal() -> VerbReport:
-            if not act(**asking):
-                raise VerbRefused(f"Run group {options.group!r} is already sealed. Nothing was changed.")
-            return VerbReport(verbs.SEAL_GROUP.name, changed=1)
-
-        self.carry_out(options, seal, is_many=False, target=options.group, noun="run group")
-
-    def _change(self, options: Namespace, verb: Verb, act: Callable[..., VerbReport]) -> None:
-        """Members are counted; a group that was only sealed by it counts as itself."""
-        asking = self.read_asking(options)
-        counts = find_group(options.group, tenant=options.tenant, using=options.database).overview.counts
-        count = counts.open if verb is verbs.CANCEL_GROUP else counts.ended - counts.completed
-        self.carry_out(
-            options,
-            partial(act, **asking, in_background=False if options.foreground else None),
-            is_many=True,
-            target=options.group,
-            noun="job" if count else "run group",
-            trial=partial(act, **asking),
-            matches=lambda: Matches(count, counts.is_complete),
-        )
+    def perform(self, options: Namespace, call: Call) -> None:
+        call = partial(call, options.target, tenant=options.tenant)
+        if not options.action.states:
+            self.change_one(options, call)
+            return
+        counts = find_group(options.target, tenant=options.tenant, using=options.database).overview.counts
+        count = counts.open if options.action is actions.CANCEL_GROUP else counts.ended - counts.completed
+        self.change_many(options, call, Matches(count, counts.is_complete), self.describe_target(options))
 
     def _paint(self, state: str) -> str:
         if state in {"completed", "sent"}:

@@ -5,52 +5,23 @@ from functools import partial
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.states import FINISHED_STATES
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.management.action_command import ActionCommand, Call
 from django_pgbroker.management.job_page import encode_detail, write_detail
 from django_pgbroker.management.job_rows import FINISHED_HEAD, LIVE_HEAD, encode_job, finished_row, live_row
 from django_pgbroker.management.job_selection import add_filter_options, add_selection, read_filter
-from django_pgbroker.management.job_values import LATER_HELP, place_ahead, read_priority
 from django_pgbroker.management.listing import write_json, write_rows
-from django_pgbroker.management.moments import read_moment
 from django_pgbroker.management.paging import add_paging_options, read_id, tell_more
-from django_pgbroker.management.single_job_verbs import SingleJobVerbs
-from django_pgbroker.operations import job_verbs
+from django_pgbroker.operations.action_results import ResultText
 from django_pgbroker.operations.job_detail import read_job
 from django_pgbroker.operations.listing import list_jobs
 
-#: Subcommands without options of their own: name, verb, function, purpose, an example.
-_PLAIN = (
-    ("cancel", verbs.CANCEL_JOB, job_verbs.cancel_jobs, "Cancel jobs. Running jobs are asked to stop.", "4711"),
-    (
-        "retry",
-        verbs.RETRY_JOB,
-        job_verbs.retry_jobs,
-        "Retry jobs now. Scheduled jobs become due; dead, cancelled and expired jobs return to their queues. Filters "
-        "match only scheduled jobs; use pgbroker_redrive for dead letters.",
-        "--state scheduled --queue mail --yes",
-    ),
-    ("run-now", verbs.RUN_JOB_NOW, job_verbs.run_jobs_now, "Make scheduled jobs due now.", "--queue mail --yes"),
-    (
-        "release",
-        verbs.RELEASE_JOB,
-        job_verbs.release_jobs,
-        "Release parked or blocked jobs. A job may be parked again if the cause remains. Filters match only parked "
-        "jobs; release blocked jobs by ID.",
-        "--type shop.charge --yes",
-    ),
-    (
-        "discard",
-        verbs.DISCARD_JOB,
-        job_verbs.discard_jobs,
-        "Discard dead letters. They become cancelled jobs, which retention later deletes.",
-        "--state dead --finished-before 90d --reason 'too old' --yes",
-    ),
-)
 
-
-class Command(SingleJobVerbs):
-    """Lists jobs, shows one, and changes them."""
-
+class Command(ActionCommand):
+    subject = "job"
     help = "List, inspect and change jobs. Run `pgbroker_jobs SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_jobs list --state running
@@ -60,17 +31,6 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the subcommands."""
-        self._add_reads(parser)
-        for name, verb, act, purpose, example in _PLAIN:
-            run = partial(self.change_selected, verb=verb, act=act)
-            own = self.add_subcommand(parser, name, run, purpose, f"manage.py pgbroker_jobs {name} {example}")
-            add_selection(own)
-            self.add_verb_options(own, verb)
-        self._add_changes(parser)
-        self.add_single_verbs(parser)
-
-    def _add_reads(self, parser: CommandParser) -> None:
         listing = self.add_subcommand(
             parser,
             "list",
@@ -87,53 +47,19 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         listing.add_argument("--group", metavar="GROUP", help=text)
         add_paging_options(listing)
         self.add_read_options(listing)
-        show = self.add_subcommand(
-            parser,
-            "show",
-            self.show,
-            "Show a job's state, arguments, executions, dependencies and audit log.",
-            "manage.py pgbroker_jobs show 4711\nmanage.py pgbroker_jobs show 4711 --json",
-        )
-        show.add_argument("id", type=read_id, metavar="ID", help="The job ID.")
-        self.add_read_options(show)
+        purpose = "Show a job's state, arguments, executions, dependencies and audit log."
+        self.add_show(parser, self.show, purpose, "4711")
+        self.add_actions(parser)
 
-    def _add_changes(self, parser: CommandParser) -> None:
-        postpone = self.add_subcommand(
-            parser,
-            "postpone",
-            self.postpone,
-            "Postpone jobs. Jobs that would expire first are refused.",
-            "manage.py pgbroker_jobs postpone 4711 --until 2h\n"
-            "manage.py pgbroker_jobs postpone --queue bulk --until 2026-12-01T03:00+01:00 --yes",
-        )
-        add_selection(postpone)
-        postpone.add_argument("--until", type=read_moment, metavar="WHEN", required=True, help=LATER_HELP)
-        self.add_verb_options(postpone, verbs.POSTPONE_JOB)
-        move = self.add_subcommand(
-            parser,
-            "move",
-            self.move,
-            "Move waiting jobs to another queue.",
-            "manage.py pgbroker_jobs move --queue default --to mail --yes",
-        )
-        add_selection(move)
-        move.add_argument("--to", metavar="QUEUE", required=True, help="Move the jobs to this queue, which must exist.")
-        self.add_verb_options(move, verbs.MOVE_JOB)
-        priority = self.add_subcommand(
-            parser,
-            "priority",
-            self.set_priority,
-            "Change the priority of waiting jobs.",
-            "manage.py pgbroker_jobs priority 4711 --to 50\n"
-            "manage.py pgbroker_jobs priority --tenant acme --to backfill --yes",
-        )
-        add_selection(priority)
-        text = "Set this priority: -100 to 100 (higher runs first), or a named level."
-        priority.add_argument("--to", type=read_priority, metavar="PRIORITY", required=True, help=text)
-        self.add_verb_options(priority, verbs.SET_JOB_PRIORITY)
+    def add_target(self, parser: CommandParser, action: Action | None) -> None:
+        if action is actions.ENQUEUE_JOB:
+            parser.add_argument("target", metavar="TYPE", help="The job type.")
+        elif action and action.filter_states:
+            add_selection(parser)
+        else:
+            parser.add_argument("id", type=read_id, metavar="ID", help="The job ID.")
 
     def list_matching(self, options: Namespace) -> None:
-        """Read one page and print it."""
         page = list_jobs(
             read_filter(options),
             is_finished=options.finished,
@@ -153,26 +79,26 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         tell_more(self.stderr, page)
 
     def show(self, options: Namespace) -> None:
-        """Read one job and print it."""
         detail = read_job(options.id, using=options.database)
         if options.json:
             write_json(self.stdout, encode_detail(detail))
         else:
             write_detail(self.stdout, detail)
 
-    def postpone(self, options: Namespace) -> None:
-        """By a span or until a time."""
-        act = partial(job_verbs.postpone_jobs, **place_ahead(options.until))
-        self.change_selected(options, verbs.POSTPONE_JOB, act)
+    def perform(self, options: Namespace, call: Call) -> None:
+        if options.action.filter_states:
+            self.change_jobs(options, call)
+        else:
+            self.carry_out(options, partial(call, options.id), ResultText(options.action))
 
-    def move(self, options: Namespace) -> None:
-        """To a queue."""
-        self.change_selected(options, verbs.MOVE_JOB, partial(job_verbs.move_jobs, queue=options.to))
+    def perform_clone(self, options: Namespace, call: Call) -> None:
+        def clone() -> VerbReport:
+            return VerbReport(options.action.name, changed=1, ids=(options.id,), created=(call(options.id).id,))
 
-    def set_priority(self, options: Namespace) -> None:
-        """To a number or a level."""
-        act = partial(job_verbs.set_job_priorities, priority=options.to)
-        self.change_selected(options, verbs.SET_JOB_PRIORITY, act)
+        self.carry_out(options, clone, ResultText(options.action))
+
+    def perform_enqueue(self, options: Namespace, call: Call) -> None:
+        self.carry_out(options, partial(call, options.target), ResultText(options.action, f"job {options.target!r}"))
 
 
-_FINISHED = {state.label for state in verbs.CLONE_JOB.states if state.is_finished}
+_FINISHED = {state.label for state in FINISHED_STATES}

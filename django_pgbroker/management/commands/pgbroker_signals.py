@@ -1,29 +1,19 @@
 """``manage.py pgbroker_signals``: list the signals that jobs wait for and those that were sent, and send one."""
 
-import json
-import sys
-from argparse import ArgumentTypeError, Namespace
-from collections.abc import Callable
-from functools import partial
-from typing import Any, NoReturn
+from argparse import Namespace
+from typing import Any
 
 from django.core.management.base import CommandParser
 
-from django_pgbroker.domain import verbs
-from django_pgbroker.domain.errors import VerbRefused
-from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.management.action_command import ActionCommand, Call
 from django_pgbroker.management.listing import write_json, write_moment, write_rows
 from django_pgbroker.management.paging import add_paging_options, tell_more
-from django_pgbroker.management.verb_command import VerbCommand
 from django_pgbroker.operations.pages import Page
-from django_pgbroker.operations.workflows.send_signal import send_signal
 from django_pgbroker.operations.workflows.signal_overview import (
     MOST_AWAITED,
     Awaited,
     AwaitedSignals,
     check_tenant,
-    describe_sent,
     is_awaited,
     list_awaited_signals,
     list_sent_signals,
@@ -34,9 +24,9 @@ _HEAD = ("signal", "tenant", "state", "jobs", "nearest deadline", "sent", "by")
 _AWAITED, _SENT = "awaited", "sent"
 
 
-class Command(VerbCommand):
-    """Lists signals and sends one."""
-
+class Command(ActionCommand):
+    subject = "signal"
+    noun = "signal"
     help = "List and send workflow signals. Run `pgbroker_signals SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_signals list
@@ -45,7 +35,6 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
-        """Declare the subcommands."""
         listing = self.add_subcommand(
             parser,
             "list",
@@ -57,28 +46,9 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
         listing.add_argument("--state", choices=(_AWAITED, _SENT), metavar="STATE", help=text)
         add_paging_options(listing)
         self.add_read_options(listing)
-        send = self.add_subcommand(
-            parser,
-            "send",
-            self.send,
-            "Send a signal to unblock the jobs waiting for it. A signal can be sent only once. It is stored, so "
-            "later jobs don't wait for it.",
-            "manage.py pgbroker_signals send paid-order-7 --reason 'paid by cheque'\n"
-            'manage.py pgbroker_signals send paid-order-7 --payload \'{"by": "finance"}\'',
-        )
-        send.add_argument("name", metavar="NAME", help="The signal name.")
-        text = "Attach a JSON value that the waiting jobs can read. Use - to read it from stdin."
-        send.add_argument("--payload", type=_read_payload, metavar="JSON", help=text)
-        send.add_argument(
-            "--tenant",
-            default=DEFAULT_TENANT,
-            metavar="NAME",
-            help="Send the signal for this tenant. Defaults to '%(default)s'.",
-        )
-        self.add_verb_options(send, verbs.SEND_SIGNAL)
+        self.add_actions(parser)
 
     def list_all(self, options: Namespace) -> None:
-        """Read both and print them."""
         awaited, sent = AwaitedSignals((), has_more=False), Page((), None)
         # a page after the first goes on with those that were sent
         if options.state != _SENT and options.after is None:
@@ -104,40 +74,16 @@ manage.py pgbroker_signals send paid-order-7 --payload '{"by": "finance"}'
             )
         tell_more(self.stderr, sent)
 
-    def send(self, options: Namespace) -> None:
-        """Send one.
-
-        Raises:
-            InvalidOption: there is no such tenant.
-        """
-        tenant = check_tenant(options.tenant, options.database)
-        act: Callable[..., bool] = partial(send_signal, options.name, options.payload, tenant=tenant)
-        asking = self.read_asking(options)
-
-        def send() -> VerbReport:
-            if not act(**asking):
-                raise VerbRefused(describe_sent(options.name, tenant=tenant, using=options.database))
-            return VerbReport(verbs.SEND_SIGNAL.name, changed=1)
-
-        was_awaited = is_awaited(options.name, tenant, options.database)
-        self.carry_out(options, send, is_many=False, target=options.name)
+    def perform_send(self, options: Namespace, call: Call) -> None:
+        options.target = options.name
+        was_awaited = is_awaited(options.name, check_tenant(options.tenant, options.database), options.database)
+        self.change_one(options, call)
         if not was_awaited:
             self.stderr.write(
                 "No jobs are waiting for this signal. Sent signals are stored for future jobs. To check the name, "
                 "run: manage.py pgbroker_signals list --state awaited",
                 str,
             )
-
-
-def _read_payload(text: str) -> Any:
-    try:
-        return json.loads(sys.stdin.read() if text == "-" else text, parse_constant=_refuse)
-    except (ValueError, RecursionError) as error:
-        raise ArgumentTypeError(f"Invalid JSON: {error}. Strings need double quotes, such as '\"paid\"'.") from None
-
-
-def _refuse(word: str) -> NoReturn:
-    raise ValueError(f"{word} is not allowed")
 
 
 def _awaited_row(each: Awaited) -> tuple[str, ...]:

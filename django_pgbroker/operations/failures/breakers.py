@@ -2,21 +2,16 @@
 
 from collections.abc import Iterable
 
-from django.db import DatabaseError, InterfaceError
-
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidOption, UnknownBreaker, show_value
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.permissions import require
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.gates_news import announce_gates_on_commit
-from django_pgbroker.store.audit import write_audit
-from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.failures.barred_jobs import wake_barred_jobs
 from django_pgbroker.store.failures.breakers import HeldBreaker, change_breaker, find_breaker_names, hold_breaker
 from django_pgbroker.store.gateway import CallerGateway
@@ -50,7 +45,7 @@ def open_breaker(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    return _steer(verbs.OPEN_BREAKER, name, read_actor(actor, source, reason), using)
+    return _steer(actions.OPEN_BREAKER, name, read_actor(actor, source, reason), using)
 
 
 def close_breaker(
@@ -61,49 +56,30 @@ def close_breaker(
     The first 1,000 held jobs become pending immediately, and a maintenance task releases the rest. Arguments and
     exceptions are the same as for `open_breaker()`.
     """
-    return _steer(verbs.CLOSE_BREAKER, name, read_actor(actor, source, reason), using)
+    return _steer(actions.CLOSE_BREAKER, name, read_actor(actor, source, reason), using)
 
 
-def _steer(verb: Verb, name: object, acting: Actor, using: str | None) -> bool:
+def _steer(action: Action, name: object, acting: Actor, using: str | None) -> bool:
     if not isinstance(name, str) or not 0 < len(name) <= LONGEST_NAME or not name.isprintable():
         raise InvalidOption(
             "A circuit breaker name must have the form 'type:NAME', 'queue:NAME' or 'resource:NAME', got "
             f"{show_value(name)}."
         )
     queue = name.removeprefix("queue:") if name.startswith("queue:") else None
-    require(acting, verb, queue=queue)
-    gateway = open_caller_gateway(using or get_settings().database)
-    try:
-        with gateway.all_or_nothing():
-            held = hold_breaker(gateway, name)
-            if held is None:
-                raise UnknownBreaker(refuse_breaker(name, find_breaker_names(gateway)))
-            target = BreakerState.OPEN if verb is verbs.OPEN_BREAKER else BreakerState.CLOSED
-            if held.state is target and (target is BreakerState.CLOSED or held.is_held_open):
-                return False
-            _change(gateway, verb, name, held, target, acting)
-            if target is BreakerState.CLOSED:
-                _wake(gateway, held, queue)
-            announce_gates_on_commit(gateway.alias, gateway.connection)
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"change circuit breaker {name!r}") from error
+    with performing(action, acting, using, f"change circuit breaker {name!r}", queue=queue) as run:
+        gateway = run.gateway
+        held = hold_breaker(gateway, name)
+        if held is None:
+            raise UnknownBreaker(refuse_breaker(name, find_breaker_names(gateway)))
+        target = BreakerState.OPEN if action is actions.OPEN_BREAKER else BreakerState.CLOSED
+        if held.state is target and (target is BreakerState.CLOSED or held.is_held_open):
+            return False
+        change_breaker(gateway, held.id, held.state, target, reason=acting.reason, actor=acting.name)
+        run.audit({"breaker": name}, {"state": held.state.label}, {"state": target.label})
+        if target is BreakerState.CLOSED:
+            _wake(gateway, held, queue)
+        announce_gates_on_commit(gateway.alias, gateway.connection)
     return True
-
-
-def _change(  # noqa: PLR0917
-    gateway: CallerGateway, verb: Verb, name: str, held: HeldBreaker, target: BreakerState, acting: Actor
-) -> None:
-    change_breaker(gateway, held.id, held.state, target, reason=acting.reason, actor=acting.name)
-    write_audit(
-        gateway,
-        actor=acting.name,
-        source=acting.source,
-        action=verb.name,
-        target={"breaker": name},
-        reason=acting.reason,
-        before={"state": held.state.label},
-        after={"state": target.label},
-    )
 
 
 def _wake(gateway: CallerGateway, held: HeldBreaker, queue: str | None) -> None:

@@ -6,23 +6,22 @@ from datetime import datetime
 from typing import Any
 
 from django.apps import apps
-from django.db import DatabaseError, InterfaceError
 from django.db.models import Exists, Func, OuterRef, Q, QuerySet
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import LONGEST_NOTE
 from django_pgbroker.domain.errors import ErrorGroupNotFound, InvalidOption, show_value
 from django_pgbroker.domain.failures.error_filter import EVERY_ERROR, ErrorFilter
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.job_changes import check_names
 from django_pgbroker.operations.pages import WINDOW_ROWS, Page
-from django_pgbroker.operations.permissions import require
 from django_pgbroker.runtime.gates_news import announce_gates_on_commit
-from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.failures import error_groups
 from django_pgbroker.store.gateway import CallerGateway
 
@@ -32,8 +31,6 @@ SHOWN_DEAD_LETTERS = 10
 
 #: Tenants and job types of a group are counted among so many of its members, whatever number it has.
 COUNTED_MEMBERS = 1_000
-
-LONGEST_NOTE = 2_000
 
 
 @dataclass(frozen=True, slots=True)
@@ -160,7 +157,7 @@ def mute_error(
         announce_gates_on_commit(gateway.alias, gateway.connection)
         return is_changed
 
-    return _change(verbs.MUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
+    return _change(actions.MUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
 
 
 def unmute_error(
@@ -181,7 +178,7 @@ def unmute_error(
         announce_gates_on_commit(gateway.alias, gateway.connection)
         return is_changed
 
-    return _change(verbs.UNMUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
+    return _change(actions.UNMUTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
 
 
 def note_error(
@@ -210,7 +207,7 @@ def note_error(
     def change(gateway: CallerGateway, number: int, acting: Actor) -> bool:
         return error_groups.note_error(gateway, number, text, acting.name, acting.source, acting.reason)
 
-    return _change(verbs.NOTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
+    return _change(actions.NOTE_ERROR, change, fingerprint, read_actor(actor, source, reason), using)
 
 
 def read_note(note: object) -> str | None:
@@ -228,23 +225,17 @@ def read_note(note: object) -> str | None:
 
 
 def _change(
-    verb: Verb,
+    action: Action,
     change: Callable[[CallerGateway, int, Actor], bool],
     fingerprint: int | str,
     acting: Actor,
     using: str | None,
 ) -> bool:
     number = read_fingerprint(fingerprint)
-    require(acting, verb)
-    database = using or get_settings().database
-    gateway = open_caller_gateway(database)
-    try:
-        is_changed = change(gateway, number, acting)
-        is_known = is_changed or _rows("ErrorGroup", database).filter(pk=number).exists()
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, f"change error group {write_fingerprint(number)}") from error
-    if not is_known:
-        raise ErrorGroupNotFound(_describe_missing(number, database))
+    with performing(action, acting, using, f"change error group {write_fingerprint(number)}") as run:
+        is_changed = change(run.gateway, number, acting)
+        if not is_changed and not _rows("ErrorGroup", run.gateway.alias).filter(pk=number).exists():
+            raise ErrorGroupNotFound(_describe_missing(number, run.gateway.alias))
     return is_changed
 
 

@@ -1,24 +1,18 @@
 """Quarantine: have the jobs of a type, or after an error, wait until somebody has looked. Audited and by permission."""
 
-from collections.abc import Callable
 from typing import Any
 
-from django.db import DatabaseError, InterfaceError
-
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import ErrorGroupNotFound, UnknownJobType
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.names import check_job_type_name, suggest
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.permissions import require
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.gates_news import announce_gates_on_commit
-from django_pgbroker.store.audit import write_audit
-from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.failures.barred_jobs import wake_barred_jobs
 from django_pgbroker.store.failures.quarantine import (
     HeldType,
@@ -61,7 +55,7 @@ def quarantine_job_type(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    return _decide_type(verbs.QUARANTINE_TYPE, name, read_actor(actor, source, reason), using)
+    return _decide_type(actions.QUARANTINE_TYPE, name, read_actor(actor, source, reason), using)
 
 
 def release_job_type(
@@ -72,7 +66,7 @@ def release_job_type(
     The first 1,000 parked jobs become pending immediately, and a maintenance task releases the rest. Arguments and
     exceptions are the same as for `quarantine_job_type()`.
     """
-    return _decide_type(verbs.RELEASE_TYPE, name, read_actor(actor, source, reason), using)
+    return _decide_type(actions.RELEASE_TYPE, name, read_actor(actor, source, reason), using)
 
 
 def quarantine_error(
@@ -103,7 +97,7 @@ def quarantine_error(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    return _decide_error(verbs.QUARANTINE_ERROR, fingerprint, read_actor(actor, source, reason), using)
+    return _decide_error(actions.QUARANTINE_ERROR, fingerprint, read_actor(actor, source, reason), using)
 
 
 def release_error(
@@ -122,21 +116,18 @@ def release_error(
     Returns:
         `True` if the group was quarantined or any jobs were released.
     """
-    return _decide_error(verbs.RELEASE_ERROR, fingerprint, read_actor(actor, source, reason), using)
+    return _decide_error(actions.RELEASE_ERROR, fingerprint, read_actor(actor, source, reason), using)
 
 
-def _decide_type(verb: Verb, name: str, acting: Actor, using: str | None) -> bool:
+def _decide_type(action: Action, name: str, acting: Actor, using: str | None) -> bool:
     check_job_type_name(name)
-
-    def decide(gateway: CallerGateway) -> bool:
-        rows = {each: hold_job_type(gateway, each) for each in _list_names(name)}
+    with performing(action, acting, using, f"change the quarantine of job type {name!r}") as run:
+        rows = {each: hold_job_type(run.gateway, each) for each in _list_names(name)}
         if rows[name] is None:
-            known = find_type_names(gateway)
+            known = find_type_names(run.gateway)
             raise UnknownJobType(f"Job type {name!r} does not exist in the database. {suggest(name, known)}".rstrip())
-        changes = [_change_type(gateway, verb, each, held, acting) for each, held in rows.items() if held is not None]
+        changes = [_change_type(run, each, held) for each, held in rows.items() if held is not None]
         return any(changes)
-
-    return _carry_out(verb, decide, acting, using, f"change the quarantine of job type {name!r}")
 
 
 def _list_names(name: str) -> list[str]:
@@ -145,52 +136,31 @@ def _list_names(name: str) -> list[str]:
     return sorted({name} if job_type is None else {name, job_type.name, *job_type.aliases})
 
 
-def _change_type(gateway: CallerGateway, verb: Verb, name: str, held: HeldType, acting: Actor) -> bool:
-    wanted = verb is verbs.QUARANTINE_TYPE
+def _change_type(run: ActionRun, name: str, held: HeldType) -> bool:
+    wanted = run.action is actions.QUARANTINE_TYPE
     if held.is_quarantined is wanted:
         return False
-    set_type_quarantine(gateway, held.id, is_quarantined=wanted, actor=acting.name, reason=acting.reason)
-    _audit(gateway, verb, {"job_type": name}, acting, held.reason)
+    set_type_quarantine(run.gateway, held.id, is_quarantined=wanted, actor=run.actor.name, reason=run.actor.reason)
     if not wanted:
-        _wake(gateway, -held.id, _BATCH)
+        _wake(run.gateway, -held.id, _BATCH)
+    _audit_and_announce(run, {"job_type": name}, held.reason)
     return True
 
 
-def _decide_error(verb: Verb, fingerprint: int | str, acting: Actor, using: str | None) -> bool:
+def _decide_error(action: Action, fingerprint: int | str, acting: Actor, using: str | None) -> bool:
     number = read_fingerprint(fingerprint)
-    wanted = verb is verbs.QUARANTINE_ERROR
-
-    def decide(gateway: CallerGateway) -> bool:
-        held = hold_error_group(gateway, number)
+    name, wanted = write_fingerprint(number), action is actions.QUARANTINE_ERROR
+    with performing(action, acting, using, f"change the quarantine of error group {name}") as run:
+        held = hold_error_group(run.gateway, number)
         if held is None:
-            raise ErrorGroupNotFound(
-                f"Error group {write_fingerprint(number)} does not exist. New errors take a few seconds to appear."
-            )
+            raise ErrorGroupNotFound(f"Error group {name} does not exist. New errors take a few seconds to appear.")
         is_changed = held.is_quarantined is not wanted
         if is_changed:
-            set_error_quarantine(gateway, number, is_quarantined=wanted, actor=acting.name, reason=acting.reason)
-        woken = 0 if wanted else _wake(gateway, -number, _MOST_WOKEN)
+            set_error_quarantine(run.gateway, number, is_quarantined=wanted, actor=acting.name, reason=acting.reason)
+        woken = 0 if wanted else _wake(run.gateway, -number, _MOST_WOKEN)
         if is_changed or woken:
-            target = {"error": write_fingerprint(number), "class": held.error_class}
-            _audit(gateway, verb, target, acting, held.reason, {"jobs": woken} if woken else {})
+            _audit_and_announce(run, {"error": name, "class": held.error_class}, held.reason, woken)
         return is_changed or woken > 0
-
-    return _carry_out(verb, decide, acting, using, f"change the quarantine of error group {write_fingerprint(number)}")
-
-
-def _carry_out(
-    verb: Verb, decide: Callable[[CallerGateway], bool], acting: Actor, using: str | None, what: str
-) -> bool:
-    require(acting, verb)
-    gateway = open_caller_gateway(using or get_settings().database)
-    try:
-        with gateway.all_or_nothing():
-            is_changed = decide(gateway)
-            if is_changed:
-                announce_gates_on_commit(gateway.alias, gateway.connection)
-    except (DatabaseError, InterfaceError) as error:
-        raise wrap_database_error(error, what) from error
-    return is_changed
 
 
 def _wake(gateway: CallerGateway, key: int, most: int) -> int:
@@ -208,23 +178,10 @@ def _wake(gateway: CallerGateway, key: int, most: int) -> int:
     return total
 
 
-def _audit(  # noqa: PLR0917
-    gateway: CallerGateway,
-    verb: Verb,
-    target: dict[str, Any],
-    acting: Actor,
-    former_reason: str | None,
-    more: dict[str, Any] | None = None,
-) -> None:
-    is_quarantined = verb in (verbs.QUARANTINE_TYPE, verbs.QUARANTINE_ERROR)
-    former: dict[str, Any] = {} if is_quarantined else {"quarantine_reason": former_reason}
-    write_audit(
-        gateway,
-        actor=acting.name,
-        source=acting.source,
-        action=verb.name,
-        target=target,
-        reason=acting.reason,
-        before={"is_quarantined": not is_quarantined, **former},
-        after={"is_quarantined": is_quarantined, **(more or {})},
-    )
+def _audit_and_announce(run: ActionRun, target: dict[str, Any], former_reason: str | None, woken: int = 0) -> None:
+    if run.action in (actions.QUARANTINE_TYPE, actions.QUARANTINE_ERROR):
+        run.audit(target, {"is_quarantined": False}, {"is_quarantined": True})
+    else:
+        after: dict[str, Any] = {"is_quarantined": False, **({"jobs": woken} if woken else {})}
+        run.audit(target, {"is_quarantined": True, "quarantine_reason": former_reason}, after)
+    announce_gates_on_commit(run.gateway.alias, run.gateway.connection)

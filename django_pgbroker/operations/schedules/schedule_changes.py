@@ -1,4 +1,4 @@
-"""What the verbs on schedules have in common: hold one, see who may, plan it anew, write it down."""
+"""What the actions on schedules have in common: hold one, see who may, plan it anew, write it down."""
 
 import json
 from collections.abc import Callable, Iterator, Mapping
@@ -10,16 +10,16 @@ from typing import Any
 from django.db import DatabaseError, IntegrityError, InterfaceError
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidSchedule, ScheduleNotFound
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_stored
-from django_pgbroker.domain.verbs import Verb
+from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.permissions import require
 from django_pgbroker.operations.schedules.occurrences import find_queues
 from django_pgbroker.operations.schedules.schedule_lookup import resolve_schedule
 from django_pgbroker.runtime.new_names import create_missing_tenant
-from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules import schedule_changes as store
@@ -31,7 +31,7 @@ LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 @contextmanager
 def changing(  # noqa: PLR0917
-    verb: Verb,
+    action: Action,
     schedule: int | str,
     actor: Acting,
     reason: str | None,
@@ -42,18 +42,18 @@ def changing(  # noqa: PLR0917
     """Hold the schedule that is meant for the block, in a transaction of its own or the caller's.
 
     Args:
-        verb: what is done to it; the actor must be permitted to.
+        action: what is done to it; the actor must be permitted to.
         schedule, actor, reason, source, tenant, using: as for ``edit_schedule``.
 
     Raises:
         ScheduleNotFound, InvalidOption, InvalidName, NotPermitted, BrokerDatabaseError: as for ``edit_schedule``.
     """
     acting = read_actor(actor, source, reason)
-    require(acting, verb)
+    require(acting, action)
     gateway = open_caller_gateway(using or get_settings().database)
-    with wrapping_errors(verb), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
+    with wrapping_errors(action), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
         found = resolve_schedule(gateway, schedule, tenant)
-        require_for(acting, verb, found.tenant, find_queues_of(found))
+        require_for(acting, action, found.tenant, find_queues_of(found))
         held = store.hold_schedule(gateway, found.id)
         if held is None:
             raise ScheduleNotFound(f"Schedule {found.name!r} was deleted by another transaction.")
@@ -61,7 +61,7 @@ def changing(  # noqa: PLR0917
 
 
 @contextmanager
-def wrapping_errors(verb: Verb) -> Iterator[None]:
+def wrapping_errors(action: Action) -> Iterator[None]:
     """Have errors of the database say what was tried; that a name is given already is left to who knows the name.
 
     Raises:
@@ -75,7 +75,7 @@ def wrapping_errors(verb: Verb) -> Iterator[None]:
     except (DatabaseError, InterfaceError) as error:
         if isinstance(error, IntegrityError) and find_constraint(error) == "schedule_name_key":
             raise
-        raise wrap_database_error(error, f"perform the action {verb.name}") from error
+        raise wrap_database_error(error, f"perform the action {action.name}") from error
 
 
 def plan_next(spec: ScheduleSpec, now: datetime) -> datetime:
@@ -113,7 +113,7 @@ def replace_definition(  # noqa: PLR0917
     held: FoundSchedule,
     spec: ScheduleSpec,
     acting: Actor,
-    verb: Verb,
+    action: Action,
     plan: Callable[[ScheduleSpec, datetime], datetime | None] = plan_next,
 ) -> bool:
     """Give a held schedule another definition; whether that says anything else.
@@ -122,7 +122,7 @@ def replace_definition(  # noqa: PLR0917
         gateway: the caller's, in the transaction that holds it.
         held: the schedule.
         spec: the definition.
-        acting, verb: for the audit.
+        acting, action: for the audit.
         plan: what is due next by a definition, after an instant.
 
     Raises:
@@ -137,13 +137,13 @@ def replace_definition(  # noqa: PLR0917
     if not _is_due_alike(held, spec):
         counts_from, next_run_at = held.now, plan(spec, held.now)
     store.change_schedule(gateway, held.id, write_definition(spec), counts_from, next_run_at)
-    note_change(gateway, verb, held, acting, {"definition": former}, {"definition": wanted})
+    note_change(gateway, action, held, acting, {"definition": former}, {"definition": wanted})
     return True
 
 
 def note_change(  # noqa: PLR0917
     gateway: CallerGateway,
-    verb: Verb,
+    action: Action,
     schedule: FoundSchedule,
     acting: Actor,
     before: Mapping[str, Any],
@@ -155,18 +155,8 @@ def note_change(  # noqa: PLR0917
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    write_audit(
-        gateway,
-        actor=acting.name,
-        source=acting.source,
-        action=verb.name,
-        target={"schedule": schedule.id, "name": schedule.name},
-        reason=acting.reason,
-        before=before,
-        after=after,
-        count=count,
-        tenant_id=schedule.tenant_id,
-    )
+    target = {"schedule": schedule.id, "name": schedule.name}
+    ActionRun(action, acting, gateway).audit(target, before, after, count=count, tenant_id=schedule.tenant_id)
 
 
 def _is_due_alike(held: FoundSchedule, spec: ScheduleSpec) -> bool:
@@ -179,18 +169,18 @@ def _is_due_alike(held: FoundSchedule, spec: ScheduleSpec) -> bool:
     return replace(former, jitter=timedelta(0)) == replace(spec.recurrence, jitter=timedelta(0))
 
 
-def require_for(acting: Actor, verb: Verb, tenant: str, queues: frozenset[str]) -> None:
+def require_for(acting: Actor, action: Action, tenant: str, queues: frozenset[str]) -> None:
     """Go on only if the actor may do this to a tenant's schedule with jobs in these queues.
 
     Raises:
         NotPermitted: the actor may not.
     """
-    require(acting, verb, tenant=tenant)
+    require(acting, action, tenant=tenant)
     for queue in sorted(queues):
-        require(acting, verb, queue=queue, tenant=tenant)
+        require(acting, action, queue=queue, tenant=tenant)
 
 
-def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, verb: Verb) -> int:
+def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, action: Action) -> int:
     """Store a schedule with its audit, and answer its id.
 
     Raises:
@@ -207,15 +197,9 @@ def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, verb: 
             "transaction."
         )
     schedule_id, tenant_id = stored
-    write_audit(
-        gateway,
-        actor=acting.name,
-        source=acting.source,
-        action=verb.name,
-        target={"schedule": schedule_id, "name": new.name},
-        reason=acting.reason,
-        after={"definition": json.loads(new.definition), "is_enabled": new.is_enabled},
-        tenant_id=tenant_id,
+    after = {"definition": json.loads(new.definition), "is_enabled": new.is_enabled}
+    ActionRun(action, acting, gateway).audit(
+        {"schedule": schedule_id, "name": new.name}, after=after, tenant_id=tenant_id
     )
     return schedule_id
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import InvalidOption, VerbRefused
 from django_pgbroker.domain.options import read_time, read_whole
 from django_pgbroker.domain.plurals import counted
@@ -85,7 +85,7 @@ def run_schedule_now(
         NotPermitted: The user does not have permission for this action.
         PgbrokerError: The jobs cannot be enqueued. See `enqueue()` for the specific exceptions.
     """
-    with changing(verbs.RUN_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
+    with changing(actions.RUN_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         spec = read_stored(held.definition)
         due = _as_due(held)
         _refuse_overlap(gateway, held, spec)
@@ -94,7 +94,7 @@ def run_schedule_now(
         handle = _make(gateway, due, spec, Planned(now, cause=Cause.MANUAL))
         count_made(gateway, held.id, 1)
         made = {"job" if isinstance(handle, JobHandle) else "run_group": handle.id}
-        note_change(gateway, verbs.RUN_SCHEDULE, held, acting, {}, {**made, "scheduled_for": now.isoformat()})
+        note_change(gateway, actions.RUN_SCHEDULE, held, acting, {}, {**made, "scheduled_for": now.isoformat()})
     return handle
 
 
@@ -144,7 +144,7 @@ def backfill_schedule(
         )
     if begin.year < FIRST_YEAR:
         raise InvalidOption(f"first must be in {FIRST_YEAR} or later, got {begin.isoformat()}.")
-    with changing(verbs.BACKFILL_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
+    with changing(actions.BACKFILL_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         spec = replace(read_stored(held.definition), overlap=Overlap.ALLOW)
         check_target(spec, held.tenant, held.name)
         instants = _list_past(held, spec, begin, end, most)
@@ -155,7 +155,7 @@ def backfill_schedule(
             _make_all(gateway, _as_due(held), spec, wanted)
             count_made(gateway, held.id, len(wanted))
             told = {"first": wanted[0].isoformat(), "last": wanted[-1].isoformat(), "made": len(wanted)}
-            note_change(gateway, verbs.BACKFILL_SCHEDULE, held, acting, {}, told, len(wanted))
+            note_change(gateway, actions.BACKFILL_SCHEDULE, held, acting, {}, told, len(wanted))
     return Backfill(instants, wanted, len(instants) - len(wanted))
 
 

@@ -10,7 +10,7 @@ from django.db import DatabaseError, IntegrityError
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
@@ -141,7 +141,7 @@ def _sync_all(
     report = SyncReport()
     patience = LOCK_TIMEOUT_MILLISECONDS if waits else _HASTE_MILLISECONDS
     try:
-        with wrapping_errors(verbs.SYNC_SCHEDULE), gateway.all_or_nothing(patience):
+        with wrapping_errors(actions.SYNC_SCHEDULE), gateway.all_or_nothing(patience):
             names = {(each.tenant, each.name) for each in declared}
             found, locked = hold_declared_schedules(gateway, acting.name, names, waits=waits)
             held = {(each.tenant, each.name): each for each in found}
@@ -174,7 +174,7 @@ def _sync(
         elif found.removed_at is not None:
             _restore(gateway, declared, found, acting)
             report.restored.append(declared.name)
-        elif replace_definition(gateway, found, declared.spec, acting, verbs.SYNC_SCHEDULE, _find_next):
+        elif replace_definition(gateway, found, declared.spec, acting, actions.SYNC_SCHEDULE, _find_next):
             report.changed.append(declared.name)
         else:
             report.unchanged.append(declared.name)
@@ -197,7 +197,7 @@ def _create(gateway: CallerGateway, declared: DeclaredSchedule, acting: Actor) -
     definition, next_run_at = write_definition(declared.spec), _find_next(declared.spec, now)
     owner = acting.name
     new = NewSchedule(declared.tenant, declared.name, definition, True, owner, owner, now, next_run_at)
-    add_schedule(gateway, new, acting, verbs.SYNC_SCHEDULE)
+    add_schedule(gateway, new, acting, actions.SYNC_SCHEDULE)
 
 
 def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSchedule, acting: Actor) -> None:
@@ -205,7 +205,7 @@ def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSch
     restore_schedule(gateway, found.id, write_definition(declared.spec), found.now, next_run_at)
     before = {"is_removed": True, "definition": json.loads(found.definition)}
     after = {"is_removed": False, "definition": declared.spec.as_json()}
-    note_change(gateway, verbs.SYNC_SCHEDULE, found, acting, before, after)
+    note_change(gateway, actions.SYNC_SCHEDULE, found, acting, before, after)
 
 
 def _check(declared: DeclaredSchedule, found: FoundSchedule | None, acting: Actor) -> None:
@@ -222,5 +222,5 @@ def _remove(gateway: CallerGateway, gone: Iterable[FoundSchedule], acting: Actor
     for each in gone:
         if each.removed_at is None:
             remove_schedule(gateway, each.id)
-            note_change(gateway, verbs.SYNC_SCHEDULE, each, acting, {"is_removed": False}, {"is_removed": True})
+            note_change(gateway, actions.SYNC_SCHEDULE, each, acting, {"is_removed": False}, {"is_removed": True})
             report.removed.append(each.name)

@@ -7,7 +7,7 @@ from typing import Any
 from django.db import IntegrityError
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import InvalidOption, ScheduleExists, VerbRefused, show_value
 from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule, read_schedule_name, read_stored
@@ -77,14 +77,14 @@ def create_schedule(
     if not isinstance(is_enabled, bool):
         raise InvalidOption(f"is_enabled must be True or False, got {show_value(is_enabled)}.")
     spec = read_schedule(definition)
-    require_for(acting, verbs.CREATE_SCHEDULE, owner, check_target(spec, owner, named))
+    require_for(acting, actions.CREATE_SCHEDULE, owner, check_target(spec, owner, named))
     gateway = open_caller_gateway(using or get_settings().database)
     try:
-        with wrapping_errors(verbs.CREATE_SCHEDULE), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
+        with wrapping_errors(actions.CREATE_SCHEDULE), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
             now = read_clock(gateway)
             first = plan_next(spec, now)
             new = NewSchedule(owner, named, write_definition(spec), is_enabled, None, acting.name, now, first)
-            return add_schedule(gateway, new, acting, verbs.CREATE_SCHEDULE)
+            return add_schedule(gateway, new, acting, actions.CREATE_SCHEDULE)
     except IntegrityError as error:
         raise ScheduleExists(
             f"Tenant {owner!r} already has a schedule named {named!r}. Choose another name or edit the existing "
@@ -124,7 +124,7 @@ def edit_schedule(
         PgbrokerError: The schedule's jobs could not be enqueued. See `enqueue()` for the specific exceptions.
     """
     spec = read_schedule(definition)
-    verb = verbs.EDIT_SCHEDULE
+    verb = actions.EDIT_SCHEDULE
     with changing(verb, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if held.owner is not None:
             raise VerbRefused(
@@ -155,7 +155,7 @@ def enable_schedule(
         InvalidSchedule: The schedule would never run.
         NotPermitted: The user does not have permission for this action.
     """
-    with changing(verbs.ENABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
+    with changing(actions.ENABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if held.removed_at is not None:
             raise VerbRefused(
                 f"Schedule {held.name!r} is no longer declared in the code of {held.owner!r}. Declare it "
@@ -165,7 +165,7 @@ def enable_schedule(
             return False
         next_run_at = plan_next(read_stored(held.definition), held.now)
         store.enable_schedule(gateway, held.id, held.now, next_run_at)
-        note_change(gateway, verbs.ENABLE_SCHEDULE, held, acting, {"is_enabled": False}, {"is_enabled": True})
+        note_change(gateway, actions.ENABLE_SCHEDULE, held, acting, {"is_enabled": False}, {"is_enabled": True})
         return True
 
 
@@ -187,11 +187,11 @@ def disable_schedule(
         ScheduleNotFound: The schedule does not exist.
         NotPermitted: The user does not have permission for this action.
     """
-    with changing(verbs.DISABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
+    with changing(actions.DISABLE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if not held.is_enabled:
             return False
         store.disable_schedule(gateway, held.id, acting.name, acting.reason)
-        note_change(gateway, verbs.DISABLE_SCHEDULE, held, acting, {"is_enabled": True}, {"is_enabled": False})
+        note_change(gateway, actions.DISABLE_SCHEDULE, held, acting, {"is_enabled": True}, {"is_enabled": False})
         return True
 
 
@@ -214,11 +214,11 @@ def delete_schedule(
         ActionRefused: The schedule is declared in code. Remove it there first, or disable it.
         NotPermitted: The user does not have permission for this action.
     """
-    with changing(verbs.DELETE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
+    with changing(actions.DELETE_SCHEDULE, schedule, actor, reason, source, tenant, using) as (gateway, acting, held):
         if held.owner is not None and held.removed_at is None:
             raise VerbRefused(
                 f"Schedule {held.name!r} is declared in {describe_owner(held.owner)}. Remove it from the code first, "
                 "or disable it instead."
             )
         store.delete_schedule(gateway, held.id)
-        note_change(gateway, verbs.DELETE_SCHEDULE, held, acting, {"definition": json.loads(held.definition)}, {})
+        note_change(gateway, actions.DELETE_SCHEDULE, held, acting, {"definition": json.loads(held.definition)}, {})

@@ -5,13 +5,13 @@ from datetime import datetime
 from typing import Any
 
 from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS
+from django_pgbroker.domain.actions import get_action
 from django_pgbroker.domain.directives import Cancel
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.names import GROUP_JOB_TYPE
 from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.domain.verbs import find_verb
 from django_pgbroker.operations.bulk_job import name_bulk_queue, read_stored_actor, write_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue import store_job
@@ -48,7 +48,7 @@ def change_group_in_background(
 ) -> dict[str, int]:
     """Do what ``leave_group_to_job`` was asked for; another attempt finds only what is left."""
     change = JobChange(
-        find_verb(verb),
+        get_action(verb),
         options,
         read_stored_actor(actor),
         open_caller_gateway(using),

@@ -5,8 +5,8 @@ from dataclasses import replace
 from datetime import datetime
 from itertools import batched
 
+from django_pgbroker.domain.actions import CANCEL_GROUP, CANCEL_JOB, REDRIVE_GROUP, REDRIVE_JOB
 from django_pgbroker.domain.verb_report import RefusalKind, VerbReport
-from django_pgbroker.domain.verbs import CANCEL_GROUP, CANCEL_JOB, REDRIVE_GROUP, REDRIVE_JOB
 from django_pgbroker.operations.job_batch import BATCH, JobChange
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_fold import fold_groups

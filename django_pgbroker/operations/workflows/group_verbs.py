@@ -4,11 +4,12 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import VerbRefused
 from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.bulk_job import describe_obstacle
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -19,7 +20,6 @@ from django_pgbroker.operations.permissions import require
 from django_pgbroker.operations.workflows.group_job import MOST_NESTED, leave_group_to_job
 from django_pgbroker.operations.workflows.group_lookup import resolve_group
 from django_pgbroker.operations.workflows.group_members import MEMBER_VERBS, change_members, estimate_members
-from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_reads import FoundGroup, find_nested_groups
 from django_pgbroker.store.workflows.run_groups import announce_seal, require_all_members, seal_run_groups
@@ -67,16 +67,16 @@ def cancel_group(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred.
     """
-    verb = verbs.CANCEL_GROUP
-    acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
-    with wrapping_errors(verb):
+    action = actions.CANCEL_GROUP
+    acting, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
+    with wrapping_errors(action):
         within, is_changed = _cancel_groups(gateway, group, acting)
-        change = JobChange(verb, {}, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[verb.name])
+        change = JobChange(action, {}, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[action.name])
         report = _change(change, group, within, in_background)
         if not is_changed:
             _note_members(change, group, report)
     if is_changed and not _is_something(report):
-        return VerbReport(verb.name, changed=1)
+        return VerbReport(action.name, changed=1)
     return _refuse_nothing(report, f"Run group {group.name!r} is sealed and has no waiting or running members.")
 
 
@@ -109,11 +109,11 @@ def redrive_group(
     Raises:
         ActionRefused: No member is dead, cancelled or expired. See `cancel_group()` for other exceptions.
     """
-    verb = verbs.REDRIVE_GROUP
-    acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
-    with wrapping_errors(verb):
+    action = actions.REDRIVE_GROUP
+    acting, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
+    with wrapping_errors(action):
         options = {"keep_attempts": keep_attempts}
-        change = JobChange(verb, options, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[verb.name])
+        change = JobChange(action, options, acting, gateway, origin=_target(group), noted_as=MEMBER_VERBS[action.name])
         report = _change(change, group, _find_within(gateway, group.id), in_background)
         _note_members(change, group, report)
     return _refuse_nothing(report, f"Run group {group.name!r} has no dead, cancelled or expired members.")
@@ -141,27 +141,33 @@ def seal_group(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred.
     """
-    verb = verbs.SEAL_GROUP
-    acting, gateway, group = _begin(verb, meant, actor, reason, source, using, tenant)
-    with wrapping_errors(verb):
+    action = actions.SEAL_GROUP
+    acting, gateway, group = _begin(action, meant, actor, reason, source, using, tenant)
+    with wrapping_errors(action):
         if not gateway.is_in_transaction:
             announce_seal(gateway, [group.id])
         with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
             if not seal_run_groups(gateway, [group.id]):
                 return False
-            _write_audit(gateway, verb, group, acting, {"sealed": [group.id]})
+            _write_audit(gateway, action, group, acting, {"sealed": [group.id]})
     return True
 
 
 def _begin(  # noqa: PLR0917
-    verb: Verb, meant: int | str, actor: Acting, reason: str | None, source: str, using: str | None, tenant: str | None
+    action: Action,
+    meant: int | str,
+    actor: Acting,
+    reason: str | None,
+    source: str,
+    using: str | None,
+    tenant: str | None,
 ) -> tuple[Actor, CallerGateway, FoundGroup]:
     acting = read_actor(actor, source, reason)
-    require(acting, verb)
+    require(acting, action)
     gateway = open_caller_gateway(using or get_settings().database)
-    with wrapping_errors(verb):
+    with wrapping_errors(action):
         group = resolve_group(gateway, meant, tenant)
-    require(acting, verb, tenant=group.tenant)
+    require(acting, action, tenant=group.tenant)
     return acting, gateway, group
 
 
@@ -176,7 +182,7 @@ def _cancel_groups(gateway: CallerGateway, group: FoundGroup, acting: Actor) -> 
     def decide(within: list[int], closed: set[int]) -> bool:
         changes = {"sealed": sorted(closed), "need_all": require_all_members(gateway, within)}
         if after := {change: ids for change, ids in changes.items() if ids}:
-            _write_audit(gateway, verbs.CANCEL_GROUP, group, acting, after)
+            _write_audit(gateway, actions.CANCEL_GROUP, group, acting, after)
         return bool(after)
 
     announced, is_changed = set[int](), False
@@ -221,27 +227,18 @@ def _target(group: FoundGroup) -> dict[str, int | str]:
 
 def _write_audit(  # noqa: PLR0917
     gateway: CallerGateway,
-    verb: Verb,
+    action: Action,
     group: FoundGroup,
     acting: Actor,
     after: Mapping[str, Any],
     count: int = 1,
 ) -> None:
-    write_audit(
-        gateway,
-        actor=acting.name,
-        source=acting.source,
-        action=verb.name,
-        target=_target(group),
-        reason=acting.reason,
-        before={"state": GroupState(group.state).label, "is_sealed": group.is_sealed},
-        after=after,
-        count=count,
-    )
+    before = {"state": GroupState(group.state).label, "is_sealed": group.is_sealed}
+    ActionRun(action, acting, gateway).audit(_target(group), before, after, count=count)
 
 
 def _note_members(change: JobChange, group: FoundGroup, report: VerbReport) -> None:
-    """The group's own entry, behind those of the batches, which are called as the verbs on jobs are."""
+    """The group's own entry, behind those of the batches, which are called as the actions on jobs are."""
     if not (report.changed or report.background_job_id):
         return
     after = {"background_job": report.background_job_id} if report.background_job_id else {"jobs": report.changed}

@@ -4,16 +4,16 @@ from asgiref.sync import sync_to_async
 from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
 from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
 from django_pgbroker.domain.options import read_required_text
 from django_pgbroker.domain.payload import encode_memory
+from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.permissions import require
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.new_names import create_missing_tenant
-from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import add_signal, find_signal_edges, lock_signal_to_send, satisfy_edges
@@ -72,7 +72,7 @@ def send_signal(
     owner = DEFAULT_TENANT if tenant is None else check_tenant_name(tenant)
     acting = None if actor is None else read_actor(actor, source, reason)
     if acting is not None:
-        require(acting, verbs.SEND_SIGNAL, tenant=owner)
+        require(acting, actions.SEND_SIGNAL, tenant=owner)
     text = None if payload is None else encode_memory(payload, "payload", settings.payload_limit_bytes)
     gateway = open_caller_gateway(using or settings.database)
     try:
@@ -126,13 +126,5 @@ def _send(
         return None
     satisfied = satisfy_edges(gateway, find_signal_edges(gateway, tenant_id, name, _BATCH))
     if acting is not None:
-        write_audit(
-            gateway,
-            actor=acting.name,
-            source=acting.source,
-            action=verbs.SEND_SIGNAL.name,
-            target={"signal": name},
-            reason=acting.reason,
-            tenant_id=tenant_id,
-        )
+        ActionRun(actions.SEND_SIGNAL, acting, gateway).audit({"signal": name}, tenant_id=tenant_id)
     return satisfied.queues

@@ -2,14 +2,16 @@
 
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import Any
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.errors import InvalidOption, VerbRefused
 from django_pgbroker.domain.names import DEFAULT_TENANT, suggest
 from django_pgbroker.domain.options import read_required_text
 from django_pgbroker.models import JobDependency, Signal, Tenant
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page
+from django_pgbroker.operations.workflows.send_signal import send_signal
 from django_pgbroker.store.workflows.signals import find_awaited_signals
 
 #: Jobs that wait for one signal are counted up to here.
@@ -101,18 +103,17 @@ def check_tenant(name: str, using: str | None = None) -> str:
     return name
 
 
-def describe_sent(name: str, *, tenant: str = DEFAULT_TENANT, using: str | None = None) -> str:
-    """Why a signal cannot be sent: when it was sent, and by whom.
-
-    Args:
-        name: of a signal for which ``send_signal`` answered False.
-        tenant: whose.
-        using: alias of the database; by default ``PGBROKER["DATABASE"]``.
+def send_new_signal(name: str, *, tenant: str = DEFAULT_TENANT, using: str | None = None, **options: Any) -> None:
+    """Call ``send_signal()`` for an operator.
 
     Raises:
-        django.db.DatabaseError: as the server answered.
+        VerbRefused: The signal was already sent. The message says when and by whom.
     """
+    if send_signal(name, tenant=tenant, using=using, **options):
+        return
     signals = Signal.objects.using(using or get_settings().database)
     sent = signals.defer("payload").filter(name=name, tenant__name=tenant).first()
     when = f" at {sent.sent_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC by {sent.sent_by or 'code'}" if sent else ""
-    return f"Signal {name!r} was already sent{when}. A signal can be sent only once, so its original payload was kept."
+    raise VerbRefused(
+        f"Signal {name!r} was already sent{when}. A signal can be sent only once, so its original payload was kept."
+    )

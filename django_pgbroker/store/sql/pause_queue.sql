@@ -28,9 +28,8 @@ with held as materialized (
     where id = (select id from held)
     returning id, paused_at, resume_at
 )
-insert into pgbroker.audit_entry (actor, source, action, target, reason, before, after)
-select
-    %(actor)s::text, %(source)s::text, 'queue.pause', jsonb_build_object('queue', name), %(reason)s::text,
+{{ audit_action(
+    'queue.pause', jsonb_build_object('queue', name),
     case
         when held.paused_at is null then jsonb_build_object('paused_at', null)
         else jsonb_build_object(
@@ -42,6 +41,7 @@ select
         'paused_at', paused.paused_at, 'paused_by', %(actor)s::text, 'pause_reason', %(reason)s::text,
         'resume_at', paused.resume_at
     )
+) }}
 from held
 join paused on paused.id = held.id
 returning id;

@@ -14,12 +14,12 @@ with held as materialized (
     set paused_at = null, paused_by = null, pause_reason = null, resume_at = null
     where id = (select id from held)
 )
-insert into pgbroker.audit_entry (actor, source, action, target, reason, before, after)
-select
-    %(actor)s::text, %(source)s::text, 'queue.resume', jsonb_build_object('queue', name), %(reason)s::text,
+{{ audit_action(
+    'queue.resume', jsonb_build_object('queue', name),
     jsonb_build_object(
         'paused_at', paused_at, 'paused_by', paused_by, 'pause_reason', pause_reason, 'resume_at', resume_at
     ),
     jsonb_build_object('paused_at', null)
+) }}
 from held
 returning id;

@@ -15,9 +15,9 @@ with held as materialized (
     set ageing_seconds = %(ageing_seconds)s::int
     where id = (select id from held)
 )
-insert into pgbroker.audit_entry (actor, source, action, target, reason, before, after)
-select
-    %(actor)s::text, %(source)s::text, 'queue.set', jsonb_build_object('queue', name), %(reason)s::text,
+{{ audit_action(
+    'queue.set', jsonb_build_object('queue', name),
     jsonb_build_object('ageing_seconds', ageing_seconds), jsonb_build_object('ageing_seconds', %(ageing_seconds)s::int)
+) }}
 from held
 returning id;

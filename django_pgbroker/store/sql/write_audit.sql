@@ -5,9 +5,8 @@
 -- moves:
 -- locks:   none but the new row
 -- index:
-insert into pgbroker.audit_entry (tenant_id, actor, source, action, target, reason, before, after, count)
-values (
+{{ insert_audit_entry(
     %(tenant_id)s::bigint, %(actor)s::text, %(source)s::text, %(action)s::text, %(target)s::jsonb, %(reason)s::text,
     %(before)s::jsonb, %(after)s::jsonb, %(count)s::bigint
-)
+) }}
 returning id

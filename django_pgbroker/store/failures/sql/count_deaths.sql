@@ -34,10 +34,10 @@ counted as (
     returning job_type.name, death_count, quarantine_reason, quarantined_at
 ),
 audited as (
-    insert into pgbroker.audit_entry (actor, source, action, target, reason, after)
-    select
-        'pgbroker', 'duty', 'job_type.quarantine', jsonb_build_object('job_type', name), quarantine_reason,
-        jsonb_build_object('quarantined_at', quarantined_at, 'death_count', death_count)
+    {{ insert_audit_entry(
+        null, 'pgbroker', 'duty', 'job_type.quarantine', jsonb_build_object('job_type', name), quarantine_reason,
+        null, jsonb_build_object('quarantined_at', quarantined_at, 'death_count', death_count), 1
+    ) }}
     from counted
     where quarantined_at is not null
 )

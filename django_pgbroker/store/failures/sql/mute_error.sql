@@ -15,10 +15,10 @@ with held as materialized (
     set muted_at = pgbroker.clock(), muted_by = %(actor)s::text, mute_reason = %(reason)s::text
     where fingerprint = (select fingerprint from held)
 )
-insert into pgbroker.audit_entry (actor, source, action, target, reason, before, after)
-select
-    %(actor)s::text, %(source)s::text, 'error.mute', %(target)s::jsonb, %(reason)s::text,
+{{ audit_action(
+    'error.mute', %(target)s::jsonb,
     jsonb_build_object('muted_at', muted_at, 'muted_by', muted_by, 'mute_reason', mute_reason),
     jsonb_build_object('muted_at', pgbroker.clock())
+) }}
 from held
 returning id

@@ -16,9 +16,9 @@ with held as materialized (
         noted_by = case when %(note)s::text is not null then %(actor)s::text end
     where fingerprint = (select fingerprint from held)
 )
-insert into pgbroker.audit_entry (actor, source, action, target, reason, before, after)
-select
-    %(actor)s::text, %(source)s::text, 'error.note', %(target)s::jsonb, %(reason)s::text,
+{{ audit_action(
+    'error.note', %(target)s::jsonb,
     jsonb_build_object('note', note), jsonb_build_object('note', %(note)s::text)
+) }}
 from held
 returning id

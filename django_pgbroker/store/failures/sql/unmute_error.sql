@@ -14,10 +14,10 @@ with held as materialized (
     set muted_at = null, muted_by = null, mute_reason = null
     where fingerprint = (select fingerprint from held)
 )
-insert into pgbroker.audit_entry (actor, source, action, target, reason, before, after)
-select
-    %(actor)s::text, %(source)s::text, 'error.unmute', %(target)s::jsonb, %(reason)s::text,
+{{ audit_action(
+    'error.unmute', %(target)s::jsonb,
     jsonb_build_object('muted_at', muted_at, 'muted_by', muted_by, 'mute_reason', mute_reason),
     jsonb_build_object('muted_at', null)
+) }}
 from held
 returning id

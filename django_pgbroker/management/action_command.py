@@ -1,0 +1,275 @@
+"""The base of the commands that offer operator actions. Their subcommands are generated from ``domain.actions``."""
+
+import os
+import pwd
+import sys
+from argparse import Namespace
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from django.contrib.auth import get_user_model
+from django.core.management.base import CommandError, CommandParser
+from django.db import transaction
+from django.utils import translation
+
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import actions_on
+from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.job_filter import JobFilter
+from django_pgbroker.domain.options import LONGEST_TEXT
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.management.action_options import add_parameter, read_parameters
+from django_pgbroker.management.action_output import encode_report, exit_code_of, report_rows, summarize
+from django_pgbroker.management.broker_command import BrokerCommand, Run
+from django_pgbroker.management.columns import make_printable
+from django_pgbroker.management.exit_codes import ExitCode
+from django_pgbroker.management.job_selection import read_selection
+from django_pgbroker.management.listing import write_json, write_rows
+from django_pgbroker.operations.action_results import ResultText, load_function
+from django_pgbroker.operations.actors import Person
+from django_pgbroker.operations.job_changes import Matches, count_matching
+from django_pgbroker.runtime.new_names import undoing_new_names
+
+#: An action's function with its parameters and actor bound. It takes the target.
+type Call = Callable[..., Any]
+
+#: A dry run counts this many matching jobs at most, and reads this many rows to find them.
+_MOST_COUNTED = 1_000_000
+_ROWS_COUNTED = 20_000_000
+
+
+class ActionCommand(BrokerCommand):
+    """A command with one subcommand for each action on its ``subject``.
+
+    Subclasses implement ``add_target()``. An action that needs more than its declaration gets the optional methods
+    ``add_<slug>_arguments(parser)`` and ``perform_<slug>(options, call)``.
+    """
+
+    subject = ""
+    #: The noun for the target in messages.
+    noun = ""
+
+    _has_printed_json = False
+
+    def handle(self, *args: Any, **options: Any) -> None:
+        """Run the subcommand. With ``--json``, an action prints its result even if it is refused."""
+        self._has_printed_json = False
+        try:
+            with translation.override(None):
+                super().handle(*args, **options)
+        except CommandError as error:
+            is_refused = error.returncode in {ExitCode.NOT_PERMITTED, ExitCode.NOTHING}
+            if is_refused and "action" in options and options["json"] and not self._has_printed_json:
+                self.write_result(self.encode_no_change(Namespace(**options)))
+            raise
+
+    def encode_no_change(self, options: Namespace) -> dict[str, Any]:
+        """Return the JSON result of an action that was refused before it produced a report."""
+        return encode_report(VerbReport(options.action.name), is_dry_run=options.dry_run)
+
+    def write_result(self, result: dict[str, Any]) -> None:
+        """Print the JSON result of an action."""
+        write_json(self.stdout, result)
+        self._has_printed_json = True
+
+    def add_target(self, parser: CommandParser, action: Action | None) -> None:
+        """Add the arguments that select the object, by default as ``target``. ``action`` is None for ``show``."""
+
+    def add_show(self, parser: CommandParser, run: Run, purpose: str, example: str) -> None:
+        """Add the ``show`` subcommand."""
+        show = self.add_subcommand(parser, "show", run, purpose, self._examples("show", f"{example}\n{example} --json"))
+        self.add_target(show, None)
+        self.add_read_options(show)
+
+    def add_actions(self, parser: CommandParser) -> None:
+        """Add a subcommand for each action."""
+        for action in actions_on(self.subject):
+            if action.help:
+                name = action.command or action.slug.replace("_", "-")
+                own = self.add_subcommand(parser, name, self.run, action.help, self._examples(name, action.examples))
+                self.add_action_arguments(own, action)
+
+    def add_parameters(self, parser: CommandParser, action: Action) -> None:
+        """Add the target and the action's parameters."""
+        self.add_target(parser, action)
+        for parameter in action.parameters:
+            add_parameter(parser, parameter)
+
+    def add_action_arguments(self, parser: CommandParser, action: Action) -> None:
+        """Add all arguments of an action."""
+        parser.set_defaults(action=action)
+        self.add_parameters(parser, action)
+        if add_more := getattr(self, f"add_{action.slug}_arguments", None):
+            add_more(parser)
+        if action.can_run_in_background:
+            text = "Apply a large change in this process instead of in a background job."
+            parser.add_argument("--foreground", action="store_true", help=text)
+        group = parser.add_argument_group("action options")
+        group.add_argument(
+            "--as",
+            dest="username",
+            metavar="USER",
+            help="Act as this Django user and check their permissions. By default, the command acts as the "
+            "system, which has all permissions.",
+        )
+        group.add_argument(
+            "--reason", metavar="TEXT", help="Record this reason in the audit log (up to 200 characters)."
+        )
+        group.add_argument("--dry-run", action="store_true", help="Show what would happen without changing anything.")
+        group.add_argument(
+            "--yes", action="store_true", help="Don't ask for confirmation before changing multiple objects."
+        )
+        self.add_read_options(parser)
+
+    def run(self, options: Namespace) -> None:
+        """Perform the action that the command line names."""
+        action = options.action
+        options.actor = _name_system() if options.username is None else _find_user(options.username)
+        call = partial(
+            load_function(action),
+            **read_parameters(action, options),
+            actor=options.actor,
+            reason=options.reason,
+            source="command",
+            using=options.database,
+        )
+        getattr(self, f"perform_{action.slug}", self.perform)(options, call)
+
+    def perform(self, options: Namespace, call: Call) -> None:
+        """Apply the action to ``options.target``."""
+        target = options.action.select(options.target)
+        if isinstance(target, JobFilter):
+            self.change_many(options, partial(call, target), target)
+        else:
+            self.change_one(options, partial(call, target))
+
+    def describe_target(self, options: Namespace) -> str:
+        """Return the target in words."""
+        return f"{self.noun} {options.target!r}"
+
+    def change_one(self, options: Namespace, call: Call) -> None:
+        """Apply an action to the single object in ``options.target``."""
+        self.carry_out(options, call, ResultText(options.action, self.describe_target(options)))
+
+    def change_jobs(self, options: Namespace, call: Call) -> None:
+        """Apply an action to the IDs or the filter that ``add_selection()`` declares."""
+        selection = read_selection(options)
+        if isinstance(selection, JobFilter):
+            self.change_many(options, partial(call, selection), selection)
+        else:
+            self.carry_out(options, partial(call, selection), ResultText(options.action), is_many=len(selection) > 1)
+
+    def change_many(self, options: Namespace, call: Call, matches: JobFilter | Matches, target: str = "") -> None:
+        """Apply an action that may run in the background. ``matches`` counts its jobs for the preview."""
+
+        def count() -> Matches:
+            if isinstance(matches, Matches):
+                return matches
+            return count_matching(
+                options.action, matches, most=_MOST_COUNTED, rows=_ROWS_COUNTED, using=options.database
+            )
+
+        # The preview never runs in the foreground, where it would hold all matching jobs until it is rolled back.
+        change = partial(call, in_background=False) if options.foreground else call
+        self.carry_out(options, change, ResultText(options.action, target), is_many=True, preview=call, count=count)
+
+    def carry_out(
+        self,
+        options: Namespace,
+        call: Call,
+        text: ResultText,
+        *,
+        is_many: bool = False,
+        preview: Call | None = None,
+        count: Callable[[], Matches] | None = None,
+    ) -> None:
+        """Preview, confirm and perform an action as the options require, and print the result.
+
+        Args:
+            options: The parsed command line.
+            call: Performs the action.
+            text: Describes the result.
+            is_many: Whether several objects may change, which requires confirmation.
+            preview: Replaces ``call`` in the transaction that is rolled back.
+            count: Counts the jobs if the preview reports that a background job would change them.
+
+        Raises:
+            CommandError: Nothing was changed, some objects were refused, or the user did not confirm.
+        """
+
+        def run(function: Call) -> VerbReport:
+            result = function()
+            if result is False:
+                raise VerbRefused(text.describe(result)[0].text)
+            return text.to_report(result)
+
+        asks = is_many and not options.yes and not options.dry_run
+        if asks and not sys.stdin.isatty():
+            raise CommandError(
+                "This action may change multiple objects, and stdin is not a terminal. Pass --yes to confirm, or "
+                "--dry-run to preview it.",
+                returncode=ExitCode.NOT_PERMITTED,
+            )
+        if asks or options.dry_run:
+            with undoing_new_names(options.database), transaction.atomic(using=options.database):
+                report = run(preview or call)
+                # This also discards the notifications.
+                transaction.set_rollback(True, using=options.database)
+            text.is_dry_run = True
+            text.matches = count() if count and report.background_job_id else None
+            if options.dry_run:
+                self._print(options, text, report)
+                return
+            if exit_code_of(report) in {ExitCode.DONE, ExitCode.IN_PART}:
+                self._confirm(f"{summarize(text, report)} {options.action.label}?")
+            text.is_dry_run = False
+        self._print(options, text, run(call))
+
+    def _confirm(self, question: str) -> None:
+        """Ask on stderr, because stdout may be a file."""
+        self.stderr.write(f"{question} [y/N] ", str, ending="")
+        self.stderr.flush()
+        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+            raise CommandError("Not confirmed. Nothing was changed.", returncode=ExitCode.NOT_PERMITTED)
+
+    def _print(self, options: Namespace, text: ResultText, report: VerbReport) -> None:
+        code, summary = exit_code_of(report), summarize(text, report)
+        if options.json:
+            self.write_result(encode_report(report, is_dry_run=text.is_dry_run))
+        elif not self.stdout.isatty():
+            rows = report_rows(text, report, getattr(options, "target", ""))
+            write_rows(self.stdout, ("object", "outcome", "why"), rows)
+        elif code is ExitCode.DONE:
+            self.stdout.write(summary)
+        elif report.refusals:
+            refused = [(str(refusal.job_id), refusal.why) for refusal in report.refusals]
+            write_rows(self.stdout, ("refused", "reason"), refused, is_whole=True)
+        if code is not ExitCode.DONE:
+            raise CommandError(summary, returncode=code)
+
+    def _examples(self, subcommand: str, arguments: str) -> str:
+        command = self.__module__.rpartition(".")[2]
+        return "\n".join(f"manage.py {command} {subcommand} {line}" for line in arguments.splitlines())
+
+
+def _find_user(username: str) -> Person:
+    users = get_user_model()
+    if not username.isprintable():
+        raise CommandError("--as: The username contains unprintable characters.", returncode=ExitCode.ERROR)
+    try:
+        found: Person = users._default_manager.get(**{users.USERNAME_FIELD: username})
+    except users.DoesNotExist:
+        raise CommandError(
+            f"--as: User {username!r} does not exist. Omit --as to act as the system.", returncode=ExitCode.ERROR
+        ) from None
+    return found
+
+
+def _name_system() -> str:
+    """The account of this process, never what an environment variable says."""
+    try:
+        account = pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        account = f"uid {os.getuid()}"
+    return f"system ({make_printable(account)})"[:LONGEST_TEXT]
