@@ -3,6 +3,7 @@
 Each answers the ids that it changed, and raises ``django.db.DatabaseError`` as the server answered.
 """
 
+import json
 from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
@@ -100,12 +101,10 @@ def edit_job(gateway: CallerGateway, job_id: int, arguments: str, version: int, 
 
 def find_job_to_clone(gateway: CallerGateway, job: HeldJob, default_timeout_seconds: int) -> NewJob | None:
     """Return a new job with the options and payload of a live or archived job; None if its payload is gone."""
-    for row in gateway.fetch("find_job_to_clone", {"id": job.id}):
-        tenant, version, priority, max_attempts, timeout, correlation_id, arguments, headers = row
-        spec = JobSpec(
-            job.queue, job.job_type, tenant, version, priority, max_attempts, timeout or default_timeout_seconds,
-            correlation_id=correlation_id,
-        )  # fmt: skip
+    for tenant, arguments, headers, columns in gateway.fetch("find_job_to_clone", {"id": job.id}):
+        options = {name: value for name, value in json.loads(columns).items() if name in JobSpec._fields}
+        options["timeout_seconds"] = options["timeout_seconds"] or default_timeout_seconds
+        spec = JobSpec(job.queue, job.job_type, tenant, **options)
         return NewJob(spec, arguments, headers, gateway.alias)
     return None
 

@@ -8,6 +8,7 @@ import psycopg
 import pytest
 
 from django_pgbroker import JobHandle, JobState
+from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models import Job, JobPayload
 from django_pgbroker.runtime.listener import CHANNEL
 from django_pgbroker.store.statement import expand, statement
@@ -88,3 +89,17 @@ def test_the_documented_grants_are_enough_to_run_the_documented_examples(observe
         )
         assert len(observer.job_ids()) == 3
     assert CHANNEL in wake
+
+
+def test_a_role_that_could_enqueue_before_the_migration_needs_no_new_grant(observer):
+    add.enqueue(1)
+    change = SchemaChange("0010_enqueue_functions", migration="0010_enqueue_functions")
+    grants = [
+        f'grant {what} schema pgbroker to "Shop app"'
+        for what in ("usage on", "all on all tables in", "all on all functions in")
+    ]
+    script = [change.reverse_sql, 'create role "Shop app"', *grants, change.sql, 'set local role "Shop app"']
+
+    with observer.connection.transaction(force_rollback=True):
+        observer.connection.execute(";".join(script), prepare=False)
+        assert observer.value("select pgbroker.enqueue('tests.add')") == observer.job_ids()[1]

@@ -118,3 +118,21 @@ begin
     return new_job_id;
 end
 $$;
+
+revoke all on function pgbroker.insert_job_v1, pgbroker.enqueue from public;
+
+-- Every role that enqueues jobs can already execute pgbroker.clock(). It must be able to enqueue after this migration
+-- without a new grant.
+do $$
+declare
+    recipient text;
+begin
+    for recipient in
+        select distinct case when acl.grantee = 0 then 'public' else acl.grantee::regrole::text end
+        from pg_proc, aclexplode(proacl) as acl
+        where pg_proc.oid = 'pgbroker.clock()'::regprocedure
+    loop
+        execute format('grant execute on function pgbroker.insert_job_v1, pgbroker.enqueue to %s', recipient);
+    end loop;
+end
+$$;

@@ -22,7 +22,7 @@ inserted as (
     returning id, state, queue_id, run_group_id
 ),
 inserted_payload as (
-    insert into pgbroker.job_payload (job_id, version, arguments, headers, correlation_id, created_by)
-    select (array(select id from inserted order by id))[position], version, arguments, headers, correlation_id, created_by
+    insert into pgbroker.job_payload (job_id, {{ kept_payload_columns }})
+    select (array(select id from inserted order by id))[position], {{ kept_payload_columns }}
     from new_job
 )

@@ -1,20 +1,20 @@
 -- purpose: read what a clone copies from a live or archived job
 -- params:  id bigint
--- returns: tenant (name), version, priority, max_attempts, timeout_seconds (null if it was archived without one),
---          correlation_id, arguments and headers as text; no row when the job or its payload does not exist
+-- returns: tenant (name), arguments and headers as text, and the other kept columns as a JSON object; no row when the job
+--          or its payload does not exist
 -- moves:
 -- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey
 select
-    (select name from pgbroker.tenant where tenant.id = tenant_id), version, priority, max_attempts, timeout_seconds,
-    correlation_id, arguments::text, headers::text
+    (select name from pgbroker.tenant where tenant.id = tenant_id), arguments::text, headers::text,
+    (to_jsonb(original) - 'arguments' - 'headers' - 'run_group_id')::text
 from (
-    select tenant_id, version, priority, max_attempts, timeout_seconds, correlation_id, arguments, headers
+    select {{ kept_job_columns }}, {{ kept_payload_columns }}
     from pgbroker.job
     cross join lateral (select * from pgbroker.job_payload where job_id = job.id offset 0) as payload
     where id = %(id)s::bigint
     union all
-    select tenant_id, version, priority, max_attempts, timeout_seconds, correlation_id, arguments, headers
+    select {{ kept_job_columns }}, {{ kept_payload_columns }}
     from pgbroker.archived_job
     where id = %(id)s::bigint
     limit 1

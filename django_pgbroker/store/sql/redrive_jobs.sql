@@ -13,7 +13,7 @@ with taken as materialized (
     delete from pgbroker.archived_job
     where id = any (%(ids)s::bigint[]) and state in ({{ job.cancelled }}, {{ job.expired }}, {{ job.dead }})
     returning id, tenant_id, queue_id, job_type_id, run_group_id, created_at, timeout_seconds, priority, attempt,
-              max_attempts, deaths, interruptions, version, arguments, headers, correlation_id, created_by, fingerprint,
+              max_attempts, deaths, interruptions, {{ kept_payload_columns }}, fingerprint,
               case when %(is_revival)s::boolean then greatest(available_at, pgbroker.clock())
                   else pgbroker.clock()
               end as available_at,
@@ -62,7 +62,7 @@ new_job as materialized (
         case when kept then deaths else 0 end as deaths,
         case when kept then interruptions else 0 end as interruptions,
         exists (select from pgbroker.job_step where job_step.job_id = taken.id) as is_tracked,
-        version, arguments, headers, correlation_id, created_by
+        {{ kept_payload_columns }}
     from taken
     cross join (select %(keep_attempts)s::boolean) as attempts (kept)
 ),
