@@ -43,7 +43,7 @@ def _active_queues(worker: Any) -> list[str]:
 _ARGUMENTS = Parameter("arguments", Kind.ARGUMENTS, help="Set all handler arguments from this JSON object.")
 _KEEP_ATTEMPTS = Parameter(
     "keep_attempts", Kind.FLAG, _("Allow only one more attempt"),
-    _("Allow one more attempt instead of resetting the attempt count."),
+    _("Keep the attempt count and allow one more attempt. By default, each job gets all its attempts again."),
 )
 
 CANCEL_JOB = Action(

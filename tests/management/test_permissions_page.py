@@ -45,7 +45,7 @@ def test_the_hook_of_the_page_refuses_the_jobs_of_others_and_the_rest_is_done(br
     assert ran.status == 3
     assert [row[:2] for row in ran.rows] == [[str(other.pk), "changed"], [str(mail.pk), "refused"]]
     assert mentions(ran.rows[1][2], "mail", "default")
-    assert sorted(numbers_in(ran.error)) == [1, 1, other.pk]
+    assert numbers_in(ran.error) == [other.pk, 1]
     assert [entry.target["jobs"] for entry in AuditEntry.objects.all()] == [[other.pk]]
     alone = jobs("cancel", str(mail.pk), "--as", "ada")
     assert (alone.status, alone.rows[0][1]) == (4, "refused")
