@@ -6,10 +6,10 @@ from typing import Any
 from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.actions import ENQUEUE_JOB
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, show_value
 from django_pgbroker.domain.names import OWN_JOB_TYPES
 from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_unknown
-from django_pgbroker.domain.verbs import ENQUEUE_JOB
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue import store_job

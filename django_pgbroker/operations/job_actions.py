@@ -1,4 +1,4 @@
-"""What each verb does to jobs whose rows are held: its statement, what the audit says, whom to wake."""
+"""Apply each action to a batch of locked jobs, and return its audit values and the queues to notify."""
 
 import json
 from collections.abc import Callable, Mapping, Sequence
@@ -7,10 +7,10 @@ from datetime import datetime
 from typing import Any
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain import verbs
+from django_pgbroker.domain import actions
+from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.verbs import Verb
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.pipeline.run import run_pipeline
 from django_pgbroker.registry import registry
@@ -52,12 +52,12 @@ class Outcome:
 
 
 type Options = Mapping[str, Any]
-type Action = Callable[[CallerGateway, Sequence[HeldJob], Options, Actor], Outcome]
+type Step = Callable[[CallerGateway, Sequence[HeldJob], Options, Actor], Outcome]
 
 
-def find_action(verb: Verb) -> Action:
-    """The action of a verb on jobs."""
-    return _ACTIONS[verb]
+def find_step(action: Action) -> Step:
+    """Return the function that applies an action to one batch of locked jobs."""
+    return _STEPS[action]
 
 
 def _cancel(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
@@ -188,19 +188,19 @@ def _queues_of(held: Sequence[HeldJob]) -> frozenset[str]:
     return frozenset(job.queue for job in held)
 
 
-_ACTIONS: dict[Verb, Action] = {
-    verbs.CANCEL_JOB: _cancel,
-    verbs.RUN_JOB_NOW: _run_now,
-    verbs.RETRY_JOB: _retry,
-    verbs.POSTPONE_JOB: _postpone,
-    verbs.SET_JOB_PRIORITY: _set_priority,
-    verbs.MOVE_JOB: _move,
-    verbs.RELEASE_JOB: _release,
-    verbs.EDIT_JOB: _edit,
-    verbs.CLONE_JOB: _clone,
-    verbs.REDRIVE_JOB: _redrive,
-    verbs.DISCARD_JOB: _discard,
-    verbs.PURGE_QUEUE: _cancel,
-    verbs.CANCEL_GROUP: _cancel,
-    verbs.REDRIVE_GROUP: _redrive,
+_STEPS: dict[Action, Step] = {
+    actions.CANCEL_JOB: _cancel,
+    actions.RUN_JOB_NOW: _run_now,
+    actions.RETRY_JOB: _retry,
+    actions.POSTPONE_JOB: _postpone,
+    actions.SET_JOB_PRIORITY: _set_priority,
+    actions.MOVE_JOB: _move,
+    actions.RELEASE_JOB: _release,
+    actions.EDIT_JOB: _edit,
+    actions.CLONE_JOB: _clone,
+    actions.REDRIVE_JOB: _redrive,
+    actions.DISCARD_JOB: _discard,
+    actions.PURGE_QUEUE: _cancel,
+    actions.CANCEL_GROUP: _cancel,
+    actions.REDRIVE_GROUP: _redrive,
 }

@@ -17,7 +17,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verb_report import MOST_NAMED, Refusal, RefusalKind, VerbReport
 from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Actor
-from django_pgbroker.operations.job_actions import Outcome, find_action
+from django_pgbroker.operations.job_actions import Outcome, find_step
 from django_pgbroker.operations.permissions import is_allowed
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.listener import name_cancel
@@ -126,7 +126,7 @@ class JobChange:
         self, held: Sequence[HeldJob], named: Callable[[], Iterable[int]], reach: Callable[[], int] | None
     ) -> tuple[list[HeldJob], list[Refusal], Outcome]:
         fit, refusals = self._sort_out(held, named())
-        outcome = find_action(self.verb)(self.gateway, fit, self.options, self.actor) if fit else Outcome([], {})
+        outcome = find_step(self.verb)(self.gateway, fit, self.options, self.actor) if fit else Outcome([], {})
         if outcome.changed:
             done = set(outcome.changed)
             reached = {} if reach is None else {"reached": reach()}
