@@ -102,6 +102,7 @@ def offences(text):
 NAMED_BY_THE_PROJECT = {
     "plugins.py": {"import_string"},  # PGBROKER["MIDDLEWARE"]
     "operations/permissions.py": {"import_string"},  # PGBROKER["PERMISSION_HOOK"]
+    "operations/action_results.py": {"import_string"},  # a function that domain/actions.py names
     "worker/pools/process/child.py": {"import_module"},  # the module of a handler that the worker has imported
     "worker/pools/process/protocol.py": {"pickle"},  # over a socket between a worker and its own child
     "bench/worker_process.py": {"import_module"},  # a module of the package
