@@ -51,10 +51,12 @@ class ActionCommand(BrokerCommand):
     noun = ""
 
     _has_printed_json = False
+    _caller_language: str | None = None
 
     def handle(self, *args: Any, **options: Any) -> None:
         """Run the subcommand. With ``--json``, an action prints its result even if it is refused."""
         self._has_printed_json = False
+        self._caller_language = translation.get_language()
         try:
             with translation.override(None):
                 super().handle(*args, **options)
@@ -126,8 +128,10 @@ class ActionCommand(BrokerCommand):
         """Perform the action that the command line names."""
         action = options.action
         options.actor = _name_system() if options.username is None else _find_user(options.username)
+        # Only the output is untranslated: LocaleMiddleware stores the active language with new jobs.
+        function = translation.override(self._caller_language)(load_function(action))
         call = partial(
-            load_function(action),
+            function,
             **read_parameters(action, options),
             actor=options.actor,
             reason=options.reason,

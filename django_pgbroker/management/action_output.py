@@ -21,6 +21,8 @@ def exit_code_of(report: VerbReport) -> ExitCode:
 def summarize(text: ResultText, report: VerbReport) -> str:
     """Return the result messages, followed by the changed IDs or by the commands for the background job."""
     parts = [message.text for message in text.describe(report)]
+    if report.refused and not (report.changed or report.requested or report.background_job_id):
+        parts.append("Nothing was changed.")
     if len(report.ids) > 1:
         more = ", …" if len(report.ids) > _IDS_IN_SUMMARY else ""
         parts.append(f"Affected IDs: {', '.join(map(str, report.ids[:_IDS_IN_SUMMARY]))}{more}")

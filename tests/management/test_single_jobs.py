@@ -1,6 +1,7 @@
 """The verbs of ``pgbroker_jobs`` for one job: edit, clone, enqueue; and what is said of a job that is not there."""
 
 import pytest
+from django.utils import translation
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry, Job, JobPayload
@@ -126,3 +127,17 @@ def test_an_unknown_job_changes_nothing(words):
     assert ran.status == 5
     assert ran.code == "job_not_found"
     assert mentions(ran.error, 999)
+
+
+def test_an_enqueued_job_keeps_the_language_of_the_caller(settings):
+    settings.PGBROKER = {**settings.PGBROKER, "MIDDLEWARE": ["django_pgbroker.middleware.locale.LocaleMiddleware"]}
+
+    with translation.override("de"):
+        ran = jobs("enqueue", "tests.add", "--arguments", '{"left": 1}', "--json")
+
+    assert JobPayload.objects.get(pk=ran.json["created"][0]).headers["language"] == "de"
+
+
+def test_the_summary_says_when_everything_was_refused(job):
+    assert "Nothing was changed." in jobs("cancel", "999").error
+    assert "Nothing was changed." not in jobs("cancel", str(job.pk), "999", "--yes").error
