@@ -27,6 +27,7 @@ FLOORS = {
     "operations": 4,
     "worker": 4,
     "maintenance": 5,
+    "presenters": 5,
     "migrations": 6,
     "jobs": 6,
     "admin": 6,

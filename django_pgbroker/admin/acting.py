@@ -30,13 +30,13 @@ from django_pgbroker.admin.filters import RunGroupFilter
 from django_pgbroker.admin.keyset import AFTER, BEFORE
 from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.screen import ReadOnlyScreen
-from django_pgbroker.admin.text import count_words
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import actions_on
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.job_changes import Matches, count_matching
 from django_pgbroker.operations.permissions import may
+from django_pgbroker.presenters.text import count_words
 
 
 class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):

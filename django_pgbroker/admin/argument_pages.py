@@ -21,7 +21,6 @@ from django_pgbroker.admin.confirmation import CONFIRMED
 from django_pgbroker.admin.display import link
 from django_pgbroker.admin.outcome import show_result
 from django_pgbroker.admin.post_button import make_button
-from django_pgbroker.admin.text import job_label
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
@@ -29,6 +28,7 @@ from django_pgbroker.models import Job
 from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name, is_for_hands
 from django_pgbroker.operations.enqueue_form import list_fields
 from django_pgbroker.operations.job_verbs import clone_job, edit_job
+from django_pgbroker.presenters.text import job_label
 from django_pgbroker.registry import JobType, registry
 
 TEMPLATE = "django_pgbroker/admin/arguments.html"

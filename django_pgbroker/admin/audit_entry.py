@@ -8,13 +8,13 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.display import NOTHING, exact_moment, is_key, moment, pretty_json
+from django_pgbroker.admin.display import NOTHING, is_key, moment
 from django_pgbroker.admin.filters import ActFilter, ActorFilter, SourceFilter
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
-from django_pgbroker.admin.section import Section
-from django_pgbroker.admin.text import job_label, run_group_label, source_label
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
+from django_pgbroker.presenters.values import Section
 
 #: A search by a job finds the newest actions on it, up to so many.
 _FOUND_ACTS = 1_000
@@ -61,35 +61,30 @@ class AuditEntryScreen(ReadOnlyScreen):
         return queryset.filter(pk__in=[entry.pk for entry in page.rows]), False
 
     def heading_of(self, obj: AuditEntry) -> str:
-        """Not capitalised, because it starts with the name of an action."""
         return str(obj)
 
     @admin.display(description=gettext_lazy("target"))
     def done_to(self, entry: AuditEntry) -> str:
-        """What it was done to, in words."""
         return describe_target(entry.target)
 
     @admin.display(description=gettext_lazy("source"))
     def source_name(self, entry: AuditEntry) -> str:
-        """Where the action came from."""
         return source_label(entry.source)
 
     @admin.display(description=gettext_lazy("time"))
     def occurred(self, entry: Any) -> SafeString | str:
-        """How long ago."""
         return moment(entry.occurred_at, entry.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """Who, what, why; the target, and what it was before and after, as they are stored."""
         facts = [
             (_("Action"), obj.action),
             (_("Target"), describe_target(obj.target)),
             (_("Count"), obj.count),
             (_("Actor"), obj.actor),
             (_("Source"), source_label(obj.source)),
-            (_("Time"), exact_moment(obj.occurred_at, obj.read_at)),
+            (_("Time"), obj.occurred_at),
             (_("Tenant"), obj.tenant.name if obj.tenant else NOTHING),
-            (_("Reason"), obj.reason or NOTHING),
+            (_("Reason"), obj.reason),
         ]
         stored = ((_("Target"), obj.target), (_("Before"), obj.before), (_("After"), obj.after))
         texts = [Section(title, text=pretty_json(value)) for title, value in stored if value is not None]

@@ -8,12 +8,12 @@ from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from django_pgbroker.admin.display import is_key
-from django_pgbroker.admin.text import count_words, format_count
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import JobType, Queue
 from django_pgbroker.operations.job_changes import MOST_AT_ONCE, MOST_COUNTED_ROWS, Matches
+from django_pgbroker.presenters.text import count_words, format_count
 
 #: More rows are not named one by one.
 _NAMED_ROWS = 10

@@ -1,6 +1,5 @@
 """How stored values look on a screen. Every stored value is escaped, and none ever becomes a link target."""
 
-import json
 import re
 from datetime import UTC, datetime
 from typing import Any
@@ -9,13 +8,12 @@ from urllib.parse import urlencode
 from django.contrib.admin import AdminSite, display
 from django.db.models import Model
 from django.urls import NoReverseMatch, reverse
+from django.utils import dateformat
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
-from django_pgbroker.models import ErrorGroup
 from django_pgbroker.models.state_labels import state_label
 
 #: What stands where there is no value.
@@ -46,7 +44,6 @@ def breakable(name: str) -> SafeString:
 
 @display(description=_("job type"))
 def job_type(row: Any) -> SafeString:
-    """The column with the job type of a job or an execution."""
     return breakable(row.job_type.name)
 
 
@@ -72,19 +69,40 @@ def exact_moment(when: datetime | None, read_at: datetime) -> SafeString | str:
     return format_html('{} UTC <span class="pgb-quiet">{}</span>', _write_exact(when), moment(when, read_at))
 
 
+def wall_time(when: datetime) -> str:
+    """Return a time by the clock of its own zone, with seconds only if it has any."""
+    return f"{when:%Y-%m-%d %H:%M}" if when.second == when.microsecond == 0 else f"{when:%Y-%m-%d %H:%M:%S}"
+
+
+def local_time(when: datetime) -> SafeString:
+    weekday = dateformat.format(when, "D")
+    return format_html('{} {} <span class="pgb-quiet">{}</span>', weekday, wall_time(when), f"{when:%:z}")
+
+
+def draw_bar(percent: float, tone: str = "") -> SafeString:
+    """Return a progress bar. The percentage is rounded down, so only finished work shows 100."""
+    return format_html(
+        '<span class="pgb-progress {}"><progress max="100" value="{}" aria-hidden="true"></progress> {} %</span>',
+        f"pgb-bar-{tone}" if tone else "",
+        f"{percent:.1f}",
+        int(percent),
+    )
+
+
+def shorten(text: str, length: int = 120) -> str:
+    return text if len(text) <= length else f"{text[:length]}…"
+
+
+def shorten_error(error_class: str | None, message: str | None, length: int = 120) -> str:
+    """Return the exception's class name and the start of its message, on one line."""
+    if not error_class:
+        return ""
+    return ": ".join(filter(None, (error_class.rpartition(".")[2], shorten(" ".join((message or "").split()), length))))
+
+
 def duration_between(start: datetime | None, end: datetime | None) -> str:
     """The time from ``start`` to ``end`` in words."""
     return NOTHING if start is None or end is None else describe_seconds((end - start).total_seconds())
-
-
-def duration(microseconds: int | None) -> str:
-    """A measured run time in words."""
-    return NOTHING if microseconds is None else describe_seconds(microseconds / 1_000_000)
-
-
-def pretty_json(value: Any) -> str:
-    """Stored JSON, indented, as plain text that the template escapes."""
-    return json.dumps(value, indent=2, ensure_ascii=False)
 
 
 def link(site: AdminSite, model: type[Model], object_id: object, text: object) -> SafeString | str:
@@ -95,13 +113,6 @@ def link(site: AdminSite, model: type[Model], object_id: object, text: object) -
 def list_link(site: AdminSite, model: type[Model], text: object, **filters: object) -> SafeString | str:
     """A link to a list on ``site``, filtered; plain text where that screen is not registered."""
     return _link(site, f"{model._meta.app_label}_{model._meta.model_name}_changelist", text, **filters)
-
-
-def error_link(site: AdminSite, fingerprint: int | None) -> SafeString | str:
-    """A link from a failure to the error that it belongs to."""
-    if fingerprint is None or fingerprint <= 0:
-        return NOTHING
-    return link(site, ErrorGroup, fingerprint, write_fingerprint(fingerprint))
 
 
 def _link(site: AdminSite, name: str, text: object, *args: object, **query: object) -> SafeString | str:

@@ -1,5 +1,6 @@
 """The screen of executions: the ended claims of all jobs."""
 
+from datetime import timedelta
 from typing import Any
 
 from django.contrib import admin
@@ -13,23 +14,19 @@ from django_pgbroker.admin.display import (
     NOTHING,
     badge,
     breakable,
-    duration,
     duration_between,
-    error_link,
-    exact_moment,
     is_key,
     job_type,
-    link,
     moment,
+    shorten_error,
 )
 from django_pgbroker.admin.filters import JobTypeFilter, OutcomeFilter, QueueFilter
-from django_pgbroker.admin.job_sections import shorten_error
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
-from django_pgbroker.admin.section import Section
-from django_pgbroker.admin.text import job_label
 from django_pgbroker.domain.states import Outcome
-from django_pgbroker.models import Execution, Job, Queue, Worker
+from django_pgbroker.models import Execution
+from django_pgbroker.presenters.jobs import error_group_link, run_time
+from django_pgbroker.presenters.values import Section, job_link, named_link
 
 
 class ExecutionChangeList(KeysetChangeList):
@@ -71,45 +68,31 @@ class ExecutionScreen(ReadOnlyScreen):
 
     @admin.display(description=gettext_lazy("job"))
     def number(self, execution: Execution) -> int:
-        """The job it is a claim of."""
         return execution.job_id
 
     @admin.display(description=gettext_lazy("outcome"))
     def outcome_badge(self, execution: Execution) -> SafeString:
-        """Its outcome as a word."""
         return badge(Outcome(execution.outcome).label)
-
-    @admin.display(description=gettext_lazy("worker"))
-    def worker_link(self, execution: Execution) -> SafeString | str:
-        """Who ran it."""
-        worker = execution.worker
-        return link(self.admin_site, Worker, worker.pk, worker.name) if worker else NOTHING
 
     @admin.display(description=gettext_lazy("duration"))
     def ran_for(self, execution: Execution) -> str:
-        """The handler's time; that of the claim where the handler's is unknown."""
-        if execution.run_microseconds is None:
-            return duration_between(execution.leased_at, execution.finished_at)
-        return duration(execution.run_microseconds)
+        return self.html(execution, run_time(execution))
 
     @admin.display(description=gettext_lazy("finished"))
     def finished(self, execution: Any) -> SafeString | str:
-        """How long ago it ended."""
         return moment(execution.finished_at, execution.read_at)
 
     @admin.display(description=gettext_lazy("error"))
     def error(self, execution: Any) -> str:
-        """The error or the reason, in one line."""
         return shorten_error(execution.error_class, execution.error_start) or execution.reason or NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """Where and when it ran; how it ended."""
         sections = [Section(_("Execution"), self._facts(obj)), Section(_("Timing"), self._times(obj))]
         if obj.error_class or obj.reason:
             facts = [
                 (_("Error"), breakable(obj.error_class or NOTHING)),
-                (_("Reason"), obj.reason or NOTHING),
-                (_("Error group"), error_link(self.admin_site, obj.fingerprint)),
+                (_("Reason"), obj.reason),
+                (_("Error group"), error_group_link(obj.fingerprint)),
             ]
             sections.append(Section(_("Details"), facts, text=obj.error_message))
         if obj.traceback:
@@ -119,18 +102,19 @@ class ExecutionScreen(ReadOnlyScreen):
     def _facts(self, execution: Any) -> list[tuple[str, Any]]:
         return [
             (_("Outcome"), badge(Outcome(execution.outcome).label)),
-            (_("Job"), link(self.admin_site, Job, execution.job_id, job_label(execution.job_id))),
+            (_("Job"), job_link(execution.job_id)),
             (_("Job type"), job_type(execution)),
-            (_("Queue"), link(self.admin_site, Queue, execution.queue_id, execution.queue.name)),
+            (_("Queue"), named_link("queue", execution.queue)),
             (_("Attempt"), execution.attempt),
-            (_("Worker"), self.worker_link(execution)),
-            (_("Fencing token"), execution.lease_token),
+            (_("Worker"), named_link("worker", execution.worker)),
+            (_("Fencing token"), str(execution.lease_token)),
         ]
 
     def _times(self, execution: Any) -> list[tuple[str, Any]]:
+        handler = execution.run_microseconds
         return [
-            (_("Claimed"), exact_moment(execution.leased_at, execution.read_at)),
-            (_("Finished"), exact_moment(execution.finished_at, execution.read_at)),
-            (_("Handler duration"), duration(execution.run_microseconds)),
+            (_("Claimed"), execution.leased_at),
+            (_("Finished"), execution.finished_at),
+            (_("Handler duration"), None if handler is None else timedelta(microseconds=handler)),
             (_("Total time"), duration_between(execution.leased_at, execution.finished_at)),
         ]

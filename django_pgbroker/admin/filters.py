@@ -10,12 +10,12 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_key
-from django_pgbroker.admin.text import Text, source_label
 from django_pgbroker.domain.actions import ACTIONS
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, Outcome
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
 from django_pgbroker.models.querysets import in_group
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.presenters.text import Text, source_label
 
 #: A longer list of names helps nobody; ids beyond it still work in a link.
 _LONGEST_LIST = 300

@@ -5,46 +5,69 @@ from typing import Any, ClassVar
 
 from django.contrib import admin
 from django.contrib.admin.utils import unquote
-from django.core.exceptions import ObjectDoesNotExist
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import reverse
+from django.utils.html import format_html
 from django.utils.safestring import SafeString
-from django.utils.translation import gettext as _
-from django.utils.translation import gettext_lazy, ngettext
+from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.argument_pages import with_argument_pages, with_enqueue
 from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, is_key, job_type, link, moment
-from django_pgbroker.admin.failures.job_type import describe_bars
-from django_pgbroker.admin.filters import JobTypeFilter, LiveStateFilter, QueueFilter, RunGroupFilter
-from django_pgbroker.admin.job_sections import (
-    describe_attempts,
-    describe_job,
-    execution_sections,
-    job_facts,
-    origin_facts,
-    payload_sections,
-    retry_sections,
+from django_pgbroker.admin.display import (
+    NOTHING,
+    badge,
+    draw_bar,
+    is_key,
+    job_type,
+    link,
+    moment,
+    shorten,
 )
+from django_pgbroker.admin.filters import JobTypeFilter, LiveStateFilter, QueueFilter, RunGroupFilter
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.progress import memory_sections, progress_cell, progress_section
-from django_pgbroker.admin.schedules.occurrence_section import occurrence_sections
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.section import Section
-from django_pgbroker.admin.text import format_count, job_label
-from django_pgbroker.admin.workflows.dependency_sections import dependency_sections
-from django_pgbroker.domain.states import LIVE_STATES, JobState, ParkedReason
-from django_pgbroker.models import ArchivedJob, Job, JobProgress, Worker
-from django_pgbroker.models.querysets import with_titles
-from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.domain.states import LIVE_STATES, JobState
+from django_pgbroker.models import ArchivedJob, Job, Worker
 from django_pgbroker.operations.audit_log import AuditQuery
-
-#: Reasons of which a page tells more.
-_BARRED = (ParkedReason.QUARANTINE, ParkedReason.BREAKER)
+from django_pgbroker.operations.job_detail import read_job_detail, with_job_names
+from django_pgbroker.presenters.jobs import describe_attempts, job_sections
+from django_pgbroker.presenters.text import describe_job, format_amount, job_label
+from django_pgbroker.presenters.values import Section
 
 #: The indexes of the first two lead with the queue, and the running are few.
 _FOUND_BY_QUEUE = (JobState.PENDING, JobState.SCHEDULED, JobState.RUNNING)
+
+
+class BaseJobScreen(ActingScreen):
+    """The columns and the detail page that live and archived jobs share."""
+
+    def get_queryset(self, request: HttpRequest) -> Rows:
+        return with_job_names(super().get_queryset(request))
+
+    def phrase_of(self, row: Any) -> str:
+        return describe_job(row)
+
+    def short_phrase_of(self, row: Any) -> str:
+        return job_label(row.pk)
+
+    def place_of(self, row: Any) -> dict[str, str]:
+        return {"queue": row.queue.name, "tenant": row.tenant.name}
+
+    @admin.display(description=gettext_lazy("job"))
+    def number(self, job: Any) -> int:
+        return int(job.pk)
+
+    @admin.display(description=gettext_lazy("state"))
+    def state_badge(self, job: Any) -> SafeString:
+        return badge(JobState(job.state).label)
+
+    @admin.display(description=gettext_lazy("attempts"))
+    def attempts(self, job: Any) -> str:
+        return describe_attempts(job)
+
+    def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        return job_sections(read_job_detail(obj)) + audit_sections(request, AuditQuery(job_id=obj.pk))
 
 
 class JobChangeList(KeysetChangeList):
@@ -53,7 +76,7 @@ class JobChangeList(KeysetChangeList):
     def get_results(self, request: HttpRequest) -> None:
         """Read the page, then choose the columns."""
         super().get_results(request)
-        if not any(_progress_of(job) for job in self.result_list):
+        if not any(hasattr(job, "progress") for job in self.result_list):
             self.list_display = [name for name in self.list_display if name != "progress_bar"]
 
 
@@ -61,7 +84,7 @@ class JobChangeList(KeysetChangeList):
 @with_enqueue
 @with_argument_pages
 @with_actions("job")
-class JobScreen(ActingScreen):
+class JobScreen(BaseJobScreen):
     """Jobs that wait or run, the latest first."""
 
     states = LIVE_STATES
@@ -71,23 +94,6 @@ class JobScreen(ActingScreen):
     list_filter = (LiveStateFilter, RunGroupFilter, QueueFilter, JobTypeFilter)
     note = gettext_lazy("Waiting and running jobs, newest first. Finished jobs are listed under Archived jobs.")
     empty_note = gettext_lazy("There are no waiting or running jobs.")
-
-    def get_queryset(self, request: HttpRequest) -> Rows:
-        """With names joined; worker, progress and run group are read apart, as screen.py says."""
-        named = super().get_queryset(request).select_related("queue", "job_type", "tenant")
-        return with_titles(named.prefetch_related("worker", "progress", "run_group"))
-
-    def phrase_of(self, row: Any) -> str:
-        """With its job type and queue."""
-        return describe_job(row)
-
-    def short_phrase_of(self, row: Any) -> str:
-        """Its number."""
-        return job_label(row.pk)
-
-    def place_of(self, row: Any) -> dict[str, str]:
-        """Its queue and tenant."""
-        return {"queue": row.queue.name, "tenant": row.tenant.name}
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
         """Every state has a partial index, and groups have one."""
@@ -120,114 +126,19 @@ class JobScreen(ActingScreen):
             and self.admin_site.is_registered(ArchivedJob)
         )
 
-    @admin.display(description=gettext_lazy("job"))
-    def number(self, job: Job) -> int:
-        """Its id."""
-        return job.pk
-
-    @admin.display(description=gettext_lazy("state"))
-    def state_badge(self, job: Job) -> SafeString:
-        """Its state as a word."""
-        return badge(JobState(job.state).label)
-
-    @admin.display(description=gettext_lazy("attempts"))
-    def attempts(self, job: Job) -> str:
-        """How many it has used of those it has."""
-        return describe_attempts(job)
-
     @admin.display(description=gettext_lazy("due"))
     def due(self, job: Any) -> SafeString | str:
-        """When it may start, or since when."""
         return moment(job.available_at, job.read_at)
 
     @admin.display(description=gettext_lazy("progress"))
     def progress_bar(self, job: Job) -> SafeString | str:
-        """How far it is, if its handler tells that."""
-        found = _progress_of(job)
-        return progress_cell(found.told) if found else NOTHING
+        if not hasattr(job, "progress"):
+            return NOTHING
+        progress = job.progress.told
+        amount = format_amount(progress.done) if progress.percent is None else draw_bar(progress.percent)
+        stage = progress.stage or ""
+        return format_html('{} <span class="pgb-quiet" title="{}">{}</span>', amount, stage, shorten(stage, 40))
 
     @admin.display(description=gettext_lazy("worker"))
     def worker_link(self, job: Job) -> SafeString | str:
-        """Who runs it."""
         return link(self.admin_site, Worker, job.worker.pk, job.worker.name) if job.worker else NOTHING
-
-    def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """State, progress, times and lease; what it carries; what happened to it."""
-        payload = _payload_of(obj)
-        sections = [Section(_("Job"), self._facts(obj, payload))]
-        if progress := _progress_of(obj):
-            sections.append(progress_section(progress.told, progress.updated_at, obj.read_at))
-        if obj.is_tracked:
-            sections += memory_sections(obj.pk)
-        sections += occurrence_sections(self.admin_site, obj, payload)
-        sections += dependency_sections(self.admin_site, request, obj)
-        sections.append(Section(_("Timing"), _times(obj)))
-        if obj.lease_token is not None:
-            sections.append(Section(_("Lease"), self._lease(obj)))
-        sections += retry_sections(obj, payload)
-        sections += execution_sections(self.admin_site, request, obj.pk)
-        sections += audit_sections(self.admin_site, request, AuditQuery(job_id=obj.pk), obj.read_at)
-        return sections + (payload_sections(payload) if payload else [])
-
-    def _facts(self, job: Any, payload: Any) -> list[tuple[str, Any]]:
-        facts = [
-            *job_facts(self.admin_site, job),
-            (_("Timeout"), _("%(seconds)s s") % {"seconds": job.timeout_seconds} if job.timeout_seconds else NOTHING),
-            *origin_facts(self.admin_site, job, payload),
-        ]
-        if job.parked_reason is not None:
-            facts.insert(1, (_("Parked reason"), _parked_words(job.parked_reason)))
-        if job.parked_reason in _BARRED:
-            facts.insert(2, (_("Waiting for"), describe_bars(self.admin_site, job)))
-        if job.cancel_requested_at is not None:
-            facts[1:1] = [
-                (_("Cancellation requested"), exact_moment(job.cancel_requested_at, job.read_at)),
-                (
-                    _("Requested by"),
-                    ": ".join(part for part in (job.cancel_requested_by, job.cancel_reason) if part) or NOTHING,
-                ),
-            ]
-        if job.unmet:
-            unmet = ngettext("%(count)s dependency", "%(count)s dependencies", job.unmet)
-            facts.insert(1, (_("Waiting for"), unmet % {"count": format_count(job.unmet)}))
-        return facts
-
-    def _lease(self, job: Any) -> list[tuple[str, Any]]:
-        return [
-            (_("Worker"), self.worker_link(job)),
-            (_("Fencing token"), job.lease_token),
-            (_("Claimed"), exact_moment(job.leased_at, job.read_at)),
-            (_("Lease expires"), exact_moment(job.lease_expires_at, job.read_at)),
-            (_("Lease age"), duration_between(job.leased_at, job.read_at)),
-        ]
-
-
-def _times(job: Any) -> list[tuple[str, Any]]:
-    return [
-        (_("Created"), exact_moment(job.created_at, job.read_at)),
-        (_("Due"), exact_moment(job.available_at, job.read_at)),
-        (_("Expires"), exact_moment(job.expires_at, job.read_at)),
-        (_("Deadline"), exact_moment(job.deadline_at, job.read_at)),
-    ]
-
-
-def _payload_of(job: Any) -> Any:
-    try:
-        return job.payload
-    except ObjectDoesNotExist:
-        return None
-
-
-def _progress_of(job: Any) -> JobProgress | None:
-    try:
-        found: JobProgress = job.progress
-    except ObjectDoesNotExist:
-        return None
-    return found
-
-
-def _parked_words(reason: int) -> str:
-    try:
-        return state_label(ParkedReason(reason).label)
-    except ValueError:
-        return _("unknown reason %(code)s") % {"code": reason}

@@ -11,11 +11,11 @@ from django.utils.translation import ngettext
 
 from django_pgbroker.admin.choice import describe_more
 from django_pgbroker.admin.display import link
-from django_pgbroker.admin.text import count_words, format_count, job_label, run_group_label
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.operations.action_results import ResultText
+from django_pgbroker.presenters.text import count_words, format_count, job_label, run_group_label
 
 #: Further refusals are only counted.
 _NAMED_REFUSALS = 5

@@ -20,8 +20,8 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.keyset import AFTER, BEFORE
-from django_pgbroker.admin.text import Text
 from django_pgbroker.domain.action import Action
+from django_pgbroker.presenters.text import Text
 
 type View = Callable[..., HttpResponseBase]
 

@@ -13,10 +13,9 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, link, list_link, moment
+from django_pgbroker.admin.display import NOTHING, badge, duration_between, link, list_link, moment
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.section import Section
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import PURGE_QUEUE
 from django_pgbroker.domain.durations import describe_age
@@ -26,6 +25,7 @@ from django_pgbroker.models import Breaker, Job, Queue
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.overview import STALE_AFTER_SECONDS, describe_count
+from django_pgbroker.presenters.values import Section
 
 
 class QueueChangeList(KeysetChangeList):
@@ -78,11 +78,9 @@ class QueueScreen(ActingScreen):
         }
 
     def place_of(self, row: Queue) -> dict[str, str]:
-        """Itself."""
         return {"queue": row.name}
 
     def heading_of(self, obj: Queue) -> str:
-        """Its name."""
         return _("Queue %(name)s") % {"name": obj.name}
 
     def get_queryset(self, request: HttpRequest) -> Rows:
@@ -93,37 +91,30 @@ class QueueScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("status"))
     def status(self, queue: Any) -> SafeString:
-        """Whether claims take from it."""
         return badge("paused" if queue.is_paused else "held_by_breaker" if queue.is_held else "active")
 
     @admin.display(description=gettext_lazy("longest wait"))
     def oldest_wait(self, queue: Any) -> str:
-        """How long its oldest pending job has been due."""
         return duration_between(queue.oldest_pending_at, queue.read_at)
 
     @admin.display(description=gettext_lazy("pending"))
     def pending(self, queue: Queue) -> str:
-        """Sampled."""
         return describe_count(queue.pending_count)
 
     @admin.display(description=gettext_lazy("running"))
     def running(self, queue: Queue) -> str:
-        """Sampled."""
         return describe_count(queue.running_count)
 
     @admin.display(description=gettext_lazy("scheduled"))
     def scheduled(self, queue: Queue) -> str:
-        """Sampled."""
         return describe_count(queue.scheduled_count)
 
     @admin.display(description=gettext_lazy("parked"))
     def parked(self, queue: Queue) -> str:
-        """Sampled."""
         return describe_count(queue.parked_count)
 
     @admin.display(description=gettext_lazy("blocked"))
     def blocked(self, queue: Queue) -> str:
-        """Sampled."""
         return describe_count(queue.blocked_count)
 
     @admin.display(description=gettext_lazy("sampled"))
@@ -137,7 +128,6 @@ class QueueScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("paused"))
     def paused(self, queue: Any) -> SafeString | str:
-        """Since when, by whom and why."""
         if queue.paused_at is None:
             return NOTHING
         when = moment(queue.paused_at, queue.read_at)
@@ -146,7 +136,6 @@ class QueueScreen(ActingScreen):
         return format_html("{}: {}", when, queue.pause_reason) if queue.pause_reason else when
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """Status, figures, and the way to its jobs."""
         counts = {
             JobState.PENDING: obj.pending_count,
             JobState.RUNNING: obj.running_count,
@@ -159,7 +148,7 @@ class QueueScreen(ActingScreen):
             (_("Longest wait"), self.oldest_wait(obj)),
             (_("Sampled"), self.sampled(obj)),
             (_("Ageing"), _("one priority level per %(seconds)s s of waiting") % {"seconds": obj.ageing_seconds}),
-            (_("Created"), exact_moment(obj.created_at, obj.read_at)),
+            (_("Created"), obj.created_at),
         ]
         if breaker := Breaker.objects.filter(queue_id=obj.pk).first():
             state = state_label(BreakerState(breaker.state).label)
@@ -169,10 +158,10 @@ class QueueScreen(ActingScreen):
         sections = [Section(_("Queue"), status)]
         if obj.is_paused:
             paused = [
-                (_("Since"), exact_moment(obj.paused_at, obj.read_at)),
-                (_("By"), obj.paused_by or NOTHING),
-                (_("Reason"), obj.pause_reason or NOTHING),
-                (_("Resumes at"), exact_moment(obj.resume_at, obj.read_at)),
+                (_("Since"), obj.paused_at),
+                (_("By"), obj.paused_by),
+                (_("Reason"), obj.pause_reason),
+                (_("Resumes at"), obj.resume_at),
             ]
             sections.append(Section(_("Paused"), paused))
         depth = [
@@ -182,5 +171,5 @@ class QueueScreen(ActingScreen):
             )
             for state in sorted(LIVE_STATES)
         ]
-        acts = audit_sections(self.admin_site, request, AuditQuery(queue=obj.name), obj.read_at)
+        acts = audit_sections(request, AuditQuery(queue=obj.name))
         return [*sections, Section(_("Jobs"), depth), *acts]

@@ -16,9 +16,10 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.display import NOTHING, is_key
 from django_pgbroker.admin.keyset import KeysetChangeList
-from django_pgbroker.admin.section import Section
-from django_pgbroker.admin.text import Text
+from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.presenters.text import Text
+from django_pgbroker.presenters.values import Section
 
 type Rows = QuerySet[Any, Any]
 
@@ -112,6 +113,10 @@ class ReadOnlyScreen(_ModelAdmin):
         """The heading of the page of ``obj``."""
         return capfirst(str(obj))
 
+    def html(self, row: Any, value: Any) -> str:
+        """Render a presenter's value for the list."""
+        return HtmlRenderer(self.admin_site, row.read_at).value(value)
+
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         """The detail page of ``obj``."""
         raise NotImplementedError
@@ -129,5 +134,7 @@ class ReadOnlyScreen(_ModelAdmin):
         """Hand the sections to the template; permissions have been checked by then."""
         if obj is not None:
             context |= {"title": self.heading_of(obj), "subtitle": None}
-        context["sections"] = self.sections(request, obj) if obj is not None else []
+            context["sections"] = HtmlRenderer(self.admin_site, obj.read_at, request).sections(
+                self.sections(request, obj)
+            )
         return super().render_change_form(request, context, add, change, form_url, obj)

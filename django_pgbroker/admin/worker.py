@@ -10,10 +10,8 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, duration_between, exact_moment, link, moment
+from django_pgbroker.admin.display import NOTHING, badge, moment
 from django_pgbroker.admin.filters import StoppedFilter
-from django_pgbroker.admin.section import Section, Table
-from django_pgbroker.admin.text import job_label
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.presence import describe_queues
 from django_pgbroker.domain.states import JobState
@@ -21,6 +19,7 @@ from django_pgbroker.models import Job, JobType, Worker
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.overview import presence_of
+from django_pgbroker.presenters.values import Section, Table, job_link
 
 _SHOWN_JOBS = 100
 
@@ -41,41 +40,33 @@ class WorkerScreen(ActingScreen):
         return True
 
     def heading_of(self, obj: Worker) -> str:
-        """Its name."""
         return _("Worker %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("status"))
     def presence(self, worker: Any) -> SafeString:
-        """Alive, draining, lost or stopped."""
         return badge(presence_of(worker, worker.read_at).value)
 
     @admin.display(description=gettext_lazy("heartbeat"))
     def heartbeat(self, worker: Any) -> SafeString | str:
-        """How long ago it last reported."""
         return moment(worker.heartbeat_at, worker.read_at)
 
     @admin.display(description=gettext_lazy("running"))
     def running(self, worker: Worker) -> str:
-        """Busy slots of all its slots, at its last heartbeat."""
         return f"{worker.running_count}/{worker.concurrency}"
 
     @admin.display(description=gettext_lazy("queues"))
     def queue_names(self, worker: Worker) -> str:
-        """The queues it serves, with their weights."""
         return describe_queues(worker.queues) or NOTHING
 
     @admin.display(description=gettext_lazy("started"))
     def started(self, worker: Any) -> SafeString | str:
-        """How long ago it started."""
         return moment(worker.started_at, worker.read_at)
 
     @admin.display(description=gettext_lazy("stopped"))
     def ended(self, worker: Any) -> SafeString | str:
-        """How long ago it stopped or was found dead."""
         return moment(worker.stopped_at, worker.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """Presence, what it serves, the job types it knows, what it runs now."""
         known = JobType.objects.filter(pk__in=obj.job_type_ids).values_list("name", flat=True)
         sections = [
             Section(_("Worker"), self._facts(obj)),
@@ -84,7 +75,7 @@ class WorkerScreen(ActingScreen):
         ]
         if request.user.has_perm("django_pgbroker.view_job"):
             sections.insert(2, self._running_jobs(obj))
-        return sections + audit_sections(self.admin_site, request, AuditQuery(worker_id=obj.pk), obj.read_at)
+        return sections + audit_sections(request, AuditQuery(worker_id=obj.pk))
 
     def _facts(self, worker: Any) -> list[tuple[str, Any]]:
         return [
@@ -92,22 +83,22 @@ class WorkerScreen(ActingScreen):
             (_("Running"), self.running(worker)),
             (_("Queues"), self.queue_names(worker)),
             (_("Paused queues"), ", ".join(worker.paused_queues) or NOTHING),
-            (_("Requested concurrency"), NOTHING if worker.ordered_concurrency is None else worker.ordered_concurrency),
+            (_("Requested concurrency"), worker.ordered_concurrency),
             (_("Process"), _("%(host)s, PID %(pid)s") % {"host": worker.hostname, "pid": worker.process_id}),
             (_("Version"), worker.version),
             (_("Clock skew"), NOTHING if worker.clock_skew_seconds is None else _skew_words(worker.clock_skew_seconds)),
-            (_("Stop reason"), worker.stop_reason or NOTHING),
+            (_("Stop reason"), worker.stop_reason),
         ]
 
     def _times(self, worker: Any) -> list[tuple[str, Any]]:
         return [
-            (_("Started"), exact_moment(worker.started_at, worker.read_at)),
-            (_("Last heartbeat"), exact_moment(worker.heartbeat_at, worker.read_at)),
+            (_("Started"), worker.started_at),
+            (_("Last heartbeat"), worker.heartbeat_at),
             (_("Heartbeat interval"), describe_seconds(worker.heartbeat_seconds)),
-            (_("Drain requested"), exact_moment(worker.drain_requested_at, worker.read_at)),
-            (_("Stop requested"), exact_moment(worker.stop_requested_at, worker.read_at)),
-            (_("Draining since"), exact_moment(worker.draining_at, worker.read_at)),
-            (_("Stopped"), exact_moment(worker.stopped_at, worker.read_at)),
+            (_("Drain requested"), worker.drain_requested_at),
+            (_("Stop requested"), worker.stop_requested_at),
+            (_("Draining since"), worker.draining_at),
+            (_("Stopped"), worker.stopped_at),
         ]
 
     def _running_jobs(self, worker: Worker) -> Section:
@@ -115,21 +106,11 @@ class WorkerScreen(ActingScreen):
         running = Job.objects.filter(state=JobState.RUNNING, worker_id=worker.pk).annotate(read_at=Clock())
         jobs = list(running.select_related("job_type", "queue").order_by("id")[:_SHOWN_JOBS])
         rows = [
-            (
-                link(self.admin_site, Job, job.pk, job_label(job.pk)),
-                job.job_type.name,
-                job.queue.name,
-                duration_between(job.leased_at, job.read_at),
-                moment(job.lease_expires_at, job.read_at),
-            )
+            (job_link(job.pk), job.job_type.name, job.queue.name, job.read_at - job.leased_at, job.lease_expires_at)
             for job in jobs
         ]
         table = Table((_("Job"), _("Job type"), _("Queue"), _("Lease age"), _("Lease expires")), rows)
-        return Section(
-            _("Claimed jobs"),
-            table=table if rows else None,
-            remark="" if rows else _("This worker has no claimed jobs."),
-        )
+        return Section(_("Claimed jobs"), table=table, remark="" if rows else _("This worker has no claimed jobs."))
 
 
 def _skew_words(seconds: float) -> str:

@@ -1,23 +1,13 @@
-"""What a job waits for and what waits for it, as text or as JSON. Printed by ``pgbroker_jobs show``."""
+"""The JSON of a job's dependencies, and the command to run next for each."""
 
 from shlex import quote
 from typing import Any
 
-from django.core.management.base import OutputWrapper
-
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.edges import Edge, Standing, describe_wanted
-from django_pgbroker.management.columns import make_printable
-from django_pgbroker.management.listing import write_moment, write_rows
-from django_pgbroker.operations.workflows.dependency_overview import SHOWN_EDGES, JobDependencies
-
-_WAITS_HEAD = ("dependency", "state", "status", "on failure", "deadline", "reason")
-_WAITED_HEAD = ("job", "type", "state", "status", "on failure", "reason")
+from django_pgbroker.operations.workflows.dependency_overview import JobDependencies
 
 _FAILED = frozenset({JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED})
-
-#: A blocked job names so many of the things it waits for in one line.
-_NAMED = 3
 
 
 def encode_dependencies(found: JobDependencies) -> dict[str, Any]:
@@ -29,45 +19,6 @@ def encode_dependencies(found: JobDependencies) -> dict[str, Any]:
         ],
         "waited_for_by": [{**_encode(edge), **_encode_child(edge, found)} for edge in found.waited_for_by],
     }
-
-
-def write_dependencies(out: OutputWrapper, found: JobDependencies) -> None:
-    """Print both directions, as far as there are any, and what can be done about those that hold the job."""
-    if found.waits_for:
-        out.write(f"\nDependencies{_bound(found.waits_for)}:")
-        rows = [
-            (
-                name_parent(edge, found),
-                _state_of_parent(edge, found),
-                edge.standing.value,
-                edge.on_failure.label,
-                write_moment(edge.deadline_at),
-                edge.reason or "",
-            )
-            for edge in found.waits_for
-        ]
-        write_rows(out, _WAITS_HEAD, rows)
-    if found.waited_for_by:
-        out.write(f"\nDependent jobs{_bound(found.waited_for_by)}:")
-        write_rows(out, _WAITED_HEAD, [_child_row(edge, found) for edge in found.waited_for_by])
-    steps = list(dict.fromkeys(filter(None, (next_step(edge, found) for edge in found.waits_for))))
-    if steps:
-        out.write("\nNext steps:")
-        out.write("\n".join(f"  {make_printable(step)}" for step in steps))
-
-
-def describe_waiting(unmet: int, found: JobDependencies) -> str:
-    """Why a job is blocked, as ``2 of 3: job 11 (running), signal paid (not sent)``.
-
-    Args:
-        unmet: so many of its dependencies are open.
-        found: its dependencies.
-    """
-    open_edges = [edge for edge in found.waits_for if edge.standing in {Standing.WAITING, Standing.HELD}]
-    named = [f"{name_parent(edge, found)} ({_state_of_parent(edge, found)})" for edge in open_edges[:_NAMED]]
-    more = [f"{unmet - len(named):,} more"] if unmet > len(named) else []
-    total = f"{len(found.waits_for)}{'+' if len(found.waits_for) == SHOWN_EDGES else ''}"
-    return f"{unmet:,} of {total}: {', '.join([*named, *more])}"
 
 
 def name_parent(edge: Edge, found: JobDependencies) -> str:
@@ -113,19 +64,6 @@ def _state_of_parent(edge: Edge, found: JobDependencies) -> str:
     return "not enqueued"
 
 
-def _child_row(edge: Edge, found: JobDependencies) -> tuple[str, ...]:
-    label = found.labels.get(edge.job_id)
-    called = (label.name or label.key) if label else None
-    return (
-        f"{called} (job {edge.job_id})" if called else f"job {edge.job_id}",
-        label.job_type if label else "",
-        label.state.label if label else "gone",
-        edge.standing.value,
-        edge.on_failure.label,
-        edge.reason or "",
-    )
-
-
 def _encode(edge: Edge) -> dict[str, Any]:
     return {
         "standing": edge.standing.value,
@@ -155,7 +93,3 @@ def _encode_child(edge: Edge, found: JobDependencies) -> dict[str, Any]:
         "type": label.job_type if label else None,
         "state": label.state.label if label else None,
     }
-
-
-def _bound(edges: tuple[Edge, ...]) -> str:
-    return f" (first {SHOWN_EDGES})" if len(edges) == SHOWN_EDGES else ""

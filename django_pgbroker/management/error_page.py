@@ -1,19 +1,17 @@
 """Everything about one group of errors, as text or as JSON. Printed by ``pgbroker_errors show``."""
 
 from collections.abc import Sequence
-from datetime import datetime
+from functools import partial
 from typing import Any
 
 from django.core.management.base import OutputWrapper
 
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
-from django_pgbroker.management.audit_rows import AUDIT_HEAD, audit_row, encode_entry
+from django_pgbroker.management.audit_rows import encode_entry
 from django_pgbroker.management.error_rows import encode_error
-from django_pgbroker.management.listing import write_facts, write_moment, write_rows
+from django_pgbroker.management.rendering import write_page
 from django_pgbroker.operations.failures.error_groups import ErrorDetail
-
-_MEMBER_HEAD = ("tenant", "queue", "type", "seen", "dead", "last seen")
-_DEAD_HEAD = ("job", "type", "queue", "tenant", "attempt", "finished", "error")
+from django_pgbroker.presenters.error_groups import error_group_sections
 
 
 def encode_error_detail(detail: ErrorDetail, acts: Sequence[Any]) -> dict[str, Any]:
@@ -49,47 +47,7 @@ def encode_error_detail(detail: ErrorDetail, acts: Sequence[Any]) -> dict[str, A
 
 
 def write_error_detail(out: OutputWrapper, detail: ErrorDetail, acts: Sequence[Any]) -> None:
-    """Print the group: facts, a traceback, whose jobs, the newest dead letters, what was done, what to do next."""
-    group = detail.group
-    write_facts(out, _list_facts(group))
-    if group.traceback:
-        out.write("")
-        write_facts(out, [(f"Traceback from {write_moment(group.sampled_at)}:", group.traceback.rstrip())])
-    if detail.members:
-        out.write("\nAffected jobs (most frequent first):")
-        write_rows(out, _MEMBER_HEAD, [_member_row(member) for member in detail.members])
-    if detail.dead_letters:
-        out.write("\nDead letters (newest first):")
-        write_rows(out, _DEAD_HEAD, [_dead_row(job) for job in detail.dead_letters])
-    if acts:
-        out.write("\nAudit log (newest first):")
-        write_rows(out, AUDIT_HEAD, [audit_row(entry) for entry in acts])
-    out.write("\nNext steps:")
-    out.write("\n".join(f"  {line}" for line in _next_steps(group)))
-
-
-def _list_facts(group: Any) -> list[tuple[str, str]]:
-    facts = [
-        ("fingerprint", write_fingerprint(group.fingerprint)),
-        ("class", group.error_class),
-        ("message", group.message or ""),
-        ("seen", f"{group.seen_count:,}"),
-        ("dead letters", f"{group.dead_count:,}"),
-        ("first seen", write_moment(group.first_seen_at)),
-        ("last seen", write_moment(group.last_seen_at)),
-        ("latest job", str(group.last_job_id)),
-        ("muted", _describe(group.muted_at, group.muted_by, group.mute_reason)),
-        ("quarantined", _describe(group.quarantined_at, group.quarantined_by, group.quarantine_reason)),
-        ("note", group.note or ""),
-        ("note added", _describe(group.noted_at, group.noted_by, None) if group.note else ""),
-    ]
-    return [(name, text) for name, text in facts if text]
-
-
-def _describe(when: datetime | None, actor: str | None, reason: str | None) -> str:
-    if when is None:
-        return ""
-    return f"{write_moment(when)} by {actor or 'unknown'}" + (f": {reason}" if reason else "")
+    write_page(out, partial(error_group_sections, detail), history=acts, next_steps=_next_steps(detail.group))
 
 
 def _next_steps(group: Any) -> list[str]:
@@ -105,26 +63,3 @@ def _next_steps(group: Any) -> list[str]:
         steps.append(command.format("redrive") + " --per-second 50 --reason 'fixed' --yes")
         steps.append(command.format("discard") + " --reason 'no longer needed' --yes")
     return steps
-
-
-def _member_row(member: Any) -> tuple[str, ...]:
-    return (
-        member.tenant.name,
-        member.queue.name,
-        member.job_type.name,
-        str(member.seen_count),
-        str(member.dead_count),
-        write_moment(member.last_seen_at),
-    )
-
-
-def _dead_row(job: Any) -> tuple[str, ...]:
-    return (
-        str(job.pk),
-        job.job_type.name,
-        job.queue.name,
-        job.tenant.name,
-        f"{job.attempt}/{job.max_attempts}",
-        write_moment(job.finished_at),
-        job.error_message or "",
-    )

@@ -1,10 +1,9 @@
 """How schedules and their occurrences are printed: columns, and the keys of their JSON."""
 
-from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
-from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
+from django_pgbroker.domain.durations import describe_age, describe_wait
 from django_pgbroker.domain.schedules.recurrence import Occurrence
 from django_pgbroker.management.listing import write_moment
 from django_pgbroker.operations.schedules.schedule_history import HeatStrip, RunOverview
@@ -13,8 +12,6 @@ from django_pgbroker.operations.schedules.schedule_preview import SchedulePrevie
 
 SCHEDULE_HEAD = ("id", "schedule", "tenant", "runs", "when", "next", "standing", "last", "owner")
 UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "standing")
-RUN_HEAD = ("due", "delay", "cause", "outcome", "created", "missed")
-INSTANT_HEAD = ("local", "UTC", "note")
 
 
 def schedule_row(each: ScheduleOverview) -> tuple[str, ...]:
@@ -89,20 +86,6 @@ def encode_schedule(each: ScheduleOverview) -> dict[str, Any]:
     }
 
 
-def run_row(each: RunOverview) -> tuple[str, ...]:
-    """One occurrence as a line under ``RUN_HEAD``."""
-    run = each.run
-    of_it = f"job {run.job_id}" if run.job_id else f"run group {run.run_group_id}" if run.run_group_id else ""
-    return (
-        write_moment(run.scheduled_for),
-        describe_seconds(each.latency.total_seconds()),
-        each.cause.label,
-        each.outcome,
-        of_it,
-        str(each.missed or ""),
-    )
-
-
 def encode_run(each: RunOverview) -> dict[str, Any]:
     """One occurrence with the keys that the reference documents."""
     run = each.run
@@ -117,11 +100,6 @@ def encode_run(each: RunOverview) -> dict[str, Any]:
         "latency_seconds": each.latency.total_seconds(),
         "missed": (run.details or {}).get("missed"),
     }
-
-
-def instant_rows(instants: Sequence[Occurrence]) -> list[tuple[str, ...]]:
-    """Instants as lines under ``INSTANT_HEAD``."""
-    return [(f"{each.local:%a %Y-%m-%d %H:%M:%S %Z}", write_moment(each.instant), each.note) for each in instants]
 
 
 def encode_preview(preview: SchedulePreview) -> dict[str, Any]:

@@ -1,86 +1,122 @@
-"""Read everything about one job, wherever it stands. For ``pgbroker_jobs show``."""
+"""Read everything about one job, live or archived, for its admin page and ``pgbroker_jobs show``."""
 
+import json
 from collections.abc import Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from typing import Any, NamedTuple
+
+from django.db.models import Case, QuerySet, When
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobPayload, JobProgress, JobStep
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read_occurrence
+from django_pgbroker.domain.states import JobState, ParkedReason
+from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, Schedule
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.models.querysets import with_titles
+from django_pgbroker.operations.failures.retry_outlook import RetryOutlook, foresee_retries
 from django_pgbroker.operations.workflows.dependency_overview import JobDependencies, read_dependencies
 
-#: So many executions, steps and acts are read with one job.
+#: The most executions and steps that are read with one job.
 SHOWN_ROWS = 50
+
+
+class Blocker(NamedTuple):
+    """A circuit breaker, job type or error group that keeps a job parked."""
+
+    model: str
+    pk: int
+    name: str
 
 
 @dataclass(frozen=True, slots=True)
 class JobDetail:
     """Everything about one job.
 
-    Args:
-        job: a ``Job`` or an ``ArchivedJob``, with its names.
-        read_at: the database's clock.
-        carrier: the row with its payload: a ``JobPayload``, or the archived job itself.
-        progress: what its handler told last, as ``done``, ``total``, ``stage``; or None.
-        executions: newest first.
-        steps: of a live job or a dead letter, in the order in which they ended; the one without a name is the cursor.
-        acts: entries of the audit log, newest first.
-        dependencies: what it waits for and what waits for it.
-        breakers: names of those that hold it back, if it is parked.
+    Attributes:
+        job: A ``Job`` or an ``ArchivedJob``.
+        carrier: The row with the payload: a ``JobPayload``, the archived job itself, or ``None``.
+        progress: The last reported ``done``, ``total`` and ``stage``.
+        executions: Newest first.
+        last_failure: The newest execution with a traceback.
+        steps: The latest steps, oldest first, and the cursor, which is the step without a name.
+        schedule_id: The schedule of ``occurrence``, unless it has been deleted.
     """
 
     job: Any
-    read_at: datetime
     carrier: Any
     progress: Mapping[str, Any] | None
+    progress_at: datetime | None
     executions: tuple[Any, ...]
+    last_failure: Any
     steps: tuple[Any, ...]
-    acts: tuple[Any, ...]
     dependencies: JobDependencies
-    breakers: tuple[str, ...]
+    blockers: tuple[Blocker, ...]
+    retries: RetryOutlook | None
+    occurrence: JobOccurrence | None
+    schedule_id: int | None
 
     @property
     def state(self) -> JobState:
-        """Where it stands."""
         return JobState(self.job.state)
+
+    @property
+    def is_live(self) -> bool:
+        return isinstance(self.job, Job)
+
+
+def with_job_names(jobs: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+    """Add the related rows that lists and ``read_job_detail()`` need."""
+    # Prefetch tables that can be large: with statistics taken while one was empty, a join scans it for each job.
+    related = ("worker", "progress", "run_group") if jobs.model is Job else ("run_group",)
+    return with_titles(jobs.select_related("queue", "job_type", "tenant").prefetch_related(*related))
 
 
 def read_job(job_id: int, *, using: str | None = None) -> JobDetail:
-    """Everything about one job, live or finished.
-
-    Raises:
-        JobNotFound: there is none.
-        django.db.DatabaseError: as the server answered.
-    """
+    """Return the details of a live or archived job, or raise ``JobNotFound``."""
     database = using or get_settings().database
-    job = _find_job(job_id, database)
-    is_live = isinstance(job, Job)
-    executions = Execution.objects.using(database).for_job(job_id).select_related("worker").order_by("-lease_token")
-    steps = JobStep.objects.using(database).filter(job_id=job_id).order_by("finished_at", "name")
+    return read_job_detail(_find_job(job_id, database), database)
+
+
+def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
+    """Return the details of a job that was read through ``with_job_names()``."""
+    database = using or get_settings().database
+    carrier, progress, progress_at = job, getattr(job, "progress", None), None
+    if isinstance(job, Job):
+        carrier = getattr(job, "payload", None)
+        if progress is not None:
+            progress, progress_at = progress.told._asdict(), progress.updated_at
+    history = Execution.objects.using(database).for_job(job.pk).order_by("-lease_token")
+    executions = tuple(history.prefetch_related("worker")[:SHOWN_ROWS])
+    last_failure = next((each for each in executions if each.traceback), None)
+    if last_failure is None and len(executions) == SHOWN_ROWS:
+        last_failure = history.filter(traceback__isnull=False).first()
+    occurrence = read_occurrence(json.dumps(carrier.headers)) if carrier and carrier.headers else None
+    schedules = Schedule.objects.using(database).filter(tenant_id=job.tenant_id).values_list("pk", flat=True)
     return JobDetail(
         job=job,
-        read_at=job.read_at,
-        carrier=JobPayload.objects.using(database).filter(pk=job_id).first() if is_live else job,
-        progress=_read_progress(job_id, database) if is_live else job.progress,
-        executions=tuple(executions[:SHOWN_ROWS]),
-        steps=tuple(steps[:SHOWN_ROWS]),
-        acts=read_audit(AuditQuery(job_id=job_id), limit=SHOWN_ROWS, using=database).rows,
-        dependencies=read_dependencies(job_id, database),
-        breakers=_name_breakers(job, database) if job.state == JobState.PARKED else (),
+        carrier=carrier,
+        progress=progress,
+        progress_at=progress_at,
+        executions=executions,
+        last_failure=last_failure,
+        steps=_read_steps(job.pk, database),
+        dependencies=read_dependencies(job.pk, database),
+        blockers=_read_blockers(job, database) if job.state == JobState.PARKED else (),
+        retries=foresee_retries(job, carrier),
+        occurrence=occurrence,
+        schedule_id=schedules.filter(name=occurrence.schedule).first() if occurrence else None,
     )
 
 
 def _find_job(job_id: int, database: str) -> Any:
-    """A job may go from one table to the other between two looks, and come back by a redrive."""
+    """A job can be archived between two queries, and then be redriven."""
     for model in (Job, ArchivedJob, Job):
-        names = ("queue", "job_type", "tenant", "worker") if model is Job else ("queue", "job_type", "tenant")
-        rows = model._default_manager.using(database).filter(pk=job_id)
-        if (job := rows.select_related(*names).annotate(read_at=Clock()).first()) is not None:
+        rows = model._default_manager.using(database).filter(pk=job_id).annotate(read_at=Clock())
+        if (job := with_job_names(rows).first()) is not None:
             return job
     raise JobNotFound(
         f"Job {job_id} does not exist in database {database!r}. It was never committed or has been deleted by "
@@ -88,11 +124,22 @@ def _find_job(job_id: int, database: str) -> Any:
     )
 
 
-def _name_breakers(job: Any, database: str) -> tuple[str, ...]:
-    tripped = Breaker.objects.using(database).exclude(state=BreakerState.CLOSED)
-    return tuple(each.name for each in tripped if job.job_type_id in each.job_type_ids or each.queue_id == job.queue_id)
+def _read_steps(job_id: int, database: str) -> tuple[Any, ...]:
+    cursor_first = Case(When(name="", then=0), default=1)
+    rows = JobStep.objects.using(database).filter(job_id=job_id).order_by(cursor_first, "-finished_at", "name")
+    steps = list(rows[: SHOWN_ROWS + 1])
+    has_cursor = bool(steps) and not steps[0].name
+    return tuple(sorted(steps[: SHOWN_ROWS + has_cursor], key=lambda step: (step.finished_at, step.name)))
 
 
-def _read_progress(job_id: int, database: str) -> dict[str, Any] | None:
-    told = JobProgress.objects.using(database).filter(pk=job_id).first()
-    return None if told is None else {"done": told.done, "total": told.total, "stage": told.stage}
+def _read_blockers(job: Any, database: str) -> tuple[Blocker, ...]:
+    blockers = [
+        Blocker("breaker", each.pk, each.name)
+        for each in Breaker.objects.using(database).exclude(state=BreakerState.CLOSED).order_by("name")
+        if job.job_type_id in each.job_type_ids or each.queue_id == job.queue_id
+    ]
+    if job.job_type.quarantined_at is not None:
+        blockers.append(Blocker("jobtype", job.job_type_id, job.job_type.name))
+    if job.parked_reason == ParkedReason.QUARANTINE and job.parked_on not in (None, -job.job_type_id):
+        blockers.append(Blocker("errorgroup", -job.parked_on, write_fingerprint(-job.parked_on)))
+    return tuple(blockers)

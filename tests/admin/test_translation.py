@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from django.utils import translation
 
-from django_pgbroker import admin
+from django_pgbroker import admin, presenters
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.presence import Presence
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
@@ -21,6 +21,7 @@ from django_pgbroker.models import ArchivedJob, AuditEntry
 from django_pgbroker.models.state_labels import _LABELS
 from tests import factories
 from tests.admin.screens import detail_url, heading_of, list_url, notices_in
+from tests.management.commands import run
 
 pytestmark = pytest.mark.django_db
 
@@ -87,6 +88,12 @@ def test_detail_page_is_translated(operator, german):
     assert ">Stornieren</button>" in page
 
 
+def test_show_prints_english_because_scripts_read_it(german):
+    out = run("pgbroker_jobs", "show", str(factories.JobFactory().pk)).out
+    for text in ("\nTiming:\n", "\nstate\tpending\n"):
+        assert text in out
+
+
 def test_action_works_and_stores_no_translated_text(operator, german):
     jobs = factories.JobFactory.create_batch(3, queue=factories.QueueFactory(name="<b>mail</b>"))
     selection = {"action": "cancel", "index": "0", "_selected_action": [job.pk for job in jobs]}
@@ -141,6 +148,6 @@ def unmarked_text(node):
 
 
 def test_all_admin_text_is_marked_for_translation():
-    paths = Path(admin.__file__).parent.rglob("*.py")
+    paths = [path for package in (admin, presenters) for path in Path(package.__file__).parent.rglob("*.py")]
 
     assert {text for path in paths for text in unmarked_text(ast.parse(path.read_text()))} <= NOT_PROSE

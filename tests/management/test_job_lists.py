@@ -116,7 +116,13 @@ def test_a_dead_letter_with_its_error_and_steps():
     factories.JobStepFactory(job_id=job.pk, name="load")
 
     text = jobs("show", str(job.pk)).out
-    for part in ("state\tdead", "no such order", "step load", '"rows": 7', '"rows": 3'):
+    for part in (
+        "state\tdead",
+        "no such order",
+        "Completed steps:\nstep\tfinished\tresult\nload\t",
+        '"rows": 7',
+        '"rows": 3',
+    ):
         assert part in text
 
 

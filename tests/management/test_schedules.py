@@ -85,18 +85,18 @@ def test_one_is_shown_with_its_words_instants_and_what_came_of_it(schedules):
         ["02:30", "Europe/Berlin"],
         ["5 min"],
         ["2026-12-05T01:30:00Z", "23 h"],
-        ["2026-12-02T01:30:00Z", "2.0 s", "late"],
-        [1, "missed", 2, "skipped"],
         [1, "missed", "2026-12-01 01:30:00 UTC"],
     ):
         assert any(mentions(line, *values) for line in out.splitlines()), values
+    assert "last run\t2026-12-02T01:30:00Z\ndelay\t2.0 s\n" in out
+    assert "missed\t1\nskipped\t2\n" in out
     words = ("--cron", "30 2 * * *", "--tz", "Europe/Berlin", "--misfire", "skip", "--json")
     policies = command("check", *words, "--definition", '{"overlap": "skip", "grace": 300}').json["policies"]
     assert policies
     assert all(f"\t{policy}\n" in out for policy in policies.values())
     assert "Sat 2026-12-05 02:30:00 CET\t2026-12-05T01:30:00Z\t\n" in out
     assert f"2026-12-02T01:30:00Z\t2.0 s\tdue\tpending\tjob {job_id}\t\n" in out
-    assert "2026-12-03T01:30:00Z\t2.0 s\tdue\tskipped\t\t\n" in out
+    assert "2026-12-03T01:30:00Z\t\tdue\tskipped\t\t\n" in out
     assert "2026-11-30  ·m▪ss\n" in out
     assert "\tada\tcode\tschedule.create\t" in out
     assert f"manage.py pgbroker_schedules disable '#{schedule}' --reason" in out
@@ -133,12 +133,12 @@ def test_what_stands_in_the_way_is_shown_with_what_to_do_next(schedules):
     assert mentions(shown, "2026-11-30T13:00:00Z", "60 min", "CET")
     assert "manage.py pgbroker_scheduler" in shown
     failing = command("show", "broken").out
-    assert any(mentions(line, 3, "gone.job is unknown") for line in failing.splitlines())
+    assert any(mentions(section, 3, "gone.job is unknown") for section in failing.split("\n\n"))
     assert not re.search(r"^\w{3} \d{4}-", failing, re.M), "no upcoming runs are listed"
 
     disable_schedule(late, actor="ada", reason="too loud")
     rests = command("show", "late").out
-    assert any(mentions(line, "2026-11-30T14:00:00Z", "ada", "too loud") for line in rests.splitlines())
+    assert "Disabled:\nsince\t2026-11-30T14:00:00Z\nby\tada\nreason\ttoo loud\n" in rests
     assert f"manage.py pgbroker_schedules enable '#{late}'" in rests
 
 

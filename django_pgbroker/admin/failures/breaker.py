@@ -4,24 +4,24 @@ from typing import Any, ClassVar
 
 from django.contrib import admin
 from django.http import HttpRequest
-from django.utils.html import format_html, format_html_join
+from django.utils.html import format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, breakable, exact_moment, link, moment
+from django_pgbroker.admin.display import NOTHING, badge, breakable, link, moment
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.section import Section, Table
-from django_pgbroker.admin.text import format_count, job_label
 from django_pgbroker.admin.whole_list import WholeChangeList
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.models import Breaker, BreakerChange, Job, JobType, Queue
+from django_pgbroker.models import Breaker, Job, JobType, Queue
 from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.failures.breaker_overview import HISTORY_LIMIT, count_lately
+from django_pgbroker.operations.failures.breaker_overview import count_lately, read_history
+from django_pgbroker.presenters.text import format_count, job_label
+from django_pgbroker.presenters.values import Badge, Joined, Section, Table
 
 
 @admin.register(Breaker)
@@ -54,29 +54,23 @@ class BreakerScreen(ActingScreen):
         return row.name
 
     def phrase_of(self, row: Breaker) -> str:
-        """By its name."""
         return _("circuit breaker %(name)s") % {"name": row.name}
 
     def short_phrase_of(self, row: Breaker) -> str:
-        """In few words."""
         return _("this breaker")
 
     def place_of(self, row: Breaker) -> dict[str, str]:
-        """The queue that it guards."""
         return {"queue": row.queue.name} if row.queue else {}
 
     def heading_of(self, obj: Breaker) -> str:
-        """Its name."""
         return _("Circuit breaker %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("name"))
     def title(self, breaker: Breaker) -> SafeString:
-        """Its name."""
         return breakable(breaker.name)
 
     @admin.display(description=gettext_lazy("state"))
     def status(self, breaker: Breaker) -> SafeString:
-        """Its state as a word."""
         return badge(BreakerState(breaker.state).label)
 
     @admin.display(description=gettext_lazy("failures"))
@@ -90,7 +84,6 @@ class BreakerScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("since"))
     def since(self, breaker: Any) -> SafeString | str:
-        """Since when it has been in its state."""
         return moment(breaker.changed_at, breaker.read_at)
 
     @admin.display(description=gettext_lazy("next probe"))
@@ -105,16 +98,14 @@ class BreakerScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("reason"))
     def why(self, breaker: Breaker) -> str:
-        """What or who brought it into its state."""
         return ": ".join(part for part in (breaker.changed_by, breaker.change_reason) if part) or NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """State, rules, what it guards, what it has gone through."""
         status = [
             (_("State"), self.status(obj)),
-            (_("Since"), exact_moment(obj.changed_at, obj.read_at)),
+            (_("Since"), obj.changed_at),
             (_("Changed by"), obj.changed_by or (_("automatic") if obj.state else NOTHING)),
-            (_("Reason"), obj.change_reason or NOTHING),
+            (_("Reason"), obj.change_reason),
             (_("Next probe"), self.trial(obj)),
             (_("Failures"), self.counted(obj)),
         ]
@@ -124,12 +115,12 @@ class BreakerScreen(ActingScreen):
             (_("Window"), describe_seconds(obj.window_seconds)),
             (_("Open duration"), describe_seconds(obj.open_seconds)),
             (_("Probe jobs"), obj.probe_count),
-            (_("Declared"), exact_moment(obj.declared_at, obj.read_at)),
+            (_("Declared"), obj.declared_at),
         ]
         guarded = [(_("Queue"), link(self.admin_site, Queue, obj.queue.pk, obj.queue.name))] if obj.queue else []
         if obj.job_type_ids:
             guarded.append((_("Job types"), self._type_links(obj)))
-        acts = audit_sections(self.admin_site, request, AuditQuery(breaker=obj.name), obj.read_at)
+        acts = audit_sections(request, AuditQuery(breaker=obj.name))
         return [
             Section(_("Circuit breaker"), status),
             Section(_("Applies to"), guarded),
@@ -146,19 +137,14 @@ class BreakerScreen(ActingScreen):
 
 
 def _history(breaker: Any) -> Section:
-    changes = list(BreakerChange.objects.filter(breaker_id=breaker.pk).order_by("-id")[:HISTORY_LIMIT])
     rows = [
         (
-            format_html(
-                "{} → {}", badge(BreakerState(each.from_state).label), badge(BreakerState(each.to_state).label)
-            ),
-            moment(each.occurred_at, breaker.read_at),
+            Joined(" → ", [Badge(each.from_state), Badge(each.to_state)]),
+            each.occurred_at,
             each.actor or _("automatic"),
-            each.reason or NOTHING,
+            each.reason,
         )
-        for each in changes
+        for each in read_history(breaker.pk)
     ]
     table = Table((_("Change"), _("Time"), _("Changed by"), _("Reason")), rows)
-    return Section(
-        _("State changes"), table=table if rows else None, remark="" if rows else _("The state has never changed.")
-    )
+    return Section(_("State changes"), table=table, remark="" if rows else _("The state has never changed."))

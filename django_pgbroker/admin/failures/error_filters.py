@@ -8,9 +8,8 @@ from django.db.models import OuterRef, Q, QuerySet, Subquery
 from django.http import HttpRequest
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.display import is_key
+from django_pgbroker.admin.display import is_key, shorten_error
 from django_pgbroker.admin.filters import JobTypeFilter, QueueFilter, SwitchFilter
-from django_pgbroker.admin.job_sections import shorten_error
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.models import ErrorGroup, ErrorGroupMember

@@ -18,11 +18,8 @@ from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import (
     NOTHING,
     badge,
-    breakable,
-    exact_moment,
-    link,
-    list_link,
     moment,
+    shorten_error,
 )
 from django_pgbroker.admin.failures.error_filters import (
     DeadFilter,
@@ -31,18 +28,18 @@ from django_pgbroker.admin.failures.error_filters import (
     MutedFilter,
     QuarantinedFilter,
 )
-from django_pgbroker.admin.job_sections import shorten_error
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.section import Section, Table
-from django_pgbroker.admin.text import format_count, job_label
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
-from django_pgbroker.models import DeadLetter, ErrorGroup, Job, Queue
+from django_pgbroker.models import ErrorGroup
 from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.failures.error_groups import SHOWN_MEMBERS, find_error
+from django_pgbroker.operations.failures.error_groups import find_error
+from django_pgbroker.presenters.error_groups import error_group_sections
+from django_pgbroker.presenters.text import format_count
+from django_pgbroker.presenters.values import Section
 
 
 class ErrorGroupChangeList(KeysetChangeList):
@@ -108,14 +105,12 @@ class ErrorGroupScreen(ActingScreen):
             return queryset.none(), False
 
     def phrase_of(self, row: ErrorGroup) -> str:
-        """With its class."""
         return _("error group %(fingerprint)s (%(error)s)") % {
             "fingerprint": write_fingerprint(row.fingerprint),
             "error": row.error_class or _("unknown"),
         }
 
     def short_phrase_of(self, row: ErrorGroup) -> str:
-        """The kind alone: fingerprints are long."""
         return _("this error group")
 
     def remark_on(self, action: Action, row: ErrorGroup) -> str:
@@ -131,122 +126,36 @@ class ErrorGroupScreen(ActingScreen):
         ) % {"count": format_count(row.dead_count)}
 
     def heading_of(self, obj: ErrorGroup) -> str:
-        """Its class and message, in one line."""
         return shorten_error(obj.error_class, obj.message) or _("Error group %(name)s") % {
             "name": write_fingerprint(obj.fingerprint)
         }
 
     @admin.display(description=gettext_lazy("fingerprint"))
     def number(self, group: ErrorGroup) -> SafeString:
-        """Its fingerprint."""
         return format_html("<code>{}</code>", write_fingerprint(group.fingerprint))
 
     @admin.display(description=gettext_lazy("error"))
     def error(self, group: Any) -> str:
-        """Class and message, in one line."""
         return shorten_error(group.error_class, group.error_start) or NOTHING
 
     @admin.display(description=gettext_lazy("count"))
     def seen(self, group: ErrorGroup) -> str:
-        """How often."""
         return format_count(group.seen_count)
 
     @admin.display(description=gettext_lazy("dead letters"))
     def dead(self, group: ErrorGroup) -> str:
-        """How many dead letters there are."""
         return format_count(group.dead_count)
 
     @admin.display(description=gettext_lazy("last seen"))
     def last_seen(self, group: Any) -> SafeString | str:
-        """How long ago."""
         return moment(group.last_seen_at, group.read_at)
 
     @admin.display(description=gettext_lazy("status"))
     def flags(self, group: ErrorGroup) -> SafeString | str:
-        """What people have decided about it."""
         decided = (("muted", group.muted_at), ("quarantined", group.quarantined_at), ("noted", group.note))
         found = [(badge(word),) for word, value in decided if value]
         return format_html_join(" ", "{}", found) if found else NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """Counts, the note, whose jobs, a traceback, what was done."""
-        detail = find_error(obj.fingerprint)
-        sections = [Section(_("Error"), self._facts(obj), text=obj.message, is_prose=True)]
-        if obj.note:
-            sections.append(Section(_("Note"), [(_("Author"), obj.noted_by or NOTHING)], text=obj.note, is_prose=True))
-        sections += _decisions(obj)
-        sections.append(self._members(detail.members))
-        if obj.traceback:
-            facts = [(_("Recorded"), exact_moment(obj.sampled_at, obj.read_at))]
-            sections.append(Section(_("Sample traceback"), facts, text=obj.traceback))
-        if detail.dead_letters and request.user.has_perm("django_pgbroker.view_deadletter"):
-            sections.append(self._dead_letters(detail.dead_letters))
-        acts = audit_sections(self.admin_site, request, AuditQuery(error=obj.fingerprint), obj.read_at)
-        return [*sections, *acts]
-
-    def _facts(self, group: Any) -> list[tuple[str, Any]]:
-        fingerprint = write_fingerprint(group.fingerprint)
-        dead: Any = format_count(group.dead_count)
-        if group.dead_count:
-            dead = list_link(self.admin_site, DeadLetter, dead, fingerprint=fingerprint)
-        return [
-            (_("Fingerprint"), format_html("<code>{}</code>", fingerprint)),
-            (_("Exception class"), breakable(group.error_class or NOTHING)),
-            (_("Count"), format_count(group.seen_count)),
-            (_("Dead letters"), dead),
-            (_("First seen"), exact_moment(group.first_seen_at, group.read_at)),
-            (_("Last seen"), exact_moment(group.last_seen_at, group.read_at)),
-            (_("Latest job"), link(self.admin_site, Job, group.last_job_id, job_label(group.last_job_id))),
-        ]
-
-    def _members(self, members: tuple[Any, ...]) -> Section:
-        rows = [
-            (
-                member.tenant.name,
-                link(self.admin_site, Queue, member.queue_id, member.queue.name),
-                breakable(member.job_type.name),
-                format_count(member.seen_count),
-                format_count(member.dead_count),
-            )
-            for member in members
-        ]
-        remark = (
-            _("Showing the %(count)s most frequent.") % {"count": SHOWN_MEMBERS} if len(rows) == SHOWN_MEMBERS else ""
-        )
-        return Section(
-            _("Affected jobs"),
-            table=Table((_("Tenant"), _("Queue"), _("Job type"), _("Count"), _("Dead letters")), rows),
-            remark=remark,
-        )
-
-    def _dead_letters(self, jobs: tuple[Any, ...]) -> Section:
-        rows = [
-            (
-                link(self.admin_site, DeadLetter, job.pk, job_label(job.pk)),
-                breakable(job.job_type.name),
-                job.queue.name,
-                moment(job.finished_at, job.read_at),
-                shorten_error(job.error_class, job.error_message),
-            )
-            for job in jobs
-        ]
-        return Section(
-            _("Latest dead letters"),
-            table=Table((_("Job"), _("Job type"), _("Queue"), _("Finished"), _("Error")), rows),
-        )
-
-
-def _decisions(group: Any) -> list[Section]:
-    found = []
-    for title, when, actor, reason in (
-        (_("Muted"), group.muted_at, group.muted_by, group.mute_reason),
-        (_("Quarantined"), group.quarantined_at, group.quarantined_by, group.quarantine_reason),
-    ):
-        if when is not None:
-            facts = [
-                (_("Since"), exact_moment(when, group.read_at)),
-                (_("By"), actor or NOTHING),
-                (_("Reason"), reason or NOTHING),
-            ]
-            found.append(Section(title, facts))
-    return found
+        history = audit_sections(request, AuditQuery(error=obj.fingerprint))
+        return error_group_sections(find_error(obj.fingerprint)) + history

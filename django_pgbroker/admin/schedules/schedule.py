@@ -1,5 +1,6 @@
 """The screen of schedules: what runs when, how it stands, what comes next, and buttons for all that can be done."""
 
+from datetime import UTC
 from typing import Any, ClassVar
 
 from django.contrib import admin
@@ -10,8 +11,9 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
+from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.choice import Choice, choose_named
-from django_pgbroker.admin.display import NOTHING, breakable, is_key, link, moment
+from django_pgbroker.admin.display import NOTHING, badge, breakable, is_key, link, moment, wall_time
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.schedules.schedule_filters import (
     OwnerFilter,
@@ -20,21 +22,20 @@ from django_pgbroker.admin.schedules.schedule_filters import (
     TenantFilter,
 )
 from django_pgbroker.admin.schedules.schedule_pages import with_schedule_pages
-from django_pgbroker.admin.schedules.schedule_sections import (
-    is_active,
-    outcome_badge,
-    schedule_sections,
-    standing_badge,
-    wall_time,
-)
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.section import Section
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
 from django_pgbroker.models import Schedule
-from django_pgbroker.operations.schedules.schedule_overview import ScheduleOverview, overview_schedules
+from django_pgbroker.operations.audit_log import AuditQuery
+from django_pgbroker.operations.schedules.schedule_overview import (
+    ScheduleOverview,
+    overview_schedules,
+    read_schedule_detail,
+)
+from django_pgbroker.presenters.schedules import schedule_badge, schedule_sections
+from django_pgbroker.presenters.values import Section
 
 
 class ScheduleChangeList(KeysetChangeList):
@@ -87,20 +88,16 @@ class ScheduleScreen(ActingScreen):
         return choose_named(rows, gone, self.kind, back_url, slug)
 
     def place_of(self, row: Any) -> dict[str, str]:
-        """Its tenant."""
         return {"tenant": row.tenant.name}
 
     def short_phrase_of(self, row: Schedule) -> str:
-        """Names may be long."""
         return _("this schedule")
 
     def heading_of(self, obj: Schedule) -> str:
-        """Its name."""
         return _("Schedule %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("name"))
     def title(self, schedule: Any) -> SafeString:
-        """What it is called, what runs, and whose it is where that is code."""
         target = schedule.overview.target
         under = [breakable(target) if schedule.job_type else target] if target != schedule.name else []
         under += [describe_owner(schedule.owner)] if schedule.owner else []
@@ -112,12 +109,10 @@ class ScheduleScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("state"))
     def state(self, schedule: Any) -> SafeString:
-        """How it stands."""
-        return standing_badge(schedule.overview.standing)
+        return badge(*schedule_badge(schedule.overview.standing.value))
 
     @admin.display(description=gettext_lazy("timing"))
     def due(self, schedule: Any) -> SafeString:
-        """In words, and as it is written."""
         overview: ScheduleOverview = schedule.overview
         if overview.spec is None:
             return format_html('<span class="pgb-warning">{}</span>', overview.words)
@@ -126,13 +121,12 @@ class ScheduleScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("next run"))
     def next_due(self, schedule: Any) -> SafeString | str:
-        """How far away, and by the clock of the schedule."""
         spec = schedule.overview.spec
-        if schedule.next_run_at is None or not is_active(schedule) or spec is None:
+        if schedule.overview.next_run_at is None or spec is None:
             return NOTHING
-        times = [f"{wall_time(schedule.next_run_at)} UTC"]
+        times = [f"{wall_time(schedule.next_run_at.astimezone(UTC))} UTC"]
         if spec.recurrence.zone != UTC_NAME:
-            times.insert(0, wall_time(schedule.next_run_at, find_zone(spec.recurrence.zone)))
+            times.insert(0, wall_time(schedule.next_run_at.astimezone(find_zone(spec.recurrence.zone))))
         return format_html(
             "{} {}",
             moment(schedule.next_run_at, schedule.read_at),
@@ -141,7 +135,6 @@ class ScheduleScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("last run"))
     def last(self, schedule: Any) -> SafeString | str:
-        """What became of the latest occurrence, and how late it was made."""
         last = schedule.overview.last
         if last is None:
             return NOTHING
@@ -149,9 +142,8 @@ class ScheduleScreen(ActingScreen):
         words = _("%(duration)s late") % {"duration": describe_seconds(late)} if late >= 1 else ""
         return format_html(
             '{} <span class="pgb-under">{}</span><span class="pgb-under">{}</span>',
-            outcome_badge(last), moment(last.run.scheduled_for, schedule.read_at), words,
+            badge(*schedule_badge(last.outcome)), moment(last.run.scheduled_for, schedule.read_at), words,
         )  # fmt: skip
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """How it stands, what it does and when, what came of it."""
-        return schedule_sections(self.admin_site, request, obj)
+        return schedule_sections(read_schedule_detail(obj)) + audit_sections(request, AuditQuery(schedule=obj.pk))

@@ -11,11 +11,11 @@ from django.utils.translation import gettext_lazy as _
 from django_pgbroker.admin.action_form import ReasonForm
 from django_pgbroker.admin.schedules.schedule_inputs import SpanField
 from django_pgbroker.admin.schedules.schedule_words import DAY_RULES, MISFIRES, MISSING, OVERLAPS, REPEATED
-from django_pgbroker.admin.text import Text
 from django_pgbroker.domain.options import LONGEST_TEXT
 from django_pgbroker.domain.schedules.job_plan import LONGEST_JOB_SECONDS, MOST_ATTEMPTS
 from django_pgbroker.domain.schedules.misfire import LONGEST_GRACE, LONGEST_WINDOW, SHORTEST_GRACE
 from django_pgbroker.domain.schedules.recurrence import LONGEST_INTERVAL, LONGEST_JITTER, MOST_LISTED, SHORTEST_INTERVAL
+from django_pgbroker.presenters.text import Text
 
 #: The id of the list of places that the field of the zone suggests from.
 ZONES_ID = "pgb-zones"

@@ -19,10 +19,9 @@ from django_pgbroker.admin.confirmation import CONFIRMED
 from django_pgbroker.admin.display import link
 from django_pgbroker.admin.outcome import show_result
 from django_pgbroker.admin.post_button import make_button
+from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.admin.schedules.schedule_form import ScheduleForm
 from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_time
-from django_pgbroker.admin.schedules.schedule_sections import preview_sections
-from django_pgbroker.admin.text import format_count
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.actions import BACKFILL_SCHEDULE, CREATE_SCHEDULE, EDIT_SCHEDULE
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
@@ -33,6 +32,8 @@ from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.schedules.schedule_preview import preview_spec
 from django_pgbroker.operations.schedules.schedule_runs import Backfill, backfill_schedule
 from django_pgbroker.operations.schedules.schedule_verbs import create_schedule, edit_schedule
+from django_pgbroker.presenters.schedules import preview_sections
+from django_pgbroker.presenters.text import format_count
 
 #: What the button sends that shows without saving.
 PREVIEW = "preview"
@@ -176,7 +177,8 @@ def _draw_form(screen: ActingScreen, request: HttpRequest, title: str, context: 
     if PREVIEW in request.POST and form.is_bound and form.is_valid():
         now = read_clock(get_settings().database)
         spec = read_schedule(form.definition())
-        context["sections"] = preview_sections(spec, preview_spec(spec, now), now)
+        sections = preview_sections(spec, preview_spec(spec, now))
+        context["sections"] = HtmlRenderer(screen.admin_site, now, request).sections(sections)
     return _draw(screen, request, FORM_TEMPLATE, title, context)
 
 

@@ -10,15 +10,15 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.display import NOTHING, breakable, exact_moment, link
+from django_pgbroker.admin.display import NOTHING, breakable, link
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
 from django_pgbroker.admin.schedules.schedule_filters import CauseFilter, OccurrenceStateFilter, ScheduleFilter
-from django_pgbroker.admin.schedules.schedule_sections import latency_words, made_link, missed_words, outcome_badge
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
-from django_pgbroker.admin.section import Section
 from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_history import overview_runs
+from django_pgbroker.presenters.schedules import created_link, delay_of, missed_by, schedule_badge
+from django_pgbroker.presenters.values import Section
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TICK = timedelta(microseconds=1)
@@ -83,7 +83,6 @@ class ScheduleRunScreen(ReadOnlyScreen):
         return set(chosen) == {"schedule"}
 
     def heading_of(self, obj: Any) -> str:
-        """Of what, and when."""
         schedule = _schedule_of(obj)
         if schedule is None:
             return _("Occurrence of a deleted schedule, %(time)s") % {"time": obj}
@@ -91,7 +90,6 @@ class ScheduleRunScreen(ReadOnlyScreen):
 
     @admin.display(description=gettext_lazy("due (UTC)"))
     def due(self, run: ScheduleRun) -> str:
-        """The instant."""
         return f"{run.scheduled_for:%Y-%m-%d %H:%M:%S}"
 
     @admin.display(description=gettext_lazy("schedule"))
@@ -102,41 +100,35 @@ class ScheduleRunScreen(ReadOnlyScreen):
 
     @admin.display(description=gettext_lazy("outcome"))
     def outcome(self, run: Any) -> SafeString | str:
-        """What became of it."""
-        return outcome_badge(run.overview)
+        return self.html(run, schedule_badge(run.overview.outcome))
 
     @admin.display(description=gettext_lazy("cause"))
     def why(self, run: Any) -> str:
-        """Its cause."""
         return state_label(run.overview.cause.label)
 
     @admin.display(description=gettext_lazy("job or run group"))
     def made(self, run: Any) -> SafeString | str:
-        """Its job or run group."""
-        return made_link(self.admin_site, run.overview)
+        return self.html(run, created_link(run.overview))
 
     @admin.display(description=gettext_lazy("delay"))
     def lateness(self, run: Any) -> str:
-        """How long after its instant it was made."""
-        return latency_words(run.overview)
+        return self.html(run, delay_of(run.overview))
 
     @admin.display(description=gettext_lazy("missed"))
     def missed(self, run: Any) -> str:
-        """Those that it stands for."""
-        return missed_words(run.overview)
+        return self.html(run, missed_by(run.overview))
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """All of it."""
         [overview] = overview_runs([obj])
         facts = [
             (_("Schedule"), self.schedule_link(obj)),
-            (_("Due"), exact_moment(obj.scheduled_for, obj.read_at)),
-            (_("Outcome"), outcome_badge(overview)),
+            (_("Due"), obj.scheduled_for),
+            (_("Outcome"), schedule_badge(overview.outcome)),
             (_("Cause"), state_label(overview.cause.label)),
-            (_("Job or run group"), made_link(self.admin_site, overview)),
-            (_("Recorded"), exact_moment(obj.created_at, obj.read_at)),
-            (_("Delay"), latency_words(overview)),
-            (_("Missed"), missed_words(overview)),
+            (_("Job or run group"), created_link(overview)),
+            (_("Recorded"), obj.created_at),
+            (_("Delay"), delay_of(overview)),
+            (_("Missed"), missed_by(overview)),
         ]
         return [Section(_("Occurrence"), facts)]
 

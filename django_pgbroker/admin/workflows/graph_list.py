@@ -6,13 +6,34 @@ from django.contrib.admin import AdminSite
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString, mark_safe
 from django.utils.translation import gettext as _
+from django.utils.translation import ngettext
 
 from django_pgbroker.admin.display import badge, breakable, link
-from django_pgbroker.admin.text import job_label, run_group_label
-from django_pgbroker.admin.workflows.edge_words import group_badge
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.graph import Graph, Line, Node, NodeKind, lay_out
 from django_pgbroker.models import Job, RunGroup
+from django_pgbroker.operations.workflows.dependency_graph import read_group_graph
+from django_pgbroker.presenters.dependencies import group_badge
+from django_pgbroker.presenters.text import format_count, job_label, run_group_label
+from django_pgbroker.presenters.values import Section
+
+#: The command draws more.
+_DRAWN_NODES = 100
+
+
+def graph_sections(site: AdminSite, group_id: int) -> list[Section]:
+    """Return a run group's graph, unless it has no dependencies and would only repeat the list of members."""
+    graph = read_group_graph(group_id, most=_DRAWN_NODES)
+    if not graph.links:
+        return []
+    remark = ""
+    if graph.left_out:
+        remark = ngettext(
+            "At least %(count)s more item is not shown. Run “%(command)s” to see up to 200.",
+            "At least %(count)s more items are not shown. Run “%(command)s” to see up to 200.",
+            graph.left_out,
+        ) % {"count": format_count(graph.left_out), "command": f"manage.py pgbroker_groups graph '#{group_id}'"}
+    return [Section(_("Dependencies"), drawing=draw_graph_list(site, graph, group_id), remark=remark)]
 
 
 def draw_graph_list(site: AdminSite, graph: Graph, home: int | None = None) -> SafeString:
@@ -66,7 +87,7 @@ def _call(site: AdminSite, node: Node) -> SafeString | str:
 
 def _state(node: Node) -> SafeString:
     if node.kind is NodeKind.GROUP and node.state == GroupState.OPEN.label:
-        return group_badge(GroupState.OPEN)
+        return badge(*group_badge(GroupState.OPEN))
     return badge(node.state, {"sent": "completed", "awaited": "parked", "not sent": "cancelled"}.get(node.state, ""))
 
 

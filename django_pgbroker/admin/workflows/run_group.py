@@ -1,5 +1,6 @@
 """The screen of run groups: how far each is, what failed it, what waits for it."""
 
+import re
 from typing import Any, ClassVar
 
 from django.contrib import admin
@@ -12,21 +13,26 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
-from django_pgbroker.admin.display import NOTHING, is_key, link, moment
+from django_pgbroker.admin.audit_sections import audit_sections
+from django_pgbroker.admin.display import breakable, is_key, moment
 from django_pgbroker.admin.filters import SwitchFilter
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.section import Section
-from django_pgbroker.admin.text import format_count, job_label, run_group_label
-from django_pgbroker.admin.workflows.edge_words import group_badge, group_bar, group_title, mark_badges
-from django_pgbroker.admin.workflows.group_sections import group_sections
+from django_pgbroker.admin.workflows.graph_list import graph_sections
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.models import Job, RunGroup
+from django_pgbroker.models import RunGroup
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.workflows.group_lookup import find_called
-from django_pgbroker.operations.workflows.group_overview import overview_groups
+from django_pgbroker.operations.workflows.group_overview import overview_groups, read_group
+from django_pgbroker.presenters.run_groups import group_bar, group_status, run_group_sections
+from django_pgbroker.presenters.text import format_count, run_group_label
+from django_pgbroker.presenters.values import Section, job_link
+
+#: The name of an unnamed chain or group. Eight digits tell most apart.
+_UUID = re.compile(r"([0-9a-f]{8})(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 
 
 class GroupStateFilter(SimpleListFilter):
@@ -119,19 +125,21 @@ class RunGroupScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("name"))
     def title(self, group: Any) -> SafeString:
-        """What it is called, short."""
-        return group_title(group)
+        """Shorten a UUID in the name, and indent a nested group."""
+        short = _UUID.sub(r"\1…", group.name)
+        name = breakable(short) if short == group.name else format_html('<span title="{}">{}</span>', group.name, short)
+        if group.parent is None:
+            return name
+        within = _("in run group %(name)s") % {"name": group.parent.name}
+        return format_html('<span class="pgb-quiet" title="{}">↳</span>\N{NO-BREAK SPACE}{}', within, name)
 
     def phrase_of(self, row: RunGroup) -> str:
-        """By its name."""
         return run_group_label(row.name)
 
     def short_phrase_of(self, row: RunGroup) -> str:
-        """Names may be long."""
         return _("this run group")
 
     def place_of(self, row: Any) -> dict[str, str]:
-        """Its tenant."""
         return {"tenant": row.tenant.name}
 
     def remark_on(self, action: Action, row: Any) -> str:
@@ -143,35 +151,31 @@ class RunGroupScreen(ActingScreen):
         }
 
     def heading_of(self, obj: RunGroup) -> str:
-        """Its name."""
         return _("Run group %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("state"))
-    def state_badge(self, group: Any) -> SafeString:
-        """Its state as a word, and what is to be noticed."""
-        return format_html("{} {}", group_badge(GroupState(group.state)), mark_badges(group.overview))
+    def state_badge(self, group: Any) -> str:
+        return self.html(group, group_status(group.overview))
 
     @admin.display(description=gettext_lazy("progress"))
     def progress_bar(self, group: Any) -> SafeString | str:
-        """How much of it has ended."""
-        return group_bar(group.overview)
+        return self.html(group, group_bar(group.overview))
 
     @admin.display(description=gettext_lazy("members"))
     def counted(self, group: Any) -> str:
-        """What they have come to, and what completes the group."""
         return str(group.overview.sentence)
 
     @admin.display(description=gettext_lazy("root cause"))
     def culprit(self, group: Any) -> SafeString | str:
-        """The job that failed it."""
-        job_id = group.overview.counts.culprit_id
-        return link(self.admin_site, Job, job_id, job_label(job_id)) if job_id else NOTHING
+        return self.html(group, job_link(group.overview.counts.culprit_id))
 
     @admin.display(description=gettext_lazy("created"))
     def created(self, group: Any) -> SafeString | str:
-        """How long ago."""
         return moment(group.created_at, group.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """How far it is, its members, what waits for it, what was done to it."""
-        return group_sections(self.admin_site, request, obj)
+        detail = read_group(obj)
+        sections = run_group_sections(detail)
+        if detail.overview.counts.members and request.user.has_perm("django_pgbroker.view_job"):
+            sections += graph_sections(self.admin_site, obj.pk)
+        return sections + audit_sections(request, AuditQuery(run_group=obj.pk))

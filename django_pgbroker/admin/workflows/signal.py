@@ -12,11 +12,10 @@ from django_pgbroker.admin.acting import ActingScreen
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.choice import Choice
 from django_pgbroker.admin.confirmation import confirm_or_carry_out
-from django_pgbroker.admin.display import NOTHING, exact_moment, moment, pretty_json
+from django_pgbroker.admin.display import NOTHING, moment
 from django_pgbroker.admin.keyset import AFTER, BEFORE
 from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.section import Section
 from django_pgbroker.admin.workflows.signal_links import send_url
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
@@ -24,6 +23,8 @@ from django_pgbroker.models import Signal, Tenant
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.workflows.signal_overview import list_awaited_signals
+from django_pgbroker.presenters.text import pretty_json
+from django_pgbroker.presenters.values import Section
 
 
 @admin.register(Signal)
@@ -73,27 +74,23 @@ class SignalScreen(ActingScreen):
         return {"rows": rows, "has_more": found.has_more}
 
     def heading_of(self, obj: Signal) -> str:
-        """Its name."""
         return _("Signal %(name)s") % {"name": obj.name}
 
     @admin.display(description=gettext_lazy("sent"))
     def sent(self, signal: Any) -> SafeString | str:
-        """How long ago."""
         return moment(signal.sent_at, signal.read_at)
 
     @admin.display(description=gettext_lazy("sent by"))
     def sender(self, signal: Signal) -> str:
-        """Who sent it; code need not say."""
         return signal.sent_by or NOTHING
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        """When, by whom, for whom, and what it carries."""
         facts = [
-            (_("Sent"), exact_moment(obj.sent_at, obj.read_at)),
-            (_("Sent by"), obj.sent_by or NOTHING),
+            (_("Sent"), obj.sent_at),
+            (_("Sent by"), obj.sent_by),
             (_("Tenant"), obj.tenant.name),
         ]
-        acts = audit_sections(self.admin_site, request, AuditQuery(signal=obj.name), obj.read_at)
+        acts = audit_sections(request, AuditQuery(signal=obj.name))
         return [Section(_("Signal"), facts), Section(_("Payload"), text=pretty_json(obj.payload)), *acts]
 
     def answer_send(self, request: HttpRequest) -> HttpResponse:

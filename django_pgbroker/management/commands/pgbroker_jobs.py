@@ -16,7 +16,8 @@ from django_pgbroker.management.job_selection import add_filter_options, add_sel
 from django_pgbroker.management.listing import write_json, write_rows
 from django_pgbroker.management.paging import add_paging_options, read_id, tell_more
 from django_pgbroker.operations.action_results import ResultText
-from django_pgbroker.operations.job_detail import read_job
+from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.job_detail import SHOWN_ROWS, read_job
 from django_pgbroker.operations.listing import list_jobs
 
 
@@ -80,10 +81,11 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
 
     def show(self, options: Namespace) -> None:
         detail = read_job(options.id, using=options.database)
+        acts = read_audit(AuditQuery(job_id=options.id), limit=SHOWN_ROWS, using=options.database).rows
         if options.json:
-            write_json(self.stdout, encode_detail(detail))
+            write_json(self.stdout, encode_detail(detail, acts))
         else:
-            write_detail(self.stdout, detail)
+            write_detail(self.stdout, detail, acts)
 
     def perform(self, options: Namespace, call: Call) -> None:
         if options.action.filter_states:

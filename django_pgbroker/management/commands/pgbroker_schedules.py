@@ -27,7 +27,6 @@ from django_pgbroker.management.moments import MOMENT_HELP, place_in_past, read_
 from django_pgbroker.management.paging import add_limit_option, add_paging_options, tell_more
 from django_pgbroker.management.schedule_page import (
     encode_schedule_detail,
-    label_policies,
     write_preview,
     write_schedule_detail,
 )
@@ -42,7 +41,6 @@ from django_pgbroker.management.schedule_rows import (
 from django_pgbroker.operations.action_results import ResultText
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.clock import read_clock
-from django_pgbroker.operations.schedules.schedule_history import read_heat_strip
 from django_pgbroker.operations.schedules.schedule_overview import find_schedule, list_schedules, list_upcoming
 from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, preview_schedule
 from django_pgbroker.operations.schedules.schedule_runs import Backfill
@@ -176,13 +174,11 @@ manage.py pgbroker_schedules sync
 
     def show(self, options: Namespace) -> None:
         detail = find_schedule(options.target, tenant=options.tenant, using=options.database)
-        row = detail.overview.schedule
-        strip = read_heat_strip(row.pk, row.time_zone, row.read_at, using=options.database) if detail.preview else None
-        acts = read_audit(AuditQuery(schedule=row.pk), limit=_SHOWN_ACTS, using=options.database).rows
+        acts = read_audit(AuditQuery(schedule=detail.overview.pk), limit=_SHOWN_ACTS, using=options.database).rows
         if options.json:
-            write_json(self.stdout, encode_schedule_detail(detail, strip, acts))
+            write_json(self.stdout, encode_schedule_detail(detail, acts))
         else:
-            write_schedule_detail(self.stdout, detail, strip, acts)
+            write_schedule_detail(self.stdout, detail, acts)
 
     def upcoming(self, options: Namespace) -> None:
         """Read what is due next and print it."""
@@ -200,11 +196,8 @@ manage.py pgbroker_schedules sync
         preview = preview_schedule(words, using=options.database, count=options.count, now=options.as_of)
         if options.json:
             write_json(self.stdout, encode_preview(preview))
-            return
-        self.stdout.write(preview.words)
-        for name, sentence in label_policies(preview):
-            self.stdout.write(f"  {name}: {sentence}")
-        write_preview(self.stdout, preview)
+        else:
+            write_preview(self.stdout, preview)
 
     def perform(self, options: Namespace, call: Call) -> None:
         self.change_one(options, partial(call, options.target, tenant=options.tenant))

@@ -1,7 +1,7 @@
 """Schedules as operators see them: when they are due, how they stand, what came of it. For commands and screens."""
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from datetime import datetime, timedelta
 from functools import cached_property
@@ -15,11 +15,18 @@ from django_pgbroker.domain.schedules.schedule_filter import EVERY_SCHEDULE, Sch
 from django_pgbroker.domain.schedules.schedule_plan import read_definition
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
 from django_pgbroker.domain.schedules.schedule_words import describe_target, describe_when
-from django_pgbroker.models import Schedule
+from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page
-from django_pgbroker.operations.schedules.schedule_history import RunOverview, list_runs, read_last_outcomes
+from django_pgbroker.operations.schedules.schedule_history import (
+    HeatStrip,
+    RunOverview,
+    list_runs,
+    overview_runs,
+    read_heat_strip,
+    read_last_outcomes,
+)
 from django_pgbroker.operations.schedules.schedule_lookup import resolve_schedule
 from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, SchedulePreview, preview_spec
 from django_pgbroker.operations.tenants import find_tenant
@@ -110,11 +117,15 @@ class ScheduleDetail:
         overview: as in a list.
         preview: when it is due; None where its definition cannot be read any more.
         runs: its last occurrences, the latest first.
+        past_runs: the occurrences at the preview's past times, by time.
+        strip: the outcomes of the last weeks; None without a preview.
     """
 
     overview: ScheduleOverview
     preview: SchedulePreview | None
     runs: tuple[RunOverview, ...]
+    past_runs: Mapping[datetime, RunOverview]
+    strip: HeatStrip | None
 
 
 def list_schedules(
@@ -177,8 +188,14 @@ def read_schedule_detail(schedule: Any, using: str | None = None, count: int = S
     database = using or get_settings().database
     runs = tuple(list_runs(schedule.pk, using=database).rows)
     overview = ScheduleOverview(schedule, runs[0] if runs else None)
-    preview = preview_spec(overview.spec, schedule.read_at, count) if overview.spec else None
-    return ScheduleDetail(overview, preview, runs)
+    if overview.spec is None:
+        return ScheduleDetail(overview, None, runs, {}, None)
+    preview = preview_spec(overview.spec, schedule.read_at, count)
+    times = [each.instant for each in preview.past]
+    past = ScheduleRun.objects.using(database).filter(schedule_id=schedule.pk, scheduled_for__in=times)
+    past_runs = {each.run.scheduled_for: each for each in overview_runs(past, database)}
+    strip = read_heat_strip(schedule.pk, overview.spec.recurrence.zone, schedule.read_at, using=database)
+    return ScheduleDetail(overview, preview, runs, past_runs, strip)
 
 
 def describe_rows(schedules: QuerySet[Any, Any]) -> QuerySet[Any, Any]:

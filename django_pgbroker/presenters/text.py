@@ -1,6 +1,7 @@
-"""Translated labels and counts that several admin pages share."""
+"""Translated labels and counts that several pages share."""
 
-from typing import TYPE_CHECKING
+import json
+from typing import TYPE_CHECKING, Any
 
 from django.utils.formats import number_format
 from django.utils.translation import gettext as _
@@ -49,3 +50,17 @@ def source_label(source: str) -> str:
         "duty": pgettext("audit source", "maintenance"),
     }
     return labels.get(source, source)
+
+
+def format_amount(number: float) -> str:
+    return f"{int(number):,}" if number.is_integer() and number < 1e15 else f"{number:,.6g}"
+
+
+def pretty_json(value: Any) -> str:
+    return json.dumps(value, indent=2, ensure_ascii=False)
+
+
+def describe_job(job: Any) -> str:
+    """Return ``job 7 (shop.send_receipt, queue mail)``."""
+    names = {"id": job.pk, "job_type": job.job_type.name, "queue": job.queue.name}
+    return _("job %(id)s (%(job_type)s, queue %(queue)s)") % names

@@ -1,0 +1,128 @@
+"""Render the presenters' sections and values as HTML. Strings are escaped unless they are already marked safe."""
+
+from dataclasses import dataclass, replace
+from datetime import datetime, timedelta
+from typing import Any
+
+from django.apps import apps
+from django.contrib.admin import AdminSite
+from django.http import HttpRequest
+from django.utils.html import conditional_escape, format_html, format_html_join
+
+from django_pgbroker.admin.display import (
+    NOTHING,
+    badge,
+    breakable,
+    draw_bar,
+    exact_moment,
+    link,
+    list_link,
+    local_time,
+    moment,
+    shorten,
+)
+from django_pgbroker.admin.schedules.schedule_strip import draw_strip
+from django_pgbroker.admin.workflows.signal_links import send_button
+from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.schedules.schedule_history import HeatStrip
+from django_pgbroker.presenters.text import format_count
+from django_pgbroker.presenters.values import (
+    Badge,
+    Bar,
+    ExactTime,
+    Joined,
+    Label,
+    Link,
+    ListLink,
+    LocalTime,
+    Section,
+    SendSignal,
+    Styled,
+    Table,
+)
+
+
+@dataclass(frozen=True)
+class HtmlRenderer:
+    """Renders for one admin site.
+
+    Attributes:
+        now: The database's clock when the page was read.
+        request: Without a request, anything that needs a permission is left out.
+    """
+
+    site: AdminSite
+    now: datetime
+    request: HttpRequest | None = None
+
+    def sections(self, sections: list[Section]) -> list[Section]:
+        """Return the sections that the user may see, with their values rendered."""
+        return [
+            replace(
+                each,
+                facts=[(label, self._field(value)) for label, value in each.facts],
+                table=self._table(each.table) if each.table and each.table.rows else None,
+                drawing=each.drawing and self.value(each.drawing),
+                remark=each.remark and self.value(each.remark),
+            )
+            for each in sections
+            if not each.is_empty and self._may(each.permission)
+        ]
+
+    def value(self, value: Any) -> str:  # noqa: PLR0911, PLR0912 (one case per type)
+        match value:
+            case None | "":
+                return NOTHING
+            case int():
+                return format_count(value)
+            case datetime():
+                return moment(value, self.now)
+            case timedelta():
+                return describe_seconds(value.total_seconds())
+            case ExactTime(at, zone):
+                return local_time(at.astimezone(zone)) if zone else exact_moment(at, self.now)
+            case LocalTime(at):
+                return local_time(at)
+            case Label(label):
+                return state_label(label)
+            case Badge(label, tone):
+                return badge(label, tone)
+            case Bar(percent, tone):
+                return draw_bar(percent, tone)
+            case Styled("name", text):
+                return breakable(text)
+            case Styled("excerpt", text):
+                return shorten(" ".join(text.split()))
+            case Styled("code", text):
+                return format_html("<code>{}</code>", text)
+            case Styled("note", text):
+                return format_html('<span class="pgb-clock-note">{}</span>', text)
+            case Link(model, pk, text):
+                return link(self.site, apps.get_model("django_pgbroker", model), pk, text)
+            case ListLink(model, filters, text):
+                is_shown = self._may(value.permission)
+                return (
+                    list_link(self.site, apps.get_model("django_pgbroker", model), text, **filters) if is_shown else ""
+                )
+            case SendSignal(name, tenant):
+                return send_button(self.site, self.request, name, tenant) if self.request else ""
+            case Joined(separator, parts):
+                return format_html_join(conditional_escape(separator), "{}", [(self.value(part),) for part in parts])
+            case HeatStrip():
+                return draw_strip(value)
+        return value if isinstance(value, str) else str(value)
+
+    def _field(self, value: Any) -> str:
+        return self.value(ExactTime(value) if isinstance(value, datetime) else value)
+
+    def _table(self, table: Table) -> Table:
+        """Leave out the columns that are empty in every row."""
+        kept = [
+            index for index in range(len(table.headings)) if any(row[index] not in (None, "") for row in table.rows)
+        ]
+        rows = [[self.value(row[index]) for index in kept] for row in table.rows]
+        return Table([table.headings[index] for index in kept], rows)
+
+    def _may(self, permission: str) -> bool:
+        return not permission or bool(self.request and self.request.user.has_perm(f"django_pgbroker.{permission}"))

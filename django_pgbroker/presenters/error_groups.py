@@ -1,0 +1,84 @@
+"""The page of an error group."""
+
+from django.utils.translation import gettext as _
+
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.operations.failures.error_groups import SHOWN_MEMBERS, ErrorDetail
+from django_pgbroker.presenters.jobs import describe_attempts
+from django_pgbroker.presenters.text import format_count
+from django_pgbroker.presenters.values import (
+    ListLink,
+    Section,
+    Styled,
+    Table,
+    decision,
+    error_excerpt,
+    job_link,
+    name,
+    named_link,
+)
+
+
+def error_group_sections(detail: ErrorDetail) -> list[Section]:
+    group = detail.group
+    fingerprint, dead = write_fingerprint(group.fingerprint), group.dead_count
+    fields = [
+        (_("Fingerprint"), Styled("code", fingerprint)),
+        (_("Exception class"), name(group.error_class)),
+        (_("Count"), group.seen_count),
+        (
+            _("Dead letters"),
+            dead and ListLink("deadletter", {"fingerprint": fingerprint}, format_count(dead), str(dead)),
+        ),
+        (_("First seen"), group.first_seen_at),
+        (_("Last seen"), group.last_seen_at),
+        (_("Latest job"), job_link(group.last_job_id)),
+    ]
+    note = [(_("Author"), group.noted_by), (_("Added"), group.noted_at)] if group.note else []
+    sample = [(_("Recorded"), group.sampled_at)] if group.traceback else []
+    return [
+        Section(_("Error"), fields, text=group.message, is_prose=True),
+        Section(_("Note"), note, text=group.note, is_prose=True),
+        decision(_("Muted"), group.muted_at, group.muted_by, group.mute_reason),
+        decision(_("Quarantined"), group.quarantined_at, group.quarantined_by, group.quarantine_reason),
+        _members(detail),
+        Section(_("Sample traceback"), sample, text=group.traceback),
+        _dead_letters(detail),
+    ]
+
+
+def _members(detail: ErrorDetail) -> Section:
+    rows = [
+        (
+            each.tenant.name,
+            named_link("queue", each.queue),
+            name(each.job_type.name),
+            each.seen_count,
+            each.dead_count,
+            each.last_seen_at,
+        )
+        for each in detail.members
+    ]
+    headings = (_("Tenant"), _("Queue"), _("Job type"), _("Count"), _("Dead letters"), _("Last seen"))
+    remark = _("Showing the %(count)s most frequent.") % {"count": SHOWN_MEMBERS} if len(rows) == SHOWN_MEMBERS else ""
+    return Section(
+        _("Affected jobs"), table=Table(headings, rows, "tenant,queue,type,seen,dead,last_seen"), remark=remark
+    )
+
+
+def _dead_letters(detail: ErrorDetail) -> Section:
+    rows = [
+        (
+            job_link(job.pk, "deadletter", is_id_column=True),
+            name(job.job_type.name),
+            job.queue.name,
+            job.tenant.name,
+            describe_attempts(job),
+            job.finished_at,
+            error_excerpt(None, job.error_message),
+        )
+        for job in detail.dead_letters
+    ]
+    headings = (_("Job"), _("Job type"), _("Queue"), _("Tenant"), _("Attempts"), _("Finished"), _("Error"))
+    table = Table(headings, rows, "job,type,queue,tenant,attempt,finished,error")
+    return Section(_("Latest dead letters"), table=table, permission="view_deadletter")

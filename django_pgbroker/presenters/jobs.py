@@ -1,0 +1,238 @@
+"""The page of a live job, an archived job or a dead letter."""
+
+import json
+from datetime import timedelta
+from typing import Any
+
+from django.utils.translation import gettext as _
+
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.progress import Progress
+from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
+from django_pgbroker.operations.job_detail import SHOWN_ROWS, JobDetail
+from django_pgbroker.presenters.dependencies import dependency_sections, describe_unmet
+from django_pgbroker.presenters.text import format_amount, pretty_json
+from django_pgbroker.presenters.values import (
+    Badge,
+    Bar,
+    Field,
+    Label,
+    Link,
+    Section,
+    Styled,
+    Table,
+    error_excerpt,
+    job_link,
+    joined,
+    name,
+    named_link,
+    optional,
+)
+
+
+def job_sections(detail: JobDetail) -> list[Section]:
+    job = detail.job
+    return [
+        Section(_("Job"), _job_fields(detail)),
+        *([] if detail.is_live else _outcome(job)),
+        *_progress(detail),
+        *_steps(detail),
+        *_occurrence(detail),
+        *dependency_sections(detail.dependencies, job.tenant.name),
+        *(_live_times(job) if detail.is_live else _finished_times(job)),
+        *_retries(detail),
+        *_executions(detail),
+        *_payload(detail),
+    ]
+
+
+def describe_attempts(job: Any) -> str:
+    return f"{job.attempt}/{job.max_attempts}"
+
+
+def error_group_link(fingerprint: int | None) -> Link | None:
+    return Link("errorgroup", fingerprint, write_fingerprint(fingerprint)) if fingerprint and fingerprint > 0 else None
+
+
+def run_time(execution: Any) -> timedelta | None:
+    """Return the handler's duration, or that of the claim if the handler's is unknown."""
+    if execution.run_microseconds is not None:
+        return timedelta(microseconds=execution.run_microseconds)
+    return execution.finished_at - execution.leased_at if execution.leased_at else None
+
+
+def _job_fields(detail: JobDetail) -> list[Field]:
+    job, group_id = detail.job, detail.job.run_group_id
+    return [
+        (_("State"), Badge(detail.state.label)),
+        *(_waiting_fields(detail) if detail.is_live else ()),
+        (_("Job type"), name(job.job_type.name)),
+        (_("Queue"), named_link("queue", job.queue)),
+        (_("Priority"), job.priority),
+        (_("Attempts"), describe_attempts(job)),
+        (_("Worker crashes"), job.deaths),
+        (_("Interruptions"), job.interruptions),
+        (_("Timeout"), _("%(seconds)s s") % {"seconds": job.timeout_seconds} if job.timeout_seconds else None),
+        (_("Tenant"), job.tenant.name),
+        (_("Created by"), getattr(detail.carrier, "created_by", None)),
+        (_("Correlation ID"), getattr(detail.carrier, "correlation_id", None)),
+        (_("Run group"), group_id and (named_link("rungroup", job.run_group) or f"#{group_id}")),
+        *optional((_("Name in run group"), job.title), (_("Key"), job.key)),
+    ]
+
+
+def _waiting_fields(detail: JobDetail) -> list[Field]:
+    job = detail.job
+    unmet = describe_unmet(job.unmet, detail.dependencies)
+    return optional(
+        (_("Parked reason"), None if job.parked_reason is None else _parked_reason(job.parked_reason)),
+        (_("Waiting for"), joined(", ", [unmet, *_parked_by(detail)])),
+        (_("Cancellation requested"), job.cancel_requested_at),
+        (_("Requested by"), joined(": ", [job.cancel_requested_by, job.cancel_reason])),
+    )
+
+
+def _parked_reason(code: int) -> Label | str:
+    return Label(ParkedReason(code).label) if code in ParkedReason else _("unknown reason %(code)s") % {"code": code}
+
+
+def _parked_by(detail: JobDetail) -> list[Link]:
+    job = detail.job
+    if job.parked_reason == ParkedReason.BREAKER:
+        breakers = [each for each in detail.blockers if each.model == "breaker"]
+        return [Link("breaker", each.pk, _("circuit breaker %(name)s") % {"name": each.name}) for each in breakers]
+    if job.parked_reason != ParkedReason.QUARANTINE or job.parked_on is None:
+        return []
+    if job.parked_on == -job.job_type_id:
+        return [Link("jobtype", job.job_type_id, _("job type %(name)s") % {"name": job.job_type.name})]
+    return [Link("errorgroup", -job.parked_on, _("error group %(name)s") % {"name": write_fingerprint(-job.parked_on)})]
+
+
+def _outcome(job: Any) -> list[Section]:
+    if not (job.error_class or job.error_message or job.reason):
+        return []
+    causes = optional(
+        (_("Root cause"), job_link(job.culprit_id)), (_("Error group"), error_group_link(job.fingerprint))
+    )
+    fields = [(_("Error"), name(job.error_class)), (_("Reason"), job.reason), *causes]
+    return [Section(_("Outcome"), fields, text=job.error_message)]
+
+
+def _progress(detail: JobDetail) -> list[Section]:
+    if (stored := detail.progress) is None:
+        return []
+    total = stored.get("total")
+    progress = Progress(float(stored["done"]), None if total is None else float(total))
+    done = format_amount(progress.done)
+    if progress.total is not None:
+        done = _("%(count)s of %(total)s") % {"count": done, "total": format_amount(progress.total)}
+    fields = [
+        *optional((_("Progress"), None if progress.percent is None else Bar(progress.percent))),
+        (_("Done"), done),
+        (_("Stage"), stored.get("stage")),
+        *optional((_("Updated"), detail.progress_at)),
+    ]
+    return [Section(_("Progress"), fields)]
+
+
+def _steps(detail: JobDetail) -> list[Section]:
+    def result(step: Any) -> Styled | None:
+        return None if step.result is None else Styled("excerpt", json.dumps(step.result, ensure_ascii=False))
+
+    rows = [(step.name, step.finished_at, result(step)) for step in reversed(detail.steps) if step.name]
+    table = Table((_("Step"), _("Finished"), _("Result")), rows, "step,finished,result", is_whole=True)
+    remark = _("Showing the latest %(count)s.") % {"count": SHOWN_ROWS} if len(rows) == SHOWN_ROWS else ""
+    cursors = [[(_("Value"), result(step)), (_("Saved"), step.finished_at)] for step in detail.steps if not step.name]
+    return [
+        Section(_("Completed steps"), table=table, remark=remark),
+        *(Section(_("Cursor"), each) for each in cursors),
+    ]
+
+
+def _occurrence(detail: JobDetail) -> list[Section]:
+    if (occurrence := detail.occurrence) is None:
+        return []
+    schedule = occurrence.schedule
+    fields = [
+        (_("Schedule"), Link("schedule", detail.schedule_id, schedule) if detail.schedule_id else schedule),
+        (_("Due"), occurrence.scheduled_for),
+        (_("Cause"), Label(occurrence.cause)),
+        *optional((_("Missed occurrences"), occurrence.missed and str(occurrence.missed))),
+    ]
+    return [Section(_("Occurrence"), fields)]
+
+
+def _live_times(job: Any) -> list[Section]:
+    times = [
+        (_("Created"), job.created_at),
+        (_("Due"), job.available_at),
+        (_("Expires"), job.expires_at),
+        (_("Deadline"), job.deadline_at),
+    ]
+    lease = [
+        (_("Worker"), named_link("worker", job.worker)),
+        (_("Fencing token"), str(job.lease_token)),
+        (_("Claimed"), job.leased_at),
+        (_("Lease expires"), job.lease_expires_at),
+        (_("Lease age"), job.leased_at and job.read_at - job.leased_at),
+    ]
+    return [Section(_("Timing"), times), Section(_("Lease"), () if job.lease_token is None else lease)]
+
+
+def _finished_times(job: Any) -> list[Section]:
+    times = [
+        (_("Created"), job.created_at),
+        (_("Last due"), job.available_at),
+        (_("Finished"), job.finished_at),
+        (_("Total time"), job.finished_at - job.created_at),
+    ]
+    return [Section(_("Timing"), times)]
+
+
+def _retries(detail: JobDetail) -> list[Section]:
+    if detail.retries is None or not (detail.is_live or detail.state is JobState.DEAD):
+        return []
+    delays = detail.retries.next_waits if detail.retries.waits else None
+    return [Section(_("Retries"), optional((_("Policy"), detail.retries.policy), (_("Next delays"), delays)))]
+
+
+def _executions(detail: JobDetail) -> list[Section]:
+    rows = [
+        (
+            Link(
+                "execution",
+                f"{each.job_id}-{each.lease_token}",
+                _("attempt %(number)s") % {"number": each.attempt},
+                str(each.attempt),
+            ),
+            Badge(Outcome(each.outcome).label),
+            each.leased_at,
+            each.finished_at,
+            run_time(each),
+            named_link("worker", each.worker),
+            error_excerpt(each.error_class, each.error_message) or each.reason,
+        )
+        for each in detail.executions
+    ]
+    headings = (_("Attempt"), _("Outcome"), _("Started"), _("Finished"), _("Duration"), _("Worker"), _("Error"))
+    table = Table(headings, rows, "attempt,outcome,started,finished,duration,worker,error")
+    remark = "" if rows else _("No attempt has finished yet.")
+    if len(rows) == SHOWN_ROWS:
+        remark = _("Showing the latest %(count)s. Search Executions for the job ID to see all.") % {"count": SHOWN_ROWS}
+    sections = [Section(_("Executions"), table=table, remark=remark, permission="view_execution")]
+    if failure := detail.last_failure:
+        title = _("Traceback of attempt %(number)s") % {"number": failure.attempt}
+        sections.insert(0, Section(title, text=failure.traceback, permission="view_execution"))
+    return sections
+
+
+def _payload(detail: JobDetail) -> list[Section]:
+    if (carrier := detail.carrier) is None:
+        return []
+    result = getattr(carrier, "result", None)
+    title = _("Arguments (payload version %(version)s)") % {"version": carrier.version}
+    return [
+        Section(_("Result"), text=None if result is None else pretty_json(result)),
+        Section(title, text=pretty_json(carrier.arguments)),
+        Section(_("Headers"), text=pretty_json(carrier.headers) if carrier.headers else None),
+    ]

@@ -1,0 +1,132 @@
+"""The page of a run group."""
+
+from collections.abc import Sequence
+from typing import Any
+
+from django.utils.translation import gettext as _
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.domain.workflows.edges import Edge
+from django_pgbroker.operations.workflows.group_overview import MOST_COUNTED, SHOWN_ROWS, GroupDetail, GroupOverview
+from django_pgbroker.presenters.dependencies import edge_cells, group_badge, job_cells
+from django_pgbroker.presenters.text import format_count
+from django_pgbroker.presenters.values import (
+    Badge,
+    Bar,
+    Field,
+    Joined,
+    Label,
+    ListLink,
+    Section,
+    Table,
+    error_excerpt,
+    first_rows,
+    job_link,
+    joined,
+    name,
+    named_link,
+    optional,
+)
+
+
+def run_group_sections(detail: GroupDetail) -> list[Section]:
+    overview, group = detail.overview, detail.overview.group
+    times = [
+        (_("Created"), group.created_at),
+        (_("Created by"), group.created_by),
+        (_("Sealed"), group.sealed_at),
+        *optional((_("Seal deadline"), group.seal_by if overview.is_unsealed else None)),
+        (_("Outcome decided"), group.finished_at),
+        (_("Finished"), group.ended_at),
+    ]
+    dead, unfinished = detail.dead_members, detail.open_members
+    lists = [
+        ListLink("job", {"run_group": group.pk}, _("View waiting and running jobs")),
+        ListLink("archivedjob", {"run_group": group.pk}, _("View finished jobs")),
+    ]
+    remark = first_rows(unfinished, SHOWN_ROWS) if unfinished else _("There are no unfinished jobs.")
+    return [
+        Section(_("Run group"), _fields(detail)),
+        Section(_("Timing"), times),
+        _members(_("Dead letters"), dead, first_rows(dead, SHOWN_ROWS)),
+        _members(_("Unfinished jobs"), unfinished, joined(" ", [remark, Joined(" · ", lists)])),
+        _dependents(_("Callbacks"), detail.callbacks, detail),
+        _dependents(_("Dependent jobs"), detail.waiting, detail),
+        _nested(detail.nested),
+    ]
+
+
+def group_status(overview: GroupOverview) -> Joined:
+    return Joined(" ", [group_badge(overview.state), *_marks(overview)])
+
+
+def group_bar(overview: GroupOverview) -> Bar | None:
+    tone = "" if overview.state is GroupState.OPEN else overview.state.label
+    return Bar(overview.counts.percent, tone) if overview.counts.members else None
+
+
+def _marks(overview: GroupOverview) -> list[Badge]:
+    return [Badge(mark, "failed" if mark == "overdue" else "parked") for mark in overview.marks]
+
+
+def _fields(detail: GroupDetail) -> list[Field]:
+    overview, group = detail.overview, detail.overview.group
+    counts = joined(", ", [Joined(" ", [count, Badge(state.label)]) for state, count in detail.open_by_state.items()])
+    bound = "" if detail.is_open_exact else _("(of the first %(total)s)") % {"total": format_count(MOST_COUNTED)}
+    return [
+        (_("State"), group_status(overview)),
+        (_("Progress"), group_bar(overview)),
+        (_("Members"), overview.sentence),
+        (_("Unfinished"), joined(" ", [counts, bound])),
+        (_("Tenant"), group.tenant.name),
+        (_("Parent group"), named_link("rungroup", group.parent)),
+        *optional((_("Root cause"), job_link(overview.counts.culprit_id)), (_("Reason"), group.reason)),
+    ]
+
+
+def _members(title: str, jobs: Sequence[Any], remark: Any) -> Section:
+    rows = []
+    for job in jobs:
+        is_dead = job.state == JobState.DEAD
+        link = job_link(job.pk, "archivedjob" if is_dead else "job", is_id_column=True)
+        common = (link, Badge(JobState(job.state).label), name(job.job_type.name), job.queue.name, job.created_at)
+        error = error_excerpt(job.error_class, job.error_message) if is_dead else None
+        rows.append((*common, error, job.finished_at if is_dead else None, None if is_dead else job.available_at))
+    headings = (_("Job"), _("State"), _("Job type"), _("Queue"), _("Created"), _("Error"), _("Finished"), _("Due"))
+    table = Table(headings, rows, "job,state,type,queue,created,error,finished,due")
+    return Section(title, table=table, remark=remark, permission="view_job")
+
+
+def _dependents(title: str, edges: Sequence[Edge], detail: GroupDetail) -> Section:
+    rows = []
+    for edge in edges:
+        link, job_type, state = job_cells(edge.job_id, detail.labels)
+        when = Label("completed" if edge.callback is None else edge.callback.name.lower())
+        link = link._replace(plain=str(edge.job_id))
+        rows.append((link, job_type, state, when, *edge_cells(edge), edge.deadline_at, edge.reason))
+    job = (_("Job"), _("Job type"), _("State"))
+    headings = (*job, _("Runs when group is"), _("Dependency status"), _("On failure"), _("Deadline"), _("Reason"))
+    table = Table(headings, rows, "job,type,state,runs_when,status,on_failure,deadline,reason")
+    return Section(title, table=table, remark=first_rows(rows, SHOWN_ROWS), permission="view_job")
+
+
+def _nested(groups: Sequence[GroupOverview]) -> Section:
+    rows = [
+        (
+            str(each.pk),
+            named_link("rungroup", each.group),
+            each.group.tenant.name,
+            group_badge(each.state),
+            group_bar(each),
+            each.sentence,
+            each.group.created_at,
+            joined(", ", _marks(each)),
+            job_link(each.counts.culprit_id),
+        )
+        for each in groups
+    ]
+    group = (_("ID"), _("Run group"), _("Tenant"), _("State"))
+    headings = (*group, _("Progress"), _("Members"), _("Created"), _("Flags"), _("Root cause"))
+    table = Table(headings, rows, "id,group,tenant,state,done,members,created,marks,culprit")
+    return Section(_("Nested groups"), table=table, remark=first_rows(rows, SHOWN_ROWS))

@@ -1,0 +1,223 @@
+"""The page of a schedule, and the preview of a definition that is not stored."""
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Any
+
+from django.utils.text import capfirst
+from django.utils.translation import gettext as _
+
+from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.errors import InvalidSchedule
+from django_pgbroker.domain.schedules.group_template import GroupTemplate
+from django_pgbroker.domain.schedules.recurrence import Occurrence
+from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
+from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule
+from django_pgbroker.domain.schedules.schedule_words import POLICY_LABELS, describe_owner, describe_target
+from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
+from django_pgbroker.operations.schedules.schedule_history import MOST_IN_STRIP, RunOverview
+from django_pgbroker.operations.schedules.schedule_overview import ScheduleDetail, ScheduleOverview
+from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
+from django_pgbroker.presenters.text import format_count, pretty_json, run_group_label
+from django_pgbroker.presenters.values import (
+    Badge,
+    ExactTime,
+    Field,
+    Label,
+    Link,
+    ListLink,
+    LocalTime,
+    Section,
+    Styled,
+    Table,
+    decision,
+    job_link,
+    name,
+    optional,
+)
+
+_TONES = {
+    "enabled": "active", "disabled": "paused", "late": "expired", "failing": "failed", "removed": "paused",
+    "missed": "expired", "skipped": "parked", "open": "running",
+}  # fmt: skip
+
+
+def schedule_sections(detail: ScheduleDetail) -> list[Section]:
+    overview, preview = detail.overview, detail.preview
+    sections = [*_notices(overview), Section(_("Schedule"), _fields(overview))]
+    if overview.spec is None or preview is None:
+        return [*sections, _invalid(overview.schedule), _history(detail, UTC_NAME)]
+    cron, zone = overview.spec.recurrence.cron, overview.spec.recurrence.zone
+    timing = optional((_("Cron expression"), cron and Styled("code", cron)), (_("Time zone"), zone))
+    return [
+        *sections,
+        Section(_("Timing"), [(_("Description"), preview.words), *timing, *policy_fields(preview)]),
+        _target(overview.spec),
+        *_calendar(detail, zone),
+        *run_time_sections(preview, detail.past_runs, is_inactive=overview.is_resting),
+        _history(detail, zone),
+    ]
+
+
+def preview_sections(spec: ScheduleSpec, preview: SchedulePreview) -> list[Section]:
+    summary = [(_("Description"), preview.words), (_("Target"), describe_target(spec)), *policy_fields(preview)]
+    return [Section(_("Summary"), summary), *run_time_sections(preview)]
+
+
+def policy_fields(preview: SchedulePreview) -> list[Field]:
+    return [(capfirst(_(POLICY_LABELS[policy])), text) for policy, text in preview.policies]
+
+
+def run_time_sections(
+    preview: SchedulePreview, runs: Mapping[datetime, RunOverview] | None = None, *, is_inactive: bool = False
+) -> list[Section]:
+    """Return the upcoming and past run times, the latter with the outcomes of ``runs``."""
+    remark = _("This schedule is inactive. These are the times at which it would run.") if is_inactive else ""
+    if not preview.to_come:
+        remark = _("This schedule has no future occurrences.")
+    return [
+        Section(_("Upcoming runs"), table=_run_times(preview.to_come, None), remark=remark),
+        Section(_("Past run times"), table=_run_times(preview.past[::-1], runs)),
+    ]
+
+
+def schedule_badge(label: str) -> Badge:
+    """Return the status of a schedule or the outcome of an occurrence."""
+    return Badge(label, _TONES.get(label, ""))
+
+
+def created_link(occurrence: RunOverview) -> Link | None:
+    """Return the job or run group that an occurrence created."""
+    if (group_id := occurrence.run.run_group_id) and not occurrence.run.job_id:
+        return Link("rungroup", group_id, run_group_label(group_id))
+    return job_link(occurrence.run.job_id)
+
+
+def delay_of(occurrence: RunOverview) -> timedelta | None:
+    return occurrence.latency if created_link(occurrence) else None
+
+
+def missed_by(occurrence: RunOverview) -> str | None:
+    return None if occurrence.missed is None else str(occurrence.missed)
+
+
+def _notices(overview: ScheduleOverview) -> list[Section]:
+    row = overview.schedule
+    notices = []
+    if row.removed_at is not None:
+        remark = _("This schedule is no longer declared in %(owner)s and does not run. You can delete it.")
+        remark %= {"owner": describe_owner(row.owner)}
+        notices.append(Section(_("Removed from code"), [(_("Since"), row.removed_at)], remark=remark, tone="amber"))
+    if not row.is_enabled:
+        notices.append(decision(_("Disabled"), row.disabled_at, row.disabled_by, row.disabled_reason, "amber"))
+    if row.failures:
+        fields = [(_("Consecutive failures"), row.failures), (_("Last failure"), row.failed_at)]
+        fields += optional((_("Next retry"), None if overview.is_resting else row.wake_at))
+        notices.append(Section(_("Failing"), fields, text=row.failure, is_prose=True, tone="red"))
+    if overview.standing is ScheduleStanding.LATE:
+        remark = _(
+            "This schedule is overdue by %(duration)s. Check that pgbroker_scheduler, or a worker without "
+            "--no-maintenance, is running."
+        ) % {"duration": describe_seconds(overview.lateness.total_seconds())}
+        notices.append(Section(_("Late"), remark=remark, tone="amber"))
+    return notices
+
+
+def _fields(overview: ScheduleOverview) -> list[Field]:
+    row = overview.schedule
+    owner = _("declared in %(owner)s") % {"owner": describe_owner(row.owner)} if row.owner else _("created manually")
+    return [
+        (_("State"), schedule_badge(overview.standing.value)),
+        (_("Next run"), overview.next_run_at and ExactTime(overview.next_run_at)),
+        (_("Last run"), row.last_run_at),
+        (_("Delay"), row.last_lateness),
+        (_("Owner"), owner),
+        (_("Tenant"), row.tenant.name),
+        (_("Created by"), row.created_by),
+        (_("Created"), row.created_at),
+        (_("Runs created"), row.made_count),
+        (_("Missed"), row.missed_count),
+        (_("Skipped"), row.skipped_count),
+        (_("Failures"), row.failed_count),
+        (_("Conflicts"), row.conflict_count),
+    ]
+
+
+def _target(spec: ScheduleSpec) -> Section:
+    def arguments(job: Any) -> str | None:
+        return pretty_json(dict(job.arguments)) if job.arguments else None
+
+    target = spec.target
+    if isinstance(target, GroupTemplate):
+        rows = [(each.name, each.job.job, ", ".join(each.depends_on), arguments(each.job)) for each in target.jobs]
+        rows += [(when.replace("_", " "), job.job, "", arguments(job)) for when, job in target.callbacks.items()]
+        headings = (_("Job"), _("Job type"), _("Depends on"), _("Arguments"))
+        return Section(_("Run group"), table=Table(headings, rows, "job,type,depends_on,arguments"))
+    limits = ((_("Timeout"), target.timeout), (_("Expires after"), target.expires), (_("Deadline"), target.deadline))
+    fields = optional(
+        (_("Job type"), name(target.job)),
+        (_("Queue"), target.queue),
+        (_("Priority"), target.priority),
+        (_("Maximum attempts"), target.max_attempts),
+        *((label, describe_seconds(seconds)) for label, seconds in limits if seconds is not None),
+    )
+    return Section(_("Job"), fields, text=arguments(target))
+
+
+def _run_times(times: Sequence[Occurrence], runs: Mapping[datetime, RunOverview] | None) -> Table:
+    is_utc = all(each.local.tzinfo == find_zone(UTC_NAME) for each in times)
+    rows: list[tuple[Any, ...]] = [
+        (
+            LocalTime(each.local),
+            each.instant if is_utc else ExactTime(each.instant),
+            each.note and Styled("note", each.note),
+        )
+        for each in times
+    ]
+    headings = (_("Local time"), _("Relative time") if is_utc else "UTC", _("Clock change"))
+    if runs is None:
+        return Table(headings, rows, "local,UTC,note", is_whole=True)
+    for index, each in enumerate(times):
+        run = runs.get(each.instant)
+        rows[index] += (schedule_badge(run.outcome), created_link(run)) if run else (None, None)
+    return Table(
+        (*headings, _("Outcome"), _("Job or run group")), rows, "local,UTC,note,outcome,created", is_whole=True
+    )
+
+
+def _calendar(detail: ScheduleDetail, zone: str) -> list[Section]:
+    if not (detail.runs and detail.strip and detail.strip.days):
+        return []
+    remark = _("Weeks start on Monday. Dates are in %(zone)s.") % {"zone": zone}
+    if detail.strip.is_cut:
+        remark += " " + _("Only the latest %(count)s occurrences are counted.") % {"count": format_count(MOST_IN_STRIP)}
+    return [Section(_("Recent weeks"), drawing=detail.strip, remark=remark)]
+
+
+def _history(detail: ScheduleDetail, zone: str) -> Section:
+    rows = [
+        (
+            ExactTime(each.run.scheduled_for, find_zone(zone)),
+            delay_of(each),
+            Label(each.cause.label),
+            schedule_badge(each.outcome),
+            created_link(each),
+            missed_by(each),
+        )
+        for each in detail.runs
+    ]
+    headings = (_("Due"), _("Delay"), _("Cause"), _("Outcome"), _("Job or run group"), _("Missed"))
+    more = ListLink(
+        "schedulerun", {"schedule": detail.overview.pk}, _("View all occurrences"), permission="view_schedulerun"
+    )
+    table = Table(headings, rows, "due,delay,cause,outcome,created,missed")
+    return Section(_("Recent occurrences"), table=table, remark=more if rows else _("There are no occurrences."))
+
+
+def _invalid(schedule: Any) -> Section:
+    remark = _("This schedule does not run because its definition is no longer valid.")
+    try:
+        read_schedule(schedule.definition)
+    except InvalidSchedule as error:
+        remark = f"{remark} {error}"
+    return Section(_("Definition"), remark=remark, text=pretty_json(schedule.definition), tone="red")

@@ -1,0 +1,158 @@
+"""Sections, tables and the typed values in them.
+
+Besides the classes here, a value can be a string, an integer (a count), a ``datetime``, a ``timedelta`` or ``None``.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime, tzinfo
+from typing import Any, NamedTuple
+
+from django.utils.translation import gettext as _
+
+from django_pgbroker.presenters.text import job_label
+
+type Field = tuple[str, Any]
+
+
+class Label(NamedTuple):
+    """The ``label`` of an enum member. The admin translates it."""
+
+    label: str
+
+
+class Badge(NamedTuple):
+    """A state. It has its own colour, or that of the state named by ``tone``. Never pass stored text."""
+
+    label: str
+    tone: str = ""
+
+
+class Styled(NamedTuple):
+    """Text that the admin styles: a dotted ``name``, ``code``, a ``note``, or an ``excerpt`` cut to one line."""
+
+    style: str
+    text: str
+
+
+class Link(NamedTuple):
+    """A link to an admin page. Commands print ``plain``, if given, instead of ``text``."""
+
+    model: str
+    pk: object
+    text: str
+    plain: str = ""
+
+
+class ListLink(NamedTuple):
+    """A link to a filtered admin list. Commands print only ``plain``."""
+
+    model: str
+    filters: Mapping[str, object]
+    text: str
+    plain: str = ""
+    permission: str = ""
+
+
+class Bar(NamedTuple):
+    percent: float
+    tone: str = ""
+
+
+class ExactTime(NamedTuple):
+    """A time shown both exactly and relative to now, or in the admin by the clock of ``zone``."""
+
+    at: datetime
+    zone: tzinfo | None = None
+
+
+class LocalTime(NamedTuple):
+    at: datetime
+
+
+class SendSignal(NamedTuple):
+    """A button that sends a signal, for admin users who have permission."""
+
+    name: str
+    tenant: str
+
+
+class Joined(NamedTuple):
+    separator: str
+    parts: Sequence[Any]
+
+
+@dataclass(frozen=True)
+class Table:
+    """Rows of values.
+
+    Attributes:
+        names: The commands' comma-separated column names, with ``_`` for a space. Scripts read them, so only append.
+        is_whole: Whether a terminal shows long cells in full.
+    """
+
+    headings: Sequence[str]
+    rows: Sequence[Sequence[Any]]
+    names: str = ""
+    is_whole: bool = False
+
+
+@dataclass(frozen=True)
+class Section:
+    """One titled part of a detail page. A section without content is not rendered.
+
+    Attributes:
+        is_prose: Whether ``text`` may be wrapped.
+        tone: ``amber`` or ``red`` for a warning.
+        permission: The codename of the permission that an admin user needs to see the section.
+    """
+
+    title: str
+    facts: Sequence[Field] = ()
+    text: str | None = None
+    table: Table | None = None
+    drawing: Any = None
+    remark: Any = ""
+    is_prose: bool = False
+    tone: str = ""
+    permission: str = ""
+
+    @property
+    def is_empty(self) -> bool:
+        return not (self.facts or self.text or (self.table and self.table.rows) or self.drawing or self.remark)
+
+
+def optional(*fields: Field) -> list[Field]:
+    """Return the fields that have a value. Other fields are shown as a dash in the admin when they are empty."""
+    return [(label, value) for label, value in fields if value not in (None, "")]
+
+
+def joined(separator: str, parts: Iterable[Any]) -> Joined | None:
+    present = [part for part in parts if part]
+    return Joined(separator, present) if present else None
+
+
+def name(text: str | None) -> Styled | None:
+    return Styled("name", text) if text else None
+
+
+def job_link(job_id: int | None, model: str = "job", *, is_id_column: bool = False) -> Link | None:
+    return Link(model, job_id, job_label(job_id), str(job_id) if is_id_column else "") if job_id else None
+
+
+def named_link(model: str, row: Any) -> Link | None:
+    return Link(model, row.pk, row.name) if row else None
+
+
+def error_excerpt(error_class: str | None, message: str | None) -> Styled | None:
+    text = ": ".join(filter(None, ((error_class or "").rpartition(".")[2], message)))
+    return Styled("excerpt", text) if text else None
+
+
+def decision(title: str, when: datetime | None, actor: str | None, reason: str | None, tone: str = "") -> Section:
+    """Return who muted, quarantined or disabled something. The section is empty if nobody did."""
+    return Section(title, [(_("Since"), when), (_("By"), actor), (_("Reason"), reason)] if when else (), tone=tone)
+
+
+def first_rows(rows: Sequence[Any], limit: int) -> str:
+    return _("Showing the first %(count)s.") % {"count": limit} if len(rows) == limit else ""
