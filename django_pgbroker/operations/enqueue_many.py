@@ -29,10 +29,10 @@ def enqueue_many(signatures: Iterable[Signature], *, using: str | None = None) -
         ```
     """
 
-    def prepare(item: Signature) -> NewJob:
+    def prepare(index: int, item: Signature) -> NewJob:
         if not isinstance(item, Signature):
             raise InvalidOption(f"Expected a signature, such as handler.s(...), got {show_step(item)}.")
-        return prepare_job(item.job_type, item.arguments, item.options, item.using or using)
+        return prepare_job(item.job_type, item.arguments, item.options, item.using or using, item=index)
 
     return enqueue_each(signatures, prepare)
 
@@ -42,7 +42,7 @@ async def aenqueue_many(signatures: Iterable[Signature], *, using: str | None = 
     return await sync_to_async(enqueue_many, thread_sensitive=True)(signatures, using=using)
 
 
-def enqueue_each[T](items: Iterable[T], prepare: Callable[[T], NewJob]) -> list[JobHandle]:
+def enqueue_each[T](items: Iterable[T], prepare: Callable[[int, T], NewJob]) -> list[JobHandle]:
     """Prepare all items, then enqueue them together. An error names the index of its item."""
     if isinstance(items, Mapping | str | bytes) or not isinstance(items, Iterable):
         raise InvalidOption(
@@ -51,7 +51,7 @@ def enqueue_each[T](items: Iterable[T], prepare: Callable[[T], NewJob]) -> list[
     jobs: list[NewJob] = []
     for index, item in enumerate(items):
         try:
-            job = prepare(item)
+            job = prepare(index, item)
             if jobs and job.using != jobs[0].using:
                 raise InvalidOption(
                     f"This job uses database {job.using!r}, but the first uses {jobs[0].using!r}. Call enqueue_many() "
@@ -60,5 +60,5 @@ def enqueue_each[T](items: Iterable[T], prepare: Callable[[T], NewJob]) -> list[
         except PgbrokerError as error:
             error.index = index
             raise
-        jobs.append(job._replace(item=index))
+        jobs.append(job)
     return enqueue_jobs(jobs)

@@ -92,7 +92,8 @@ class Producer:
         """Enqueue a job with these options for each dict of handler arguments, and return the handles in order."""
         job_type = self.job_type
         return enqueue_each(
-            arguments, lambda each: prepare_job(job_type, bind_dict(job_type, each), self.options, self.alias)
+            arguments,
+            lambda index, each: prepare_job(job_type, bind_dict(job_type, each), self.options, self.alias, item=index),
         )
 
     async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
@@ -138,7 +139,7 @@ class DeclaredJob[**P, R](JobType):
             handle = send_receipt.enqueue(order_id=42)
             ```
         """
-        return Producer(self).enqueue(*args, **kwargs)
+        return store_job(self, self.bind(args, kwargs), NO_OPTIONS, None)
 
     async def aenqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
         """Async version of `enqueue()`."""

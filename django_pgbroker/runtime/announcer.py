@@ -62,6 +62,8 @@ class Announcer:
     def announce(self, wake: Wake) -> None:
         """Have a queue announced soon."""
         with self._changed:
+            if wake in self._waiting and self._is_running:
+                return  # waking the thread for every job would slow the caller down
             self._waiting.add(wake)
             if not self._is_running:
                 threading.Thread(target=self._run, name="pgbroker-announcer", daemon=True).start()
@@ -129,15 +131,16 @@ class Announcer:
             return is_ended
 
 
-def announce(alias: str, queue: str) -> None:
+def announce(alias: str, queue: str, connection: BaseDatabaseWrapper | None = None) -> None:
     """Announce a queue from the background thread; returns at once and never raises.
 
     Args:
         alias: a key of ``settings.DATABASES``.
         queue: the queue's name.
+        connection: the alias's connection, which saves looking it up.
     """
     try:
-        _announcer.announce(Wake(_identify(alias), queue))
+        _announcer.announce(Wake(_identify(alias, connection), queue))
     except Exception as error:
         telemetry.debug(
             "announcer.failed",
@@ -162,8 +165,8 @@ def announce_on_commit(alias: str, queue: str, connection: BaseDatabaseWrapper |
         hook = _Announcement(alias, queue)
         if not _is_registered(connection, hook):
             transaction.on_commit(hook, using=alias, robust=True)
-    elif connection.get_autocommit() and connection.connection.info.transaction_status == TransactionStatus.IDLE:
-        announce(alias, queue)
+    elif connection.autocommit and connection.connection.pgconn.transaction_status == TransactionStatus.IDLE:
+        announce(alias, queue, connection)
 
 
 @dataclass(frozen=True)
@@ -198,8 +201,8 @@ def _idle_seconds() -> float:
     return IDLE_SECONDS_IN_TESTS if hasattr(mail, "outbox") else IDLE_SECONDS
 
 
-def _identify(alias: str) -> Database:
-    given = connections[alias].settings_dict
+def _identify(alias: str, connection: BaseDatabaseWrapper | None = None) -> Database:
+    given = (connection or connections[alias]).settings_dict
     return Database(alias, str(given.get("NAME", "")), str(given.get("HOST", "")), str(given.get("PORT", "")))
 
 

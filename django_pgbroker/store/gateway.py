@@ -123,10 +123,9 @@ class CallerGateway:
         connection = self.connection
         if connection.in_atomic_block:
             return True
-        connection.ensure_connection()
-        if not connection.get_autocommit():
-            return True
-        return connection.connection.info.transaction_status != TransactionStatus.IDLE  # type: ignore[no-any-return]
+        if connection.connection is None:
+            connection.ensure_connection()
+        return not connection.autocommit or connection.connection.pgconn.transaction_status != TransactionStatus.IDLE
 
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""
@@ -150,7 +149,7 @@ class CallerGateway:
             django.db.DatabaseError: as the server answered.
         """
         connection = self.connection
-        if not (connection.in_atomic_block or self.is_in_transaction):
+        if not self.is_in_transaction:
             return self.fetch(name, params)
         connection.ensure_connection()
         raw = connection.connection
@@ -221,13 +220,12 @@ class CallerGateway:
         self.connection.validate_no_broken_transaction()
         self.connection.connection.execute(statement(name).text, params)
 
-    @contextmanager
-    def _open_cursor(self) -> Iterator[CursorWrapper]:
+    def _open_cursor(self) -> CursorWrapper:
         """A cursor whose instants are aware: with ``USE_TZ = False`` Django takes the zone off what it reads."""
-        with self.connection.cursor() as cursor:
-            if not settings.USE_TZ and (loader := psycopg.adapters.get_loader(_TIMESTAMPTZ, Format.TEXT)):
-                cursor.adapters.register_loader("timestamptz", loader)
-            yield cursor
+        cursor = self.connection.cursor()
+        if not settings.USE_TZ and (loader := psycopg.adapters.get_loader(_TIMESTAMPTZ, Format.TEXT)):
+            cursor.adapters.register_loader("timestamptz", loader)
+        return cursor
 
     @property
     def _binds_on_server(self) -> bool:

@@ -4,7 +4,6 @@
 -- that processes of the previous release keep working during a rolling deploy.
 create function pgbroker.insert_job_v1(specs jsonb, job_arguments jsonb, job_headers jsonb) returns bigint
 language plpgsql volatile
-set plan_cache_mode = force_generic_plan
 as $$
 declare
     new_job_id bigint;

@@ -46,6 +46,7 @@ def prepare_job(
     links: Links | None = None,
     *,
     own_headers: Mapping[str, Any] = NO_ARGUMENTS,
+    item: int | None = None,
 ) -> NewJob:
     """Return a job that is ready to be stored.
 
@@ -53,6 +54,7 @@ def prepare_job(
         arguments: already bound to the handler's signature.
         links: replaces the dependencies, run group and names in ``options``.
         own_headers: headers that django_pgbroker adds itself.
+        item: its position in ``enqueue_many()``.
     """
     settings = get_settings()
     if links is None and options is not NO_OPTIONS:
@@ -65,7 +67,7 @@ def prepare_job(
     headers = None
     if settings.middleware or options.retry is not None or own_headers:
         headers = _collect_headers(settings, options.retry, own_headers)
-    return NewJob(spec, text, headers, using or settings.database, links)
+    return NewJob(spec, text, headers, using or settings.database, links, None, item)
 
 
 def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping[str, Any]) -> str | None:

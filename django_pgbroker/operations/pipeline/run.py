@@ -59,7 +59,7 @@ def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) ->
 
 def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]:
     """Admit and insert all jobs or none, and return their IDs. An error leaves the caller's transaction usable."""
-    batches = list(_split(jobs))
+    batches = [[*jobs]] if len(jobs) == 1 else list(_split(jobs))
     if len(batches) == 1 and all(job.links is None for job in jobs):
         return _insert(gateway, jobs, guarded=True)
     ids: list[int] = []
