@@ -65,14 +65,14 @@ create function pgbroker.enqueue(
     job_type text,
     arguments jsonb default '{}',
     queue text default 'default',
-    priority integer default 0,
+    priority bigint default 0,
     run_at timestamptz default null,
-    max_attempts integer default 3,
-    timeout_seconds integer default 300,
+    max_attempts bigint default 3,
+    timeout_seconds bigint default 300,
     tenant text default 'default',
     correlation_id text default null,
     created_by text default null,
-    version integer default 1
+    version bigint default 1
 ) returns bigint
 language plpgsql volatile
 as $$
