@@ -13,6 +13,7 @@ from django_pgbroker.management.dependency_rows import encode_dependencies, next
 from django_pgbroker.management.job_rows import encode_job
 from django_pgbroker.management.rendering import write_page
 from django_pgbroker.models import Execution
+from django_pgbroker.models.payload_fields import PayloadFields
 from django_pgbroker.operations.job_detail import JobDetail
 from django_pgbroker.presenters.jobs import job_sections
 
@@ -32,11 +33,7 @@ def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
         "unmet_dependencies": job.unmet if is_live else None,
         "parked_by": [{"name": name, "next_step": step} for name, step in _list_bars(detail)],
         "run_group_id": job.run_group_id,
-        "arguments": getattr(carrier, "arguments", None),
-        "version": getattr(carrier, "version", None),
-        "headers": getattr(carrier, "headers", None),
-        "correlation_id": getattr(carrier, "correlation_id", None),
-        "created_by": getattr(carrier, "created_by", None),
+        **{field.name: getattr(carrier, field.name, None) for field in PayloadFields._meta.fields},
         "cancel_requested_by": job.cancel_requested_by if is_live else None,
         "cancel_reason": job.cancel_reason if is_live else None,
         "result": None if is_live else job.result,

@@ -8,11 +8,12 @@ from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.links import link_to
 from django_pgbroker.models.moment import Moment
+from django_pgbroker.models.payload_fields import PayloadFields
 from django_pgbroker.models.querysets import ArchivedJobQuerySet
 from django_pgbroker.models.state_labels import state_label
 
 
-class ArchivedJob(models.Model):
+class ArchivedJob(PayloadFields):
     """One finished job.
 
     The key of the partitioned table is ``(id, state, finished_at)``; ``id`` alone is unique because a job is archived
@@ -34,12 +35,7 @@ class ArchivedJob(models.Model):
     max_attempts = models.SmallIntegerField()
     deaths = models.SmallIntegerField()
     interruptions = models.SmallIntegerField()
-    version = models.SmallIntegerField()
-    arguments = models.JSONField()
-    headers = models.JSONField(null=True, blank=True)
     result = models.JSONField(null=True, blank=True)
-    correlation_id = models.TextField(null=True, blank=True)
-    created_by = models.TextField(null=True, blank=True)
     reason = models.TextField(null=True, blank=True)
     error_class = models.TextField(null=True, blank=True)
     error_message = models.TextField(null=True, blank=True)

@@ -3,9 +3,10 @@
 from django.db import models
 
 from django_pgbroker.models.broker_manager import BrokerManager
+from django_pgbroker.models.payload_fields import PayloadFields
 
 
-class JobPayload(models.Model):
+class JobPayload(PayloadFields):
     """The arguments and headers of one live job."""
 
     job = models.OneToOneField(
@@ -15,11 +16,6 @@ class JobPayload(models.Model):
         primary_key=True,
         related_name="payload",
     )
-    version = models.SmallIntegerField(default=1)
-    arguments = models.JSONField()
-    headers = models.JSONField(null=True, blank=True)
-    correlation_id = models.TextField(null=True, blank=True)
-    created_by = models.TextField(null=True, blank=True)
 
     objects = BrokerManager()
 
