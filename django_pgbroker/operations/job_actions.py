@@ -61,22 +61,21 @@ def find_step(action: Action) -> Step:
 
 
 def _cancel(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
-    running = [job.id for job in held if job.state is JobState.RUNNING]
-    waiting = [job.id for job in held if job.state is not JobState.RUNNING]
-    ended = store.cancel_jobs(gateway, waiting, actor.name, actor.reason) if waiting else []
-    asked = store.request_cancels(gateway, running, actor.name, actor.reason) if running else []
+    running = [job for job in held if job.state is JobState.RUNNING]
+    waiting = [job for job in held if job.state is not JobState.RUNNING]
+    ended = store.change(gateway, "cancel_jobs", waiting, actor=actor.name, reason=actor.reason) if waiting else []
+    asked = store.change(gateway, "request_cancels", running, actor=actor.name, reason=actor.reason) if running else []
     after: dict[str, Any] = {}
     if ended:
         after["state"] = JobState.CANCELLED.label
     if asked:
         after["cancel_requested"] = len(asked)
-    return Outcome(
-        sorted(ended + asked), after, requested=running, unchanged="cancellation already requested, still running"
-    )
+    unchanged = "cancellation already requested, still running"
+    return Outcome(sorted(ended + asked), after, requested=[job.id for job in running], unchanged=unchanged)
 
 
 def _run_now(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, _actor: Actor) -> Outcome:
-    changed = store.run_jobs_now(gateway, [job.id for job in held])
+    changed = store.change(gateway, "run_jobs_now", held)
     return Outcome(changed, {"state": JobState.PENDING.label}, woken=_queues_of(held))
 
 
@@ -124,32 +123,32 @@ def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, 
 
 
 def _discard(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
-    changed = store.discard_jobs(gateway, [job.id for job in held], actor.name, actor.reason)
+    changed = store.change(gateway, "discard_jobs", held, actor=actor.name, reason=actor.reason)
     return Outcome(changed, {"state": JobState.CANCELLED.label})
 
 
 def _postpone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
-    changed = store.postpone_jobs(gateway, [job.id for job in held], datetime.fromisoformat(options["run_at"]))
+    changed = store.change(gateway, "postpone_jobs", held, run_at=datetime.fromisoformat(options["run_at"]))
     after = {"state": JobState.SCHEDULED.label, "available_at": options["run_at"]}
     return Outcome(changed, after, unchanged="would expire before the new start time")
 
 
 def _set_priority(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     priority = options["priority"]
-    changed = store.set_job_priorities(gateway, [job.id for job in held], priority)
+    changed = store.change(gateway, "set_job_priorities", held, priority=priority)
     return Outcome(changed, {"priority": priority}, woken=_queues_of(held), unchanged=f"priority is already {priority}")
 
 
 def _move(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     queue = options["queue"]
-    changed = store.move_jobs(gateway, [job.id for job in held], queue)
+    changed = store.change(gateway, "move_jobs", held, queue=queue)
     return Outcome(changed, {"queue": queue}, woken=frozenset({queue}), unchanged=f"already in queue {queue!r}")
 
 
 def _release(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
-    parked = [job.id for job in held if job.state is JobState.PARKED]
-    blocked = [job.id for job in held if job.state is JobState.BLOCKED]
-    changed = store.release_jobs(gateway, parked) if parked else []
+    parked = [job for job in held if job.state is JobState.PARKED]
+    blocked = [job for job in held if job.state is JobState.BLOCKED]
+    changed = store.change(gateway, "release_jobs", parked) if parked else []
     if blocked:
         changed = sorted([*changed, *store.release_blocked_jobs(gateway, blocked, actor.name, actor.reason)])
     return Outcome(changed, {"state": JobState.PENDING.label}, woken=_queues_of(held))

@@ -1,11 +1,7 @@
-"""The statements of operators' verbs, for jobs whose rows the caller holds. Called by ``operations.job_actions``.
-
-Each answers the ids that it changed, and raises ``django.db.DatabaseError`` as the server answered.
-"""
+"""Change jobs whose rows the caller has locked. Called by ``operations.job_actions``."""
 
 import json
 from collections.abc import Iterable
-from datetime import datetime
 from typing import NamedTuple
 
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
@@ -16,45 +12,16 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob
 
 
-def cancel_jobs(gateway: CallerGateway, ids: Iterable[int], actor: str, reason: str | None) -> list[int]:
-    """Archive waiting jobs as cancelled."""
-    return _change(gateway, "cancel_jobs", ids, actor=actor, reason=reason)
+def change(gateway: CallerGateway, name: str, jobs: Iterable[HeldJob], **params: object) -> list[int]:
+    """Run a statement that takes the jobs' ``ids`` and returns the IDs that it changed. Its header lists ``params``."""
+    rows = gateway.fetch(name, {"ids": array_of_integers(job.id for job in jobs), **params})
+    return sorted(int(job_id) for (job_id,) in rows)
 
 
-def request_cancels(gateway: CallerGateway, ids: Iterable[int], actor: str, reason: str | None) -> list[int]:
-    """Mark running jobs as to be cancelled; those that are marked already keep their first mark."""
-    return _change(gateway, "request_cancels", ids, actor=actor, reason=reason)
-
-
-def run_jobs_now(gateway: CallerGateway, ids: Iterable[int]) -> list[int]:
-    """Make scheduled jobs due."""
-    return _change(gateway, "run_jobs_now", ids)
-
-
-def postpone_jobs(gateway: CallerGateway, ids: Iterable[int], run_at: datetime) -> list[int]:
-    """Have jobs start later, but for those that expire before that."""
-    return _change(gateway, "postpone_jobs", ids, run_at=run_at)
-
-
-def set_job_priorities(gateway: CallerGateway, ids: Iterable[int], priority: int) -> list[int]:
-    """Give jobs another priority."""
-    return _change(gateway, "set_job_priorities", ids, priority=priority)
-
-
-def move_jobs(gateway: CallerGateway, ids: Iterable[int], queue: str) -> list[int]:
-    """Have jobs wait in another queue."""
-    return _change(gateway, "move_jobs", ids, queue=queue)
-
-
-def release_jobs(gateway: CallerGateway, ids: Iterable[int]) -> list[int]:
-    """Make parked jobs pending."""
-    return _change(gateway, "release_jobs", ids)
-
-
-def release_blocked_jobs(gateway: CallerGateway, ids: Iterable[int], actor: str, reason: str | None) -> list[int]:
+def release_blocked_jobs(gateway: CallerGateway, jobs: Iterable[HeldJob], actor: str, reason: str | None) -> list[int]:
     """Satisfy what blocked jobs wait for; due ones are pending then, the others scheduled."""
     why = ": ".join(filter(None, (f"{RELEASED_BY}{actor}", reason)))
-    return _change(gateway, "release_blocked_jobs", ids, reason=why)
+    return change(gateway, "release_blocked_jobs", jobs, reason=why)
 
 
 class Redriven(NamedTuple):
@@ -86,11 +53,6 @@ def redrive_jobs(
     return [Redriven(job_id, JobState(state), queue) for job_id, state, queue, _ in rows]
 
 
-def discard_jobs(gateway: CallerGateway, ids: Iterable[int], actor: str, reason: str | None) -> list[int]:
-    """Turn dead letters into cancelled jobs."""
-    return _change(gateway, "discard_jobs", ids, actor=actor, reason=reason)
-
-
 def edit_job(gateway: CallerGateway, job_id: int, arguments: str, version: int, *, is_dead_letter: bool) -> str | None:
     """Replace the arguments of a job, as JSON text; returns those before, or None when the job is gone."""
     name = "edit_dead_letter" if is_dead_letter else "edit_payload"
@@ -107,7 +69,3 @@ def find_job_to_clone(gateway: CallerGateway, job: HeldJob, default_timeout_seco
         spec = JobSpec(job.queue, job.job_type, tenant, **options)
         return NewJob(spec, arguments, headers, gateway.alias)
     return None
-
-
-def _change(gateway: CallerGateway, verb: str, ids: Iterable[int], **params: object) -> list[int]:
-    return sorted(int(job_id) for (job_id,) in gateway.fetch(verb, {"ids": array_of_integers(ids), **params}))
