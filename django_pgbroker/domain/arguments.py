@@ -110,8 +110,7 @@ def bind_arguments(
         raise InvalidArguments(
             job_type, "", f"Expected at most {counted(len(positional), 'positional argument')}, got {len(args)}."
         )
-    bound = dict(zip(positional, args, strict=False))
-    missing = object()
+    bound = dict(zip(positional, args, strict=False)) if args else {}
     for name, value in kwargs.items():
         if name == CONTEXT_ARGUMENT:
             raise InvalidArguments(job_type, name, "This name is reserved for the job context.")
@@ -120,10 +119,9 @@ def bind_arguments(
         bound[name] = value
     known = 0
     for parameter in signature.parameters:
-        value = bound.get(parameter.name, missing)
-        if value is not missing:
+        if parameter.name in bound:
             known += 1
-            _check_argument(job_type, parameter, value)
+            _check_argument(job_type, parameter, bound[parameter.name])
         elif parameter.is_required:
             _check_strangers(job_type, signature, bound)
             raise InvalidArguments(job_type, parameter.name, MISSING)

@@ -8,7 +8,7 @@ from django_pgbroker.domain.workflows.dependency_states import OnFailure
 
 
 class JobSpec(NamedTuple):
-    """The stored options of a job, with all defaults applied. ``store/fragments/insert_specs.sql`` reads them by name.
+    """The stored options of a job, with all defaults applied. The SQL type ``pgbroker.job_spec`` has the same names.
 
     Args:
         available: the earliest start; by default now.

@@ -61,9 +61,10 @@ class Announcer:
 
     def announce(self, wake: Wake) -> None:
         """Have a queue announced soon."""
+        # No lock is needed to skip: a wake that still waits is sent after the caller's commit.
+        if wake in self._waiting and self._is_running:
+            return
         with self._changed:
-            if wake in self._waiting and self._is_running:
-                return  # waking the thread for every job would slow the caller down
             self._waiting.add(wake)
             if not self._is_running:
                 threading.Thread(target=self._run, name="pgbroker-announcer", daemon=True).start()

@@ -1,13 +1,13 @@
 """Insert jobs on the caller's Django connection. Only ``operations.pipeline`` calls this."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 from functools import lru_cache
 
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
-from django_pgbroker.store.arrays import array_of_integers, array_of_texts
-from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.gateway import CallerGateway, Params
 
 
 def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool = True) -> list[int]:
@@ -21,18 +21,23 @@ def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool
     fetch = gateway.fetch_guarded if guarded else gateway.fetch
     if len(jobs) == 1:
         [job] = jobs
-        params = {"specs": f"[{_write_spec(job.spec)}]", "arguments": job.arguments, "headers": job.headers}
+        params: Params = {"spec": _write_spec(job.spec), "arguments": job.arguments, "headers": job.headers}
         [(job_id,)] = fetch("insert_job", params)
         return [] if job_id is None else [job_id]
     numbers: dict[JobSpec, int] = {}
     params = {
         "spec_numbers": array_of_integers([numbers.setdefault(job.spec, len(numbers) + 1) for job in jobs]),
-        "specs": f"[{','.join(map(_write_spec, numbers))}]",
-        "arguments": array_of_texts([job.arguments for job in jobs]),
-        "headers": array_of_texts([job.headers for job in jobs]),
+        "spec_count": len(numbers),
+        "specs": _json_array(map(_write_spec, numbers)),
+        "arguments": _json_array([job.arguments for job in jobs]),
+        "headers": _json_array([job.headers or "null" for job in jobs]),
     }
     [(ids,)] = fetch("insert_jobs", params)
     return list(ids)
+
+
+def _json_array(items: Iterable[str]) -> str:
+    return f"[{','.join(items)}]"
 
 
 @lru_cache(maxsize=256)

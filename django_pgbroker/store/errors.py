@@ -11,8 +11,8 @@ from django_pgbroker.domain.errors import PgbrokerError
 #: serialisation failure, deadlock, lock not available: the same transaction may well succeed when it is run again
 _CONFLICTS = frozenset({"40001", "40P01", "55P03"})
 _LOCKED = "55P03"
-#: undefined table, undefined function, no such schema
-_NOT_MIGRATED = frozenset({"42P01", "42883", "3F000"})
+#: undefined table, undefined function, undefined type, no such schema
+_NOT_MIGRATED = frozenset({"42P01", "42883", "42704", "3F000"})
 #: in failed SQL transaction
 _ABORTED = "25P02"
 

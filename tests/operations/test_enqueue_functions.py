@@ -6,8 +6,9 @@ from pathlib import Path
 
 import psycopg
 import pytest
+from django.db import connection, transaction
 
-from django_pgbroker import JobHandle, JobState
+from django_pgbroker import BrokerDatabaseError, JobHandle, JobState
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models import Job, JobPayload
 from django_pgbroker.runtime.listener import CHANNEL
@@ -103,3 +104,14 @@ def test_a_role_that_could_enqueue_before_the_migration_needs_no_new_grant(obser
     with observer.connection.transaction(force_rollback=True):
         observer.connection.execute(";".join(script), prepare=False)
         assert observer.value("select pgbroker.enqueue('tests.add')") == observer.job_ids()[1]
+
+
+@pytest.mark.parametrize("count", [1, 2])
+def test_enqueueing_before_the_migration_says_to_migrate(observer, count):
+    add.enqueue(1)
+
+    with transaction.atomic():
+        connection.cursor().execute(SchemaChange("0010_enqueue_functions", migration="0010").reverse_sql)
+        with pytest.raises(BrokerDatabaseError, match="migrate"):
+            add.enqueue_many([{"left": 1}] * count)
+        transaction.set_rollback(True)

@@ -210,15 +210,18 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "ids": array_of_integers(claim.id for claim in done),
             "tokens": array_of_integers(claim.lease_token for claim in done),
         },
-        "insert_job": {"specs": SPECS, "arguments": "{}", "headers": None},
-        "insert_jobs": {"specs": SPECS, "spec_numbers": "{1,1}", "arguments": '{"{}","{}"}', "headers": "{NULL,NULL}"},
+        "insert_job": {"spec": SPEC, "arguments": "{}", "headers": None},
+        "insert_jobs": {
+            "specs": f"[{SPEC}]", "spec_count": 1, "spec_numbers": "{1,1}", "arguments": "[{},{}]",
+            "headers": "[null,null]",
+        },
     }  # fmt: skip
 
 
-SPECS = json.dumps([{
+SPEC = json.dumps({
     "queue": "default", "job_type": "shop.send_receipt", "tenant": "default", "version": 1, "priority": 0,
     "max_attempts": 3, "timeout_seconds": 60, "unmet": 0,
-}])  # fmt: skip
+})  # fmt: skip
 
 
 #: The statements that are looked at.

@@ -17,7 +17,7 @@ MOVES_WITHOUT_A_VERB: dict[tuple[str, str], str] = {}
 
 _PLACEHOLDER = re.compile(r"%\((\w+)\)s")
 _ASIDE = re.compile(r"\([^()]*\)")
-_TYPE = re.compile(r"^(bigint|int|smallint|float8|text|boolean|bool|jsonb|timestamptz)(\[\])?$")
+_TYPE = re.compile(r"^(bigint|int|smallint|float8|text|boolean|bool|jsonb?|timestamptz)(\[\])?$")
 _GLUE = {"and", "by", "the", "same", "position"}
 _ENUM_COLUMN = r"\b(?:\w*states?|outcomes?|parked_reason|cause|completion_policy|at_deadline|on_failure|callback|kind)"
 _BARE_NUMBER = re.compile(

@@ -1,61 +1,57 @@
 -- Both functions run with the caller's privileges.
 
+-- Internal. The stored options of a new job, as in domain/job_spec.py. JSON fills it by name, so attributes can be added.
+create type pgbroker.job_spec as (
+    queue text, job_type text, tenant text, version int, priority int, max_attempts int, timeout_seconds int,
+    start_in float8, start_at timestamptz, expire_in float8, expire_at timestamptz, finish_in float8,
+    finish_at timestamptz, correlation_id text, created_by text, run_group_id bigint, unmet int
+);
+
 -- Internal. The body is the expansion of store/fragments/insert_one_job.sql. A changed body gets a new version number, so
 -- that processes of the previous release keep working during a rolling deploy.
-create function pgbroker.insert_job_v1(specs jsonb, job_arguments jsonb, job_headers jsonb) returns bigint
+create function pgbroker.insert_job_v1(options json, arguments jsonb, headers jsonb) returns bigint
 language plpgsql volatile
 as $$
 declare
+    spec pgbroker.job_spec := json_populate_record(null::pgbroker.job_spec, options);
     new_job_id bigint;
 begin
-    with new_job as materialized (
-        select spec.*, 1 as position, job_arguments as arguments, job_headers as headers
+    insert into pgbroker.job (
+        id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, priority, max_attempts, timeout_seconds,
+        state, claim_order, expires_at, deadline_at, unmet, attempt, deaths, interruptions, is_tracked
+    )
+    overriding user value
+    select
+        id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, priority, max_attempts, timeout_seconds,
+        state, claim_order, expires_at, deadline_at, unmet, attempt, deaths, interruptions, is_tracked
+    from (
+        select *, case
+            when unmet > 0 then 3
+            when available_at > pgbroker.clock() then 2
+            else 0
+        end as state,
+        (available_at) - make_interval(secs => (priority) * (ageing_seconds)) as claim_order,
+        coalesce(least(latest_start, deadline_at), 'infinity') as expires_at
         from (
             select
                 given.*, queue.id as queue_id, queue.ageing_seconds, job_type.id as job_type_id, tenant.id as tenant_id,
                 pgbroker.clock() as created_at,
                 greatest(pgbroker.clock(), start_at, pgbroker.clock() + make_interval(secs => start_in)) as available_at,
-                least(expire_at, pgbroker.clock() + make_interval(secs => expire_in)) as expires_at,
+                least(expire_at, pgbroker.clock() + make_interval(secs => expire_in)) as latest_start,
                 least(finish_at, pgbroker.clock() + make_interval(secs => finish_in)) as deadline_at,
                 null::bigint as id, 0 as attempt, 0 as deaths, 0 as interruptions, false as is_tracked
-            from rows from (
-                jsonb_to_recordset(specs) as (
-                    queue text, job_type text, tenant text, version int, priority int, max_attempts int, timeout_seconds int,
-                    start_in float8, start_at timestamptz, expire_in float8, expire_at timestamptz, finish_in float8,
-                    finish_at timestamptz, correlation_id text, created_by text, run_group_id bigint, unmet int
-                )
-            ) with ordinality as given
+            from (select spec.*) as given
             cross join lateral (select id, ageing_seconds from pgbroker.queue where name = given.queue offset 0) as queue
             cross join lateral (select id from pgbroker.job_type where name = given.job_type offset 0) as job_type
             cross join lateral (select id from pgbroker.tenant where name = given.tenant offset 0) as tenant
-        ) as spec
-    ),
-    inserted as (
-        insert into pgbroker.job (
-            id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at, claim_order, expires_at,
-            deadline_at, timeout_seconds, state, unmet, priority, attempt, max_attempts, deaths, interruptions, is_tracked
-        )
-        overriding user value
-        select
-            id, tenant_id, queue_id, job_type_id, run_group_id, created_at, available_at,
-            (available_at) - make_interval(secs => (priority) * (ageing_seconds)),
-            coalesce(least(expires_at, deadline_at), 'infinity'), deadline_at, timeout_seconds,
-            case
-                when unmet > 0 then 3
-                when available_at > pgbroker.clock() then 2
-                else 0
-            end,
-            unmet, priority, attempt, max_attempts, deaths, interruptions, is_tracked
-        from new_job
-        order by position
-        returning id, state, queue_id, run_group_id
-    ),
-    inserted_payload as (
+        ) as resolved
+    ) as new_job
+    returning id into new_job_id;
+    if found then
         insert into pgbroker.job_payload (job_id, version, arguments, headers, correlation_id, created_by)
-        select (array(select id from inserted order by id))[position], version, arguments, headers, correlation_id, created_by
-        from new_job
-    )
-    select id from inserted into new_job_id;
+        select new_job_id, version, arguments, headers, correlation_id, created_by
+        from (select spec.*) as new_job;
+    end if;
     return new_job_id;
 end
 $$;
@@ -94,11 +90,11 @@ begin
         raise invalid_parameter_value using message = problem;
     end if;
     new_job_id := pgbroker.insert_job_v1(
-        jsonb_build_array(jsonb_build_object(
+        json_build_object(
             'queue', queue, 'job_type', job_type, 'tenant', tenant, 'version', version, 'priority', priority,
             'max_attempts', max_attempts, 'timeout_seconds', timeout_seconds, 'start_at', run_at,
             'correlation_id', correlation_id, 'created_by', created_by, 'unmet', 0
-        )),
+        ),
         arguments,
         null
     );

@@ -9,6 +9,6 @@ insert into pgbroker.archived_job (
 )
 select
     {{ kept_job_columns }},
-    coalesce(version, 1), coalesce(arguments, '{}'), headers, correlation_id, created_by,
+    coalesce(version, 1), coalesce(arguments, '{}'), {{ optional_payload_columns }},
     pgbroker.clock(), state, reason, attempt, deaths, interruptions, progress, result, fingerprint, error_class,
     error_message, culprit_id

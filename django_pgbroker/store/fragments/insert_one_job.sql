@@ -1,10 +1,11 @@
--- The query in the function pgbroker.insert_job_v1, which PostgreSQL plans once per connection.
--- If its expansion changes, add a migration that creates the next version and keeps this one for running processes.
-with new_job as materialized (
-    select spec.*, 1 as position, job_arguments as arguments, job_headers as headers
-    from (
-        {{ insert_specs(specs) }}
-    ) as spec
-),
+-- The statements in the function pgbroker.insert_job_v1, which PostgreSQL plans once per connection.
+-- If their expansion changes, add a migration that creates the next version and keeps this one for running processes.
 {{ insert_jobs(user) }}
-select id from inserted
+from (
+    {{ resolve_specs((select spec.*)) }}
+) as new_job
+returning id into new_job_id;
+if found then
+    {{ insert_payloads(new_job_id) }}
+    from (select spec.*) as new_job;
+end if

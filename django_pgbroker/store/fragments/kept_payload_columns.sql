@@ -1,2 +1,2 @@
 -- The columns of pgbroker.job_payload that the archive keeps.
-version, arguments, headers, correlation_id, created_by
+version, arguments, {{ optional_payload_columns }}

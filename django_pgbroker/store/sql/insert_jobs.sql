@@ -1,22 +1,36 @@
 -- purpose: insert many jobs, with IDs in the order given
--- params:  specs jsonb (an array of the distinct JobSpecs); by position: spec_numbers int[] (positions in specs, from 1),
---          arguments jsonb[], headers jsonb[]
+-- params:  specs json (an array of distinct pgbroker.job_specs), spec_count int; by position: spec_numbers int[] (positions
+--          in specs, from 1), arguments jsonb (an array), headers jsonb (an array)
 -- returns: ids bigint[]; empty, and nothing is inserted, when any queue, job type or tenant does not exist
 -- moves:   -> pending | scheduled | blocked
 -- locks:   none but the new rows
 -- index:   queue_name_key
-with given_specs as materialized (
-    select %(specs)s::jsonb as specs
+with spec as materialized (
+    {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, %(specs)s::json) with ordinality) }}
 ),
-spec as materialized (
-    {{ insert_specs((select specs from given_specs)) }}
+item as materialized (
+    select spec_number, position::int - 1 as index
+    from unnest(%(spec_numbers)s::int[]) with ordinality as given (spec_number, position)
+    where (select count(*) from spec) = %(spec_count)s::int
 ),
-new_job as materialized (
-    select spec.*, item.*
-    from unnest(%(spec_numbers)s::int[], %(arguments)s::jsonb[], %(headers)s::jsonb[])
-        with ordinality as item (spec_number, arguments, headers, position)
+inserted as (
+    {{ insert_jobs(user) }}
+    from item
     join spec on spec.ordinality = item.spec_number
-    where (select count(*) from spec) = (select jsonb_array_length(specs) from given_specs)
+    order by index
+    returning id
 ),
-{{ insert_jobs(user) }}
-select array(select id from inserted order by id);
+new_ids as materialized (
+    select array(select id from inserted order by id) as ids
+),
+inserted_payload as (
+    {{ insert_payloads((select ids from new_ids)[index + 1]) }}
+    from (
+        select
+            spec.*, index, %(arguments)s::jsonb -> index as arguments,
+            nullif(%(headers)s::jsonb -> index, 'null') as headers
+        from item
+        join spec on spec.ordinality = item.spec_number
+    ) as new_job
+)
+select ids from new_ids;

@@ -53,9 +53,9 @@ grouped as (
 ),
 new_job as materialized (
     select
-        row_number() over (order by id) as position, id, tenant_id, queue_id, job_type_id, run_group_id, created_at,
+        id, tenant_id, queue_id, job_type_id, run_group_id, created_at,
         available_at, (select ageing_seconds from pgbroker.queue where queue.id = taken.queue_id),
-        null::timestamptz as expires_at, null::timestamptz as deadline_at,
+        null::timestamptz as latest_start, null::timestamptz as deadline_at,
         coalesce(timeout_seconds, %(timeout_seconds)s::int) as timeout_seconds, unmet, priority,
         case when kept then least(attempt, 999) else 0 end as attempt,
         case when kept then greatest(max_attempts, least(attempt, 999) + 1) else max_attempts end as max_attempts,
@@ -66,6 +66,15 @@ new_job as materialized (
     from taken
     cross join (select %(keep_attempts)s::boolean) as attempts (kept)
 ),
-{{ insert_jobs(system) }}
+inserted as (
+    {{ insert_jobs(system) }}
+    from (select *, {{ initial_state }} from new_job) as redriven
+    order by id
+    returning id, state, queue_id, run_group_id
+),
+inserted_payload as (
+    {{ insert_payloads(id) }}
+    from new_job
+)
 select id, state, (select name from pgbroker.queue where queue.id = queue_id), run_group_id
 from inserted
