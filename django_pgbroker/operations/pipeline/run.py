@@ -19,9 +19,9 @@ from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, f
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.linked_jobs import StoredEdge, link_jobs
 
-#: The limits of one insert statement.
+#: The limits of one insert statement. Its arguments form one jsonb value, which PostgreSQL limits to 256 MB.
 BATCH_JOBS = 5_000
-BATCH_CHARACTERS = 32 * 1024 * 1024
+BATCH_CHARACTERS = 16 * 1024 * 1024
 
 
 def run_pipeline(jobs: Sequence[NewJob]) -> list[int]:
@@ -39,11 +39,16 @@ def run_pipeline(jobs: Sequence[NewJob]) -> list[int]:
     except (DatabaseError, InterfaceError) as error:
         what = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
         raise wrap_database_error(error, f"enqueue {what}") from error
+    notify(gateway, jobs, ids)
+    return ids
+
+
+def notify(gateway: CallerGateway, jobs: Sequence[NewJob], ids: Sequence[int]) -> None:
+    """Send ``job_enqueued`` now, and wake the workers when the caller's transaction commits."""
     if get_settings().listen:
         for queue in {job.spec.queue for job in jobs}:
             announce_on_commit(gateway.alias, queue, gateway.connection)
     send_job_enqueued(gateway.alias, jobs, ids)
-    return ids
 
 
 def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) -> None:

@@ -25,7 +25,7 @@ from django_pgbroker.operations.cancel import cancel_job
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
-from django_pgbroker.operations.pipeline.run import send_job_enqueued, store_jobs
+from django_pgbroker.operations.pipeline.run import store_jobs
 from django_pgbroker.operations.signatures import Signature
 from django_pgbroker.operations.workflows.group_verbs import cancel_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
@@ -152,11 +152,6 @@ def _make(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]
     ]
     tie_occurrences(gateway, [(each.schedule_id, each.scheduled_for, each.id, None) for each in made])
     return made
-
-
-def signal_enqueued(alias: str, made: Sequence[MadeJob]) -> None:
-    """Send ``job_enqueued`` for plain occurrences."""
-    send_job_enqueued(alias, [each.job for each in made], [each.id for each in made])
 
 
 def make_tied(

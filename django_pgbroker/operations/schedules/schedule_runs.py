@@ -5,7 +5,6 @@ from dataclasses import replace
 from datetime import UTC, datetime, timedelta
 from typing import NamedTuple
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import InvalidOption, VerbRefused
 from django_pgbroker.domain.options import read_time, read_whole
@@ -17,6 +16,7 @@ from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_st
 from django_pgbroker.domain.schedules.wall_time import FIRST_YEAR
 from django_pgbroker.operations.actors import Acting
 from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.pipeline.run import notify
 from django_pgbroker.operations.schedules.occurrences import (
     check_target,
     count_jobs,
@@ -24,11 +24,9 @@ from django_pgbroker.operations.schedules.occurrences import (
     is_plain,
     make_plain,
     make_tied,
-    signal_enqueued,
 )
 from django_pgbroker.operations.schedules.schedule_changes import changing, note_change
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules.occurrences import count_made, keep_live_runs
 from django_pgbroker.store.schedules.schedule_changes import FoundSchedule, find_occurrences
@@ -203,10 +201,7 @@ def _make_plain(
     gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, planned: Sequence[Planned]
 ) -> list[JobHandle]:
     made = make_plain(gateway, [describe_new(due, spec, each) for each in planned])
-    signal_enqueued(gateway.alias, made)
-    if get_settings().listen:
-        for queue in sorted({each.job.spec.queue for each in made}):
-            announce_on_commit(gateway.alias, queue, gateway.connection)
+    notify(gateway, [each.job for each in made], [each.id for each in made])
     return [JobHandle(each.id, gateway.alias) for each in made]
 
 

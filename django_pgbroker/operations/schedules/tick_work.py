@@ -10,6 +10,7 @@ from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.domain.schedules.schedule_plan import DueSchedule, SchedulePlan, plan_schedule
+from django_pgbroker.operations.pipeline.run import send_job_enqueued
 from django_pgbroker.operations.schedules.occurrences import (
     MadeJob,
     NewOccurrence,
@@ -20,7 +21,6 @@ from django_pgbroker.operations.schedules.occurrences import (
     make_named,
     make_plain,
     make_tied,
-    signal_enqueued,
 )
 from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences, ScheduleTick
 from django_pgbroker.store.gateway import CallerGateway
@@ -170,7 +170,7 @@ class TickWork:
             for planned in plan.occurrences
             if planned.missed is not None
         ]
-        signal_enqueued(self._gateway.alias, self._made)
+        send_job_enqueued(self._gateway.alias, [each.job for each in self._made], [each.id for each in self._made])
 
 
 def _advance(plan: SchedulePlan, made: int) -> Advance:
