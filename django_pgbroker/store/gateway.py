@@ -1,7 +1,7 @@
 """The only place that runs SQL: named statements on the broker's own connections and on the caller's of Django."""
 
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from contextlib import AbstractContextManager, contextmanager, suppress
 from functools import cache
 from typing import Any
 
@@ -12,6 +12,7 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
 from psycopg.pq import Format, PipelineStatus, TransactionStatus
 
+from django_pgbroker.store.reused_cursor import ReusedCursor
 from django_pgbroker.store.statement import statement
 
 type Params = Mapping[str, Any]
@@ -129,7 +130,7 @@ class CallerGateway:
 
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""
-        with self._open_cursor() as cursor:
+        with self._open_cursor(name) as cursor:
             cursor.execute(statement(name).text, params or {})
             return list(cursor.fetchall())
 
@@ -158,7 +159,7 @@ class CallerGateway:
                 return self._fetch_in_three(name, params, pipeline.sync)
         if self._binds_on_server:
             return self._fetch_in_three(name, params, lambda: None)
-        with self._open_cursor() as cursor:
+        with self._open_cursor(name) as cursor:
             try:
                 cursor.execute(_guard(name), params or {})
             except (DatabaseError, InterfaceError):
@@ -220,8 +221,10 @@ class CallerGateway:
         self.connection.validate_no_broken_transaction()
         self.connection.connection.execute(statement(name).text, params)
 
-    def _open_cursor(self) -> CursorWrapper:
+    def _open_cursor(self, name: str) -> AbstractContextManager[CursorWrapper]:
         """A cursor whose instants are aware: with ``USE_TZ = False`` Django takes the zone off what it reads."""
+        if name == "insert_job":  # It returns only an ID.
+            return ReusedCursor(self.connection)
         cursor = self.connection.cursor()
         if not settings.USE_TZ and (loader := psycopg.adapters.get_loader(_TIMESTAMPTZ, Format.TEXT)):
             cursor.adapters.register_loader("timestamptz", loader)
