@@ -19,9 +19,9 @@ from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, f
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.linked_jobs import StoredEdge, link_jobs
 
-#: The limits of one insert statement. Its arguments form one jsonb value, which PostgreSQL limits to 256 MB.
+#: The limits of one insert statement. Parsing JSON can take PostgreSQL 80 times the size of the text in memory.
 BATCH_JOBS = 5_000
-BATCH_CHARACTERS = 16 * 1024 * 1024
+BATCH_CHARACTERS = 4 * 1024 * 1024
 
 
 def run_pipeline(jobs: Sequence[NewJob]) -> list[int]:
