@@ -129,7 +129,7 @@ def test_a_page_touches_what_it_shows(work, operator, model, key):
 
 def test_the_page_of_a_busy_schedule_touches_what_its_strip_of_days_may(work, operator, monkeypatch):
     # far fewer than it has: up to a small multiple, the planner may as well read them all and sort
-    for module in ("operations.schedules.schedule_history", "admin.schedules.schedule_sections"):
+    for module in ("operations.schedules.schedule_history", "presenters.schedules"):
         monkeypatch.setattr(f"django_pgbroker.{module}.MOST_IN_STRIP", PAGE)
     # each occurrence, and its job live and archived
     page = look(operator, detail_url("schedule", BUSY), 2 * PAGE + A_PAGE)

@@ -55,25 +55,29 @@ MUTANTS = [
     ("acknowledge_jobs", "and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]", ""),
     ("claim_jobs", "and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)", ""),
     ("promote_jobs", "and available_at <= pgbroker.clock()", ""),
-    ("acknowledge_jobs", "else '{0,4,7}' end", "else '{4,7}' end"),
+    ("acknowledge_jobs", "else array[0, 4, 7]", "else array[4, 7]"),
     ("acknowledge_jobs", "where outcome > 0\n)", "where outcome > 0 and next_state >= 10\n)"),
-    ("acknowledge_jobs", "- priority * (select", "- 0 * (select"),
+    ("acknowledge_jobs", "secs => (priority) *", "secs => 0 *"),
     ("claim_jobs", "and expires_at > pgbroker.clock()", ""),
     ("claim_jobs", "where lapses = 0 or rank <=", "where lapses >= 0 or rank <="),
     ("expire_jobs", "state <> 1 and", ""),
     ("redrive_jobs", "then deaths else 0 end", "then deaths else deaths end"),
     ("postpone_jobs", "and expires_at > %(run_at)s::timestamptz", ""),
-    ("move_jobs", "- priority * (select", "- 0 * (select"),
-    ("run_jobs_now", "claim_order = pgbroker.clock()", "claim_order = claim_order"),
+    ("move_jobs", "secs => (priority) *", "secs => 0 *"),
+    ("run_jobs_now", "claim_order = (pgbroker.clock())", "claim_order = (claim_order)"),
     ("renew_leases", "and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]", ""),
 ]
+
+
+def test_each_fault_still_applies_to_its_statement():
+    """The drill below does not run in CI, so this test reports SQL changes that would break it."""
+    assert [(name, cut) for name, cut, _ in MUTANTS if cut not in statement(name).text] == []
 
 
 @pytest.mark.drill
 @pytest.mark.parametrize(("name", "cut", "instead"), MUTANTS, ids=[f"{name}: {cut[:40]}" for name, cut, _ in MUTANTS])
 def test_a_broken_statement_is_found(broker, monkeypatch, name, cut, instead):
     sound = statement(name)
-    assert cut in sound.text
     broken = replace(sound, text=sound.text.replace(cut, instead))
     monkeypatch.setattr(gateway_module, "statement", lambda asked: broken if asked == name else statement(asked))
 

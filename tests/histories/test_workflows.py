@@ -284,11 +284,16 @@ def test_random_workflows_come_to_what_the_model_says_for_as_long_as_one_likes(b
 MUTANTS = [
     ("acknowledge_jobs", "select id from locked where next_state > 10\n)", "select id from locked where false\n)"),
     ("cancel_jobs", "job_id)\n    select id from target", "job_id)\n    select id from target where false"),
-    ("cancel_jobs", "run_group_id, count(*), min(id)", "run_group_id, 0, min(id)"),
+    ("cancel_jobs", "count(*) filter (where 11 = 11)", "0"),
     ("redrive_jobs", "-count(*) filter (where former_state = 13)", "0"),
     ("release_dependants", "unmet - (select edges", "unmet - 1 + 0 * (select edges"),
     ("fold_groups", "cancelled_count = cancelled_count + share.cancelled", "cancelled_count = cancelled_count"),
 ]
+
+
+def test_each_fault_still_applies_to_its_statement():
+    """The drill below does not run in CI, so this test reports SQL changes that would break it."""
+    assert [(name, cut) for name, cut, _ in MUTANTS if cut not in statement(name).text] == []
 
 
 @pytest.mark.drill
@@ -296,7 +301,6 @@ MUTANTS = [
 def test_a_broken_statement_is_found(broker, monkeypatch, name, cut, instead):
     gateway, declared = broker
     sound = statement(name)
-    assert cut in sound.text
     broken = replace(sound, text=sound.text.replace(cut, instead))
     monkeypatch.setattr(gateway_module, "statement", lambda asked: broken if asked == name else statement(asked))
 

@@ -62,7 +62,7 @@ def test_a_statement_touches_its_batch_by_its_index_however_much_there_is(scene,
     plan = scene.explain(scene.insured, name, mode)
 
     assert not plan.read_whole, plan.text
-    assert set(statement(name).header["index"].split(", ")) <= plan.indexes, plan.text
+    assert set(statement(name).header["index"].split(", ")) - {""} <= plan.indexes, plan.text
     assert plan.sorted_rows <= BATCH, plan.text
     assert plan.rows.get("job", 0) <= most_rows(name, scene.running), plan.text
     for table in ("job_payload", "archived_job", "execution"):

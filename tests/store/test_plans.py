@@ -36,7 +36,7 @@ def test_a_statement_reads_no_table_whole_sorts_nothing_and_touches_its_batch_by
     plan = scene.explain(scene.insured, name, mode)
 
     assert not plan.read_whole, plan.text
-    assert set(statement(name).header["index"].split(", ")) <= plan.indexes, plan.text
+    assert set(statement(name).header["index"].split(", ")) - {""} <= plan.indexes, plan.text
     assert plan.sorted_rows <= BATCH, plan.text
     assert plan.rows.get("job", 0) <= most_rows(name, scene.running), plan.text
 
