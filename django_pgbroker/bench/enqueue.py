@@ -3,11 +3,13 @@
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
+from functools import partial
 from time import perf_counter
 
 from django.db import connections, transaction
 
 from django_pgbroker.bench.handlers import ARGUMENTS
+from django_pgbroker.bench.recording import record_statements
 from django_pgbroker.bench.report import Report, conditions, middle, rounded
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
 from django_pgbroker.domain.plurals import counted
@@ -75,7 +77,7 @@ def measure_enqueue(
 def _take_turns(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, float]:
     """Return the seconds that the recorded SQL and the API take for ``jobs`` jobs each."""
     sizes = [min(batch, jobs - done) for done in range(0, jobs, batch)]
-    recorded = {size: _record(alias, size, many) for size in set(sizes)}
+    recorded = {size: record_statements(alias, partial(_enqueue, alias, size, many)) for size in set(sizes)}
     bare_seconds = own_seconds = 0.0
     for size in sizes:
         began = perf_counter()
@@ -87,18 +89,6 @@ def _take_turns(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, f
         bare_seconds += ended - began
         own_seconds += perf_counter() - ended
     return bare_seconds, own_seconds
-
-
-def _record(alias: str, size: int, many: bool) -> list[str]:
-    seen: list[str] = []
-
-    def note(execute, sql, params, many, context):  # type: ignore[no-untyped-def]
-        seen.append(context["cursor"].mogrify(sql, params))
-        return execute(sql, params, many, context)
-
-    with connections[alias].execute_wrapper(note):
-        _enqueue(alias, size, many)
-    return seen
 
 
 def _enqueue(alias: str, size: int, many: bool) -> None:

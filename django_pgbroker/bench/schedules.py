@@ -4,12 +4,14 @@ import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import datetime
+from functools import partial
 from time import perf_counter
 
 from django.db import connections, transaction
 
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.handlers import ARGUMENTS
+from django_pgbroker.bench.recording import record_statements
 from django_pgbroker.bench.report import Report, conditions, middle, milliseconds, rounded
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
 from django_pgbroker.domain.plurals import counted
@@ -90,7 +92,7 @@ def measure_schedules(
         _add_schedules(gateway, max(schedules, planned))
         _tick(alias, gateway, schedules)  # plans, imports, names
         for number in range(1, runs + 1):
-            statements = _record_tick(alias, gateway, schedules)
+            statements = record_statements(alias, partial(_tick, alias, gateway, schedules))
             own, bare = _tick(alias, gateway, schedules), _send_bare(alias, gateway, schedules, statements)
             pairs.append({"tick_ms": own * 1000, "floor_ms": bare * 1000, "ratio": bare / own})
             tell(f"run {number}: {own * 1000:,.0f} ms, baseline {bare * 1000:,.0f} ms, ratio {bare / own:.2f}")
@@ -137,19 +139,6 @@ def _tick(alias: str, gateway: Gateway, schedules: int) -> float:
             f"{counted(schedules, 'due schedule')}. Run the benchmark again."
         )
     return seconds
-
-
-def _record_tick(alias: str, gateway: Gateway, schedules: int) -> list[str]:
-    """The statements of one tick as they went to the server, their values in them."""
-    seen: list[str] = []
-
-    def note(execute, sql, params, many, context):  # type: ignore[no-untyped-def]
-        seen.append(context["cursor"].mogrify(sql, params))
-        return execute(sql, params, many, context)
-
-    with connections[alias].execute_wrapper(note):
-        _tick(alias, gateway, schedules)
-    return seen
 
 
 def _send_bare(alias: str, gateway: Gateway, schedules: int, statements: list[str]) -> float:
