@@ -223,7 +223,8 @@ class CallerGateway:
 
     def _open_cursor(self, name: str) -> AbstractContextManager[CursorWrapper]:
         """A cursor whose instants are aware: with ``USE_TZ = False`` Django takes the zone off what it reads."""
-        if name == "insert_job":  # It returns only an ID.
+        # A reused cursor keeps its last parameters and rows, so only this small and frequent statement gets one.
+        if name == "insert_job":
             return ReusedCursor(self.connection)
         cursor = self.connection.cursor()
         if not settings.USE_TZ and (loader := psycopg.adapters.get_loader(_TIMESTAMPTZ, Format.TEXT)):

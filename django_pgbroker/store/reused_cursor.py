@@ -22,7 +22,7 @@ class ReusedCursor:
         # Removed while in use, because an execute wrapper can enqueue a job too.
         cursor: CursorWrapper | None = vars(connection).pop(_ATTRIBUTE, None) if self._can_reuse else None
         if cursor is not None:
-            # The checks that connection.cursor() makes.
+            # Skipping connection.cursor() must not skip its checks for other threads, dead connections and async code.
             connection.validate_thread_sharing()
             connection.close_if_health_check_failed()
             connection.ensure_connection()

@@ -22,6 +22,7 @@ from django_pgbroker import (
     InvalidPayload,
     JobHandle,
     JobState,
+    Linear,
     MissingDependency,
     NameTaken,
     aenqueue_many,
@@ -89,6 +90,25 @@ def test_text_arrives_unchanged(observer, monkeypatch, is_bound_on_server):
 
     assert arguments_of(handles) == [{"text": text} for text in texts]
     assert set(JobPayload.objects.values_list("correlation_id", flat=True)) == {'%s "x" \\'}
+
+
+def test_only_the_jobs_with_headers_store_them(observer):
+    plain, with_policy = enqueue_many([add.s(1), add.using(retry=Linear(5)).s(2)])
+
+    assert JobPayload.objects.get(headers__isnull=True).job_id == plain.id
+    assert JobPayload.objects.get(job_id=with_policy.id).headers
+
+
+def test_large_arguments_are_split_across_statements(observer, monkeypatch):
+    note.enqueue("")
+    monkeypatch.setattr(run, "BATCH_CHARACTERS", 1_500)
+    arguments = [{"text": letter * 1_000} for letter in "abcdef"]
+
+    with CaptureQueriesContext(connection) as queries:
+        handles = note.enqueue_many(arguments)
+
+    assert sum("insert into" in query["sql"] for query in queries) == 3
+    assert arguments_of(handles) == arguments
 
 
 def test_an_empty_iterable_runs_no_query(observer, django_assert_num_queries):

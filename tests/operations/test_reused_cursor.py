@@ -28,8 +28,20 @@ def use_cursor(connection):
     return cursor
 
 
-def test_the_cursor_is_reused(connection):
-    assert use_cursor(connection) is use_cursor(connection)
+def test_single_enqueues_share_a_cursor(connection):
+    cursors = []
+
+    def record(execute, sql, params, many, context):
+        cursors.append(context["cursor"])
+        return execute(sql, params, many, context)
+
+    with connection.execute_wrapper(record):
+        add.enqueue(1)
+        with transaction.atomic():
+            add.enqueue(2)
+
+    first, second = cursors
+    assert first is second
 
 
 @pytest.mark.parametrize("method", ["cursor", "_cursor"])
