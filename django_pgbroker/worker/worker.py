@@ -389,6 +389,7 @@ class Worker:
     def _recover(self, session: Session, error: Exception) -> None:
         self._found = []  # recover_commit() releases these claims.
         self._wait_for_database(error)
+        self._wake(session, Wake())  # Notifications were discarded during the wait.
         if self._drain.is_long_over:
             self._drain.leave_behind("database queries are failing")
             return

@@ -69,6 +69,29 @@ def test_a_wake_has_the_queue_looked_at_at_once_and_shortens_the_pauses_again(po
     assert poller.next_poll_at - 100.0 <= 1.26 * POLL_MIN
 
 
+@pytest.mark.parametrize("found", [0, 3])
+@pytest.mark.parametrize("promotion", [None, Promotion(0, None), Promotion(0, 30.0)])
+def test_a_wake_during_a_poll_causes_another_poll(poller, found, promotion):
+    running = poller.poll(10, 100.0)
+    poller.wake(100.0)
+    poller.learn(running, [claim(number) for number in range(found)], promotion, 100.0)
+    assert poller.next_poll_at <= 100.0
+
+    following = poll(poller, 100.0, promotion=Promotion(0, None))
+    assert following.promote_floor is not None
+    assert poller.next_poll_at > 100.0
+
+
+def test_a_due_time_announced_during_a_poll_is_kept(poller):
+    running = poller.poll(10, 100.0)
+    poller.expect(100.001)
+    poller.learn(running, [], Promotion(0, None), 100.0)
+    assert poller.next_poll_at == 100.001
+
+    poll(poller, 100.001, promotion=Promotion(0, None))
+    assert poller.next_poll_at > 100.001
+
+
 def test_a_job_that_becomes_due_ends_the_pause(poller):
     for _ in range(12):
         poll(poller, 100.0, promotion=Promotion(0, None))

@@ -100,6 +100,8 @@ class QueuePoller:
         self._has_news = False
         self._spread = 0.0
         self._next_due_at = 0.0
+        #: The earliest due time announced since the last poll began. That poll's result may not include it.
+        self._expected_at = math.inf
         self._promoted_at = 0.0
         self._promoted_to = NO_FLOOR
         self._promote_head_at = -math.inf
@@ -120,6 +122,7 @@ class QueuePoller:
 
     def expect(self, due_at: float) -> None:
         """Poll at ``due_at``, when a job becomes due."""
+        self._expected_at = min(self._expected_at, due_at)
         self._next_due_at = min(self._next_due_at, due_at)
         self.next_poll_at = min(self.next_poll_at, due_at)
 
@@ -128,6 +131,7 @@ class QueuePoller:
         batch = room * self.chunk
         is_woken, has_news = self._is_woken, self._has_news
         self._is_woken = self._has_news = False
+        self._expected_at = math.inf
         floor = self._claim_floor.choose(now, is_idle=self._is_idle, has_news=has_news)
         is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
         promote_floor = self._choose_promote_floor(now) if is_promotion_due else None
@@ -140,7 +144,7 @@ class QueuePoller:
         return NO_FLOOR
 
     def learn(self, poll: Poll, claims: list[ClaimedJob], promotion: Promotion | None, now: float) -> None:
-        """Schedule the next poll from the result of this one."""
+        """Schedule the next poll from the result of this one, and from the requests that arrived since it began."""
         found_nothing = not claims
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
@@ -153,6 +157,10 @@ class QueuePoller:
         self._is_idle = not claims
         self.is_empty = not claims and poll.floor == NO_FLOOR
         self._plan_next_poll(poll, len(claims), now)
+        self.expect(self._expected_at)
+        if self._is_woken:
+            self._is_woken = False
+            self.wake(now)
 
     def _learn_promotion(self, poll: Poll, promotion: Promotion, now: float) -> None:
         self._promoted_at = now

@@ -1,0 +1,53 @@
+"""A worker acts on a notification whenever it arrives. Polls are a minute apart, so they cannot hide a lost one."""
+
+import psycopg
+import pytest
+
+from django_pgbroker.models import ArchivedJob
+from django_pgbroker.worker import worker
+from django_pgbroker.worker.cycle import run_cycle_safely
+from tests.maintenance.waiting import wait_until
+
+
+@pytest.fixture
+def noop(declare, settings, quick_settings):
+    settings.PGBROKER = {"LISTEN": False, "POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
+    return declare("tests.noop")(lambda: 1)
+
+
+@pytest.fixture
+def notify(monkeypatch):
+    """Take the place of the listener, so that the test decides when a notification arrives."""
+    callbacks = []
+    monkeypatch.setattr(worker, "make_listener", lambda settings, alias, name, wake: callbacks.append(wake))
+    return lambda queue: callbacks[0](queue)
+
+
+def test_a_notification_during_an_empty_poll_starts_the_job(noop, notify, start, monkeypatch):
+    handles = []
+
+    def enqueue_after_the_first_poll(*arguments):
+        report = run_cycle_safely(*arguments)
+        if not handles:
+            handles.append(noop.enqueue())
+            notify("default")
+        return report
+
+    monkeypatch.setattr(worker, "run_cycle_safely", enqueue_after_the_first_poll)
+    start()
+    wait_until(ArchivedJob.objects.exists, "the job runs", seconds=30)
+
+
+def test_a_notification_during_a_reconnect_starts_the_job(noop, notify, start, monkeypatch):
+    handles = [noop.enqueue()]
+
+    def fail_the_first_acknowledgement(session, verdicts, *arguments):
+        if verdicts and len(handles) == 1:
+            handles.append(noop.enqueue())
+            notify("default")
+            raise psycopg.OperationalError("The connection was lost.")
+        return run_cycle_safely(session, verdicts, *arguments)
+
+    monkeypatch.setattr(worker, "run_cycle_safely", fail_the_first_acknowledgement)
+    start()
+    wait_until(lambda: ArchivedJob.objects.count() == 2, "both jobs run", seconds=30)
