@@ -79,23 +79,30 @@ class CronExpression:
 
     def next_after(self, wall: datetime) -> datetime | None:
         """The first matching wall time after ``wall``, both naive; None where the calendar ends before it."""
-        return min(self._ask("get_next", wall), default=None)
+        return _find_next(self, wall)
 
     def previous_before(self, wall: datetime) -> datetime | None:
         """The last matching wall time before ``wall``, both naive; None where the calendar begins after it."""
-        return max(self._ask("get_prev", wall), default=None)
+        return max(_ask(self, "get_prev", wall), default=None)
 
     def matches(self, wall: datetime) -> bool:
         """Whether the naive ``wall`` is one of its times."""
         return self.next_after(wall - _SHORTEST) == wall
 
-    def _ask(self, method: str, wall: datetime) -> Iterable[datetime]:
-        for arm in self.arms:
-            try:
-                yield getattr(_copy(arm), method)(datetime, start_time=wall)
-            except (CroniterBadDateError, OverflowError, ValueError):
-                # fifty years without a match, or the end of what a datetime holds
-                continue
+
+@lru_cache(maxsize=1024)
+def _find_next(expression: CronExpression, wall: datetime) -> datetime | None:
+    """Cached because croniter is slow, and schedules that are due together usually share a few expressions."""
+    return min(_ask(expression, "get_next", wall), default=None)
+
+
+def _ask(expression: CronExpression, method: str, wall: datetime) -> Iterable[datetime]:
+    for arm in expression.arms:
+        try:
+            yield getattr(_copy(arm), method)(datetime, start_time=wall)
+        except (CroniterBadDateError, OverflowError, ValueError):
+            # fifty years without a match, or the end of what a datetime holds
+            continue
 
 
 def parse_cron(text: object, *, has_seconds: bool = False, day_rule: DayRule | str = DayRule.EITHER) -> CronExpression:
