@@ -1,7 +1,7 @@
 """The worker's main loop: collect outcomes, run a poll cycle, and hand the claimed jobs to the pools."""
 
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Container, Iterable, Sequence
 
 import django.db
 import psycopg
@@ -19,7 +19,7 @@ from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.control import Controller, WorkerLink
 from django_pgbroker.worker.cycle import CycleReport, PollResult, run_cycle_safely
 from django_pgbroker.worker.fetching.fetcher import Dispatcher
-from django_pgbroker.worker.fetching.poller import Poll
+from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from django_pgbroker.worker.handlers.events import call_lost_hooks, send_outcome_signals
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.hygiene import protect_forks
@@ -321,15 +321,16 @@ class Worker:
                 session.expect(claim.queue_id, now + verdict.delay_seconds)
             if verdict.next_state is JobState.PENDING:
                 woken.add(session.directory.queues[claim.queue_id])
-        self._wake_queues(session, woken)
+        # Polls run last in their transaction, so they have already seen the jobs that this cycle released.
+        self._wake_queues(session, woken, skip={each.poll.poller for each in report.found if each.poll.is_thorough})
 
     def _settle_groups(self, session: Session) -> None:
         is_idle = self._state.in_flight.is_empty and not self._found
         self._wake_queues(session, self._run_groups.settle(session.gateway, is_idle=is_idle))
 
-    def _wake_queues(self, session: Session, queues: Iterable[str]) -> None:
+    def _wake_queues(self, session: Session, queues: Iterable[str], skip: Container[QueuePoller] = ()) -> None:
         for name in queues:
-            self._wake(session, Wake(name))
+            self._wake(session, Wake(name), skip)
             if self.options.settings.listen:
                 announce(self.options.database, name)
 
@@ -364,10 +365,10 @@ class Worker:
         if self._state.breakers.has_news:
             self._breaker_monitor.adopt([claim for each in found for claim in each.claims])
 
-    def _wake(self, session: Session, wake: Wake) -> None:
+    def _wake(self, session: Session, wake: Wake, skip: Container[QueuePoller] = ()) -> None:
         now = time.monotonic()
         for poller in session.pollers:
-            if wake.queue is None or wake.queue == poller.name:
+            if wake.queue in (None, poller.name) and poller not in skip:
                 poller.wake(now)
 
     def _note_stopping(self) -> None:

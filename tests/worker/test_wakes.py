@@ -3,6 +3,7 @@
 import psycopg
 import pytest
 
+from django_pgbroker import chain
 from django_pgbroker.models import ArchivedJob
 from django_pgbroker.worker import worker
 from django_pgbroker.worker.cycle import run_cycle_safely
@@ -20,7 +21,7 @@ def notify(monkeypatch):
     """Take the place of the listener, so that the test decides when a notification arrives."""
     callbacks = []
     monkeypatch.setattr(worker, "make_listener", lambda settings, alias, name, wake: callbacks.append(wake))
-    return lambda queue: callbacks[0](queue)
+    return lambda: callbacks[0]("default")
 
 
 def test_a_notification_during_an_empty_poll_starts_the_job(noop, notify, start, monkeypatch):
@@ -30,7 +31,7 @@ def test_a_notification_during_an_empty_poll_starts_the_job(noop, notify, start,
         report = run_cycle_safely(*arguments)
         if not handles:
             handles.append(noop.enqueue())
-            notify("default")
+            notify()
         return report
 
     monkeypatch.setattr(worker, "run_cycle_safely", enqueue_after_the_first_poll)
@@ -44,10 +45,18 @@ def test_a_notification_during_a_reconnect_starts_the_job(noop, notify, start, m
     def fail_the_first_acknowledgement(session, verdicts, *arguments):
         if verdicts and len(handles) == 1:
             handles.append(noop.enqueue())
-            notify("default")
+            notify()
             raise psycopg.OperationalError("The connection was lost.")
         return run_cycle_safely(session, verdicts, *arguments)
 
     monkeypatch.setattr(worker, "run_cycle_safely", fail_the_first_acknowledgement)
     start()
     wait_until(lambda: ArchivedJob.objects.count() == 2, "both jobs run", seconds=30)
+
+
+@pytest.mark.parametrize("concurrency", [1, 4])
+def test_each_job_of_a_chain_starts_without_a_notification(noop, start, concurrency):
+    queues = ["default", "default", "mail", "mail", "default"] * 4
+    chain(*[noop.using(queue=queue).s() for queue in queues]).enqueue()
+    start("default,mail", concurrency)
+    wait_until(lambda: ArchivedJob.objects.count() == len(queues), "all jobs run", seconds=30)

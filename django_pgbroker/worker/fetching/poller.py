@@ -58,6 +58,11 @@ class Poll(NamedTuple):
     promote_floor: float | None
     is_woken: bool
 
+    @property
+    def is_thorough(self) -> bool:
+        """Whether it promotes due jobs and claims from the head, which is all that a wake can ask for."""
+        return self.floor == NO_FLOOR and self.promote_floor is not None
+
 
 class QueuePoller:
     """The polling state of one queue, for the job types of one pool. Times are monotonic seconds.
