@@ -322,7 +322,7 @@ class Worker:
             if verdict.next_state is JobState.PENDING:
                 woken.add(session.directory.queues[claim.queue_id])
         # Polls run last in their transaction, so they have already seen the jobs that this cycle released.
-        self._wake_queues(session, woken, skip={each.poll.poller for each in report.found if each.poll.is_thorough})
+        self._wake_queues(session, woken, skip={each.poll.poller for each in report.found if each.poll.covers_queue})
 
     def _settle_groups(self, session: Session) -> None:
         is_idle = self._state.in_flight.is_empty and not self._found

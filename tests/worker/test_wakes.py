@@ -60,3 +60,13 @@ def test_each_job_of_a_chain_starts_without_a_notification(noop, start, concurre
     chain(*[noop.using(queue=queue).s() for queue in queues]).enqueue()
     start("default,mail", concurrency)
     wait_until(lambda: ArchivedJob.objects.count() == len(queues), "all jobs run", seconds=30)
+
+
+def test_the_wake_for_a_released_job_also_finds_its_delayed_sibling(noop, start, settings):
+    # Without prefetching, the cycle that releases them also polls, but too soon to look for scheduled jobs.
+    settings.PGBROKER = {**settings.PGBROKER, "PREFETCH_LIMIT": 0}
+    parent = noop.enqueue()
+    noop.using(depends_on=parent).enqueue()
+    noop.using(depends_on=parent, delay=2).enqueue()
+    start(concurrency=1)
+    wait_until(lambda: ArchivedJob.objects.count() == 3, "all jobs run", seconds=30)

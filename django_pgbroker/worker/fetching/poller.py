@@ -59,8 +59,8 @@ class Poll(NamedTuple):
     is_woken: bool
 
     @property
-    def is_thorough(self) -> bool:
-        """Whether it promotes due jobs and claims from the head, which is all that a wake can ask for."""
+    def covers_queue(self) -> bool:
+        """Whether the poll can find any due job: it promotes scheduled jobs and claims without a floor."""
         return self.floor == NO_FLOOR and self.promote_floor is not None
 
 
@@ -164,7 +164,7 @@ class QueuePoller:
         self._plan_next_poll(poll, len(claims), now)
         self.expect(self._expected_at)
         if self._is_woken:
-            self._is_woken = False
+            self._is_woken = False  # wake() schedules a poll only for the first wake.
             self.wake(now)
 
     def _learn_promotion(self, poll: Poll, promotion: Promotion, now: float) -> None:
