@@ -50,7 +50,7 @@ def lose_turn(session, rows):
     threads = []
 
     def lose(verdict):
-        errors = []
+        errors, sent = [], threading.Event()
 
         def take():
             try:
@@ -58,13 +58,15 @@ def lose_turn(session, rows):
                     session,
                     [verdict],
                     [Poll(session.pollers[0], 10, 0, float("-inf"), promote_floor=None, is_woken=False)],
+                    meanwhile=sent.set,
                 )
             except psycopg.Error as error:
                 errors.append(error)
 
         threads.append(threading.Thread(target=take))
         threads[-1].start()
-        wait_until(lambda: rows.one(WAITING), "the turn waits")
+        # The server can wait for the lock before the commit has been sent. A cut at that point would roll back.
+        wait_until(lambda: sent.is_set() and rows.one(WAITING), "the turn is sent and waits")
         with socket.socket(fileno=os.dup(session.gateway.connection.fileno())) as cut:
             cut.shutdown(socket.SHUT_RDWR)
         threads[-1].join(60)
