@@ -10,6 +10,7 @@ class ClaimedJob(NamedTuple):
 
     Times are epoch seconds of the database's clock; ``arguments`` and ``headers`` are JSON as text. ``has_begun`` is
     false for a claim that waits in the process; ``left_behind`` counts jobs that are claimed only into a free slot.
+    ``key_suffix`` is None for a job with the idempotency key of 0.1.0, and ``tenant_name`` for the first tenant.
     """
 
     id: int
@@ -34,6 +35,8 @@ class ClaimedJob(NamedTuple):
     correlation_id: str | None
     claim_seconds: float
     left_behind: int
+    key_suffix: int | None = None
+    tenant_name: str | None = None
 
 
 class ErrorRecord(NamedTuple):

@@ -9,6 +9,7 @@ from django_pgbroker.models.error_delta import ErrorDelta
 from django_pgbroker.models.error_group import ErrorGroup
 from django_pgbroker.models.error_group_member import ErrorGroupMember
 from django_pgbroker.models.execution import Execution
+from django_pgbroker.models.installation import Installation
 from django_pgbroker.models.job import Job
 from django_pgbroker.models.job_dependency import JobDependency
 from django_pgbroker.models.job_name import JobName
@@ -37,6 +38,7 @@ __all__ = [
     "ErrorGroup",
     "ErrorGroupMember",
     "Execution",
+    "Installation",
     "Job",
     "JobDependency",
     "JobName",

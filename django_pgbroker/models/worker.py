@@ -16,6 +16,7 @@ class Worker(models.Model):
 
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(_("name"))
+    registration = models.UUIDField(null=True, blank=True)
     hostname = models.TextField()
     process_id = models.IntegerField()
     version = models.TextField()

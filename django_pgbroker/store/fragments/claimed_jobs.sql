@@ -1,12 +1,22 @@
 -- Return a ClaimedJob for each row of the CTE "claimed", which includes lease_jobs. $1: the value of left_behind
+-- A restore can give the ID of a job or a tenant to a new one, so the job's creation time and the tenant's name are included.
 select
-    claimed.*,
+    id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
+    snoozes, deaths, run_group_id,
+    extract(epoch from claim_order)::float8 as claim_order,
+    extract(epoch from deadline_at)::float8 as deadline_at,
+    started_at is not null as has_begun,
     payload.version,
     payload.arguments,
     payload.headers,
     payload.correlation_id,
     extract(epoch from clock_timestamp() - pgbroker.clock())::float8 as claim_seconds,
-    $1 as left_behind
+    $1 as left_behind,
+    case when created_at > coalesce((select plain_keys_until from pgbroker.installation where id = 1), '-infinity') then
+        (date_part('epoch', created_at) * 1000000)::bigint
+            # coalesce((select key_salt from pgbroker.installation where id = 1), 0)
+    end as key_suffix,
+    case when tenant_id <> 1 then (select name from pgbroker.tenant where tenant.id = claimed.tenant_id) end as tenant_name
 from claimed
 left join lateral (
     select version, arguments::text, headers::text, correlation_id

@@ -1,15 +1,14 @@
--- Lease locked jobs to a worker and return the first columns of a ClaimedJob.
+-- Lease locked jobs to a worker and return the columns that claimed_jobs reads.
 -- $1: a query for their IDs, $2: the value of started_at
+-- The random part of a token fills the gap between two values of the sequence, which a restore can set back.
 update pgbroker.job as job
 set state = {{ job.running }},
     attempt = attempt + 1,
-    lease_token = nextval('pgbroker.lease_token_seq'),
+    lease_token = nextval('pgbroker.lease_token_seq') + (random() * 1048575)::bigint,
     leased_at = pgbroker.clock(),
     lease_expires_at = pgbroker.clock() + %(lease_seconds)s::float8 * interval '1 second',
     started_at = $2,
     worker_id = %(worker_id)s::bigint
 where id = any (array($1))
 returning id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
-    snoozes, deaths, run_group_id,
-    extract(epoch from claim_order)::float8 as claim_order, extract(epoch from deadline_at)::float8 as deadline_at,
-    started_at is not null as has_begun
+    snoozes, deaths, run_group_id, claim_order, deadline_at, started_at, created_at

@@ -131,8 +131,12 @@ class JobContext:
 
     @property
     def idempotency_key(self) -> str:
-        """A string that is the same for every attempt of this job. Pass it to APIs that deduplicate requests."""
-        return f"pgbroker-job-{self.id}"
+        """A string that is the same for every attempt of this job. Pass it to APIs that deduplicate requests.
+
+        A job that gets the same ID after a restore, or in another installation, has a different key.
+        """
+        suffix = self._claim.key_suffix
+        return f"pgbroker-job-{self.id}" if suffix is None else f"pgbroker-job-{self.id}-{suffix:x}"
 
     @cached_property
     def logger(self) -> logging.LoggerAdapter[logging.Logger]:
