@@ -1,10 +1,21 @@
 """Every error of the broker that is not a database's. Each class has a stable ``code`` that callers may rely on."""
 
+from django_pgbroker.domain.text import abridge, bounded_repr
+
+#: No message is this long unless it quotes a huge value.
+_LONGEST_MESSAGE = 3_000
+_ABRIDGED_MESSAGE = 400
+
+
+def shorten_message(message: str) -> str:
+    """Return an error message, abridged if it quotes a huge value."""
+    return message if len(message) <= _LONGEST_MESSAGE else abridge(message, _ABRIDGED_MESSAGE)
+
 
 def show_value(value: object, limit: int = 100) -> str:
     """A value as an error message shows it: never longer than ``limit``, whatever its ``repr`` does."""
     try:
-        shown = repr(value)
+        shown = bounded_repr(value)
     except Exception:
         shown = f"a {type(value).__name__}"
     return shown if len(shown) <= limit else shown[: limit - 1] + "…"
@@ -23,7 +34,8 @@ class PgbrokerError(Exception):
     index: int | None = None
 
     def __str__(self) -> str:
-        return self._describe() if self.index is None else f"Item at index {self.index}: {self._describe()}"
+        message = shorten_message(self._describe())
+        return message if self.index is None else f"Item at index {self.index}: {message}"
 
     def _describe(self) -> str:
         return super().__str__()
@@ -77,7 +89,7 @@ class InvalidArguments(PgbrokerError):
         self.reason = reason
 
     def _describe(self) -> str:
-        which = f"argument {self.argument!r}" if self.argument else "arguments"
+        which = f"argument {show_value(self.argument)}" if self.argument else "arguments"
         return f"Invalid {which} for job type {self.job_type!r}. {self.reason}"
 
 

@@ -21,6 +21,9 @@ _JOB_TYPE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:-]{0,199}")
 _QUEUE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}")
 _TENANT_LENGTH = 100
 
+#: difflib needs about 40 bytes of memory for each character.
+_LONGEST_COMPARED = 500
+
 
 def check_job_type_name(name: object) -> str:
     """Return ``name`` if a job type may have it: 1 to 200 of the characters A-Z a-z 0-9 ``_ . : -``.
@@ -67,6 +70,7 @@ def check_tenant_name(name: object) -> str:
 
 def suggest(name: str, known: Iterable[str]) -> str:
     """A sentence with the known names that resemble ``name``, or with all of them when there are few; may be empty."""
+    name = name[:_LONGEST_COMPARED]
     names = sorted(known)
     plain = {other.casefold(): other for other in names}
     close = get_close_matches(name, names, n=3, cutoff=0.6)

@@ -104,7 +104,7 @@ def describe_unknown(name: str, known: Iterable[str]) -> str:
     options = sorted(known)
     meant = _OTHER_WORDS.get(name)
     hint = f"Did you mean {meant!r}?" if meant in options else suggest(name, options)
-    return f"Unknown option {name!r}. {hint or 'Choices are: ' + ', '.join(map(repr, options)) + '.'}"
+    return f"Unknown option {show_value(name)}. {hint or 'Choices are: ' + ', '.join(map(repr, options)) + '.'}"
 
 
 class Instant(NamedTuple):

@@ -5,7 +5,7 @@ The rules are the table in docs/reference/payload.md. Used by enqueue and by the
 
 import math
 import re
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
 from decimal import Decimal
 from enum import Enum
 from json.encoder import encode_basestring
@@ -13,6 +13,7 @@ from types import MappingProxyType
 from typing import Any
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
+from django_pgbroker.domain.text import abridge, bounded_repr
 
 DEFAULT_LIMIT_BYTES = 65_536
 DEEPEST_LEVEL = 100
@@ -20,7 +21,8 @@ DEEPEST_LEVEL = 100
 LARGEST_INTEGER_BITS = 14_000
 
 _LARGEST_PLAIN = 1 << 64
-_PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_]*")
+_SMALLEST_PLAIN = -_LARGEST_PLAIN
+_PLAIN_KEY = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,199}")
 _TRUNCATED = " … [truncated, {length} characters in all]"
 
 _HINTS = {
@@ -91,57 +93,72 @@ def sanitise_text(text: str, limit: int) -> str:
         text: anything, such as the message of an exception.
         limit: the most characters of the answer; room for the mark (50 characters) is assumed.
     """
-    clean = text.replace("\x00", r"\x00").encode("utf-8", "backslashreplace").decode("utf-8")
+    clean = text[: limit + 1].replace("\x00", r"\x00").encode("utf-8", "backslashreplace").decode("utf-8")
     if len(clean) <= limit:
         return clean
-    mark = _TRUNCATED.format(length=len(clean))
+    mark = _TRUNCATED.format(length=max(len(text), len(clean)))
     return clean[: max(limit - len(mark), 0)] + mark[:limit]
 
 
 def _encode_within(value: object, root: str, limit: int) -> str:
-    text = _encode_plain(value) or "".join(_encode(value, root, ()))
-    size = len(text) if text.isascii() else len(text.encode("utf-8"))
-    if size > limit:
-        raise PayloadTooLarge(
-            root,
-            f"The JSON is {size:,} bytes, which exceeds the limit of {limit:,}. Store the data elsewhere and pass a "
-            "reference to it.",
-        )
-    return text
+    """Both passes stop at the limit, so the work depends on the limit and not on the value."""
+    text = _join_plain(value, DEEPEST_LEVEL, limit)
+    if text is not None and r"\u0000" not in text:
+        if text.isascii():
+            if len(text) <= limit:
+                return text
+        elif _is_unicode(text) and len(text.encode("utf-8")) <= limit:
+            return text
+    encoder = _Encoder(root, limit)
+    encoder.add(value, root, ())
+    return "".join(encoder.pieces)
 
 
-def _encode_plain(value: object) -> str | None:
-    """What nearly all values are, in one quick pass; None for whatever needs a closer look."""
-    text = _join_plain(value, DEEPEST_LEVEL)
-    if text is None or r"\u0000" in text or not (text.isascii() or _is_unicode(text)):
-        return None
-    return text
+def _join_plain(value: object, levels: int, room: int) -> str | None:
+    """The fast path for strings, small integers, booleans and None in lists and dicts.
 
-
-def _join_plain(value: object, levels: int) -> str | None:
-    """Only texts, small integers, booleans and None, in lists and dicts no deeper than allowed."""
+    Returns None at the first value of another type, or when it runs out of ``levels`` or of ``room`` in characters.
+    """
     kind = type(value)
     if kind is str:
-        return encode_basestring(value)  # type: ignore[arg-type]
+        return encode_basestring(value) if len(value) <= room else None  # type: ignore[arg-type]
     if kind is dict and levels:
-        return _join_dict(value, levels - 1)  # type: ignore[arg-type]
+        return _join_dict(value, levels - 1, room)  # type: ignore[arg-type]
     if kind is int:
-        return str(value) if -_LARGEST_PLAIN < value < _LARGEST_PLAIN else None  # type: ignore[operator]
+        return str(value) if _SMALLEST_PLAIN < value < _LARGEST_PLAIN else None  # type: ignore[operator]
     if kind is list and levels:
-        parts = [_join_plain(item, levels - 1) for item in value]  # type: ignore[attr-defined]
-        return None if None in parts else f"[{','.join(parts)}]"  # type: ignore[arg-type]
+        return _join_list(value, levels - 1, room)  # type: ignore[arg-type]
     if kind is bool:
         return "true" if value else "false"
     return "null" if value is None else None
 
 
-def _join_dict(members: dict[object, object], levels: int) -> str | None:
+def _join_list(items: list[object], levels: int, room: int) -> str | None:
+    parts = []
+    for item in items:
+        is_small = type(item) is int and _SMALLEST_PLAIN < item < _LARGEST_PLAIN
+        text = str(item) if is_small else _join_plain(item, levels, room)
+        if text is None or (room := room - len(text) - 1) < 0:
+            return None
+        parts.append(text)
+    return f"[{','.join(parts)}]"
+
+
+def _join_dict(members: dict[object, object], levels: int, room: int) -> str | None:
     parts = []
     for key, member in members.items():
-        text = encode_basestring(member) if type(member) is str else _join_plain(member, levels)
-        if text is None or type(key) is not str:
+        if type(key) is not str or len(key) > room:
             return None
-        parts.append(f"{encode_basestring(key)}:{text}")
+        if type(member) is str and len(member) <= room:
+            text = f"{encode_basestring(key)}:{encode_basestring(member)}"
+        elif type(member) is int and _SMALLEST_PLAIN < member < _LARGEST_PLAIN:
+            text = f"{encode_basestring(key)}:{member}"
+        elif inner := _join_plain(member, levels, room):
+            text = f"{encode_basestring(key)}:{inner}"
+        else:
+            return None
+        room -= len(text)
+        parts.append(text)
     return f"{{{','.join(parts)}}}"
 
 
@@ -153,54 +170,72 @@ def _is_unicode(text: str) -> bool:
     return True
 
 
-def _encode(value: object, path: str, ancestors: tuple[int, ...]) -> Iterator[str]:
-    kind = type(value)
-    if encode := _SCALARS.get(kind):
-        yield encode(value, path)
-    elif kind in (list, dict, MappingProxyType) or isinstance(value, JsonList):
-        if id(value) in ancestors:
-            raise InvalidPayload(path, "The value contains itself. Remove the circular reference.")
-        if len(ancestors) >= DEEPEST_LEVEL:
-            raise InvalidPayload(path, f"The value is nested more than {DEEPEST_LEVEL} levels deep. Flatten it.")
-        inside = (*ancestors, id(value))
-        yield from _encode_list(value, path, inside) if isinstance(value, list) else _encode_dict(value, path, inside)  # type: ignore[arg-type]
-    elif isinstance(value, str) and not isinstance(value, Enum):
-        yield _encode_text(str.__str__(value), path)
-    else:
-        raise InvalidPayload(path, _explain(value))
+class _Encoder:
+    """The slow path, which accepts every valid value and reports the path of an invalid one."""
+
+    def __init__(self, root: str, limit: int) -> None:
+        self.pieces: list[str] = []
+        self._root = root
+        self._limit = limit
+        self._size = 0
+
+    def add(self, value: Any, path: str, ancestors: tuple[int, ...]) -> None:
+        # Not isinstance(): a lazy object claims the class of the value that it wraps.
+        kind = type(value)
+        if encode := _SCALARS.get(kind):
+            self._write(encode(value, path))
+        elif _is_string(kind):
+            self._write(_encode_text(value, path, self._limit))
+        elif kind in (list, dict, MappingProxyType) or issubclass(kind, JsonList):
+            if id(value) in ancestors:
+                raise InvalidPayload(path, "The value contains itself. Remove the circular reference.")
+            if len(ancestors) >= DEEPEST_LEVEL:
+                raise InvalidPayload(
+                    abridge(path, 200), f"The value is nested more than {DEEPEST_LEVEL} levels deep. Flatten it."
+                )
+            add_parts = self._add_list if issubclass(kind, list) else self._add_dict
+            add_parts(value, path, (*ancestors, id(value)))
+        else:
+            raise InvalidPayload(path, _explain(value))
+
+    def _add_list(self, items: list[object], path: str, ancestors: tuple[int, ...]) -> None:
+        for index, item in enumerate(items):
+            self._write("," if index else "[")
+            self.add(item, f"{path}[{index}]", ancestors)
+        self._write("]" if items else "[]")
+
+    def _add_dict(self, members: Mapping[str, object], path: str, ancestors: tuple[int, ...]) -> None:
+        for index, (key, member) in enumerate(members.items()):
+            if not _is_string(type(key)):
+                raise InvalidPayload(f"{path}[{_show(key)}]", "Dict keys must be strings. Use str(key).")
+            inner = f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{_show(key)}]"
+            self._write(f"{',' if index else '{'}{_encode_text(key, inner, self._limit)}:")
+            self.add(member, inner, ancestors)
+        self._write("}" if members else "{}")
+
+    def _write(self, piece: str) -> None:
+        self._size += len(piece) if piece.isascii() else len(piece.encode("utf-8"))
+        if self._size > self._limit:
+            raise PayloadTooLarge(
+                self._root,
+                f"The JSON is at least {self._size:,} bytes, which exceeds the limit of {self._limit:,}. Store the "
+                "data elsewhere and pass a reference to it.",
+            )
+        self.pieces.append(piece)
 
 
-def _encode_list(items: list[object], path: str, ancestors: tuple[int, ...]) -> Iterator[str]:
-    separator = "["
-    for index, item in enumerate(items):
-        yield separator
-        yield from _encode(item, f"{path}[{index}]", ancestors)
-        separator = ","
-    yield "]" if items else "[]"
+def _is_string(kind: type) -> bool:
+    return issubclass(kind, str) and not issubclass(kind, Enum)
 
 
-def _encode_dict(members: Mapping[object, object], path: str, ancestors: tuple[int, ...]) -> Iterator[str]:
-    separator = "{"
-    for key, member in members.items():
-        if not isinstance(key, str) or isinstance(key, Enum):
-            raise InvalidPayload(f"{path}[{_show(key)}]", "Dict keys must be strings. Use str(key).")
-        inner = f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{_show(key)}]"
-        yield separator
-        yield _encode_text(str.__str__(key), inner)
-        yield ":"
-        yield from _encode(member, inner, ancestors)
-        separator = ","
-    yield "}" if members else "{}"
-
-
-def _encode_text(value: str, path: str) -> str:
-    if "\x00" in value:
+def _encode_text(value: str, path: str, limit: int) -> str:
+    """A string is cut to ``limit`` characters. With its quotes it still exceeds the limit, so it is never stored."""
+    text = str.__getitem__(value, slice(limit))
+    if "\x00" in text:
         raise InvalidPayload(path, "PostgreSQL cannot store the NUL character. Remove it or encode the string.")
-    try:
-        value.encode("utf-8")
-    except UnicodeEncodeError:
-        raise InvalidPayload(path, "The string contains a lone surrogate. Decode it with errors='replace'.") from None
-    return encode_basestring(value)
+    if not _is_unicode(text):
+        raise InvalidPayload(path, "The string contains a lone surrogate. Decode it with errors='replace'.")
+    return encode_basestring(text)
 
 
 def _encode_integer(value: int, path: str) -> str:
@@ -245,13 +280,12 @@ def _explain(value: object) -> str:
 
 def _show(key: object) -> str:
     try:
-        return ascii(key)[:80]
+        return bounded_repr(key)[:80].encode("ascii", "backslashreplace").decode()
     except ValueError:  # a number of more digits than Python writes
         return f"a {type(key).__name__}"
 
 
 _SCALARS: dict[type, Callable[..., str]] = {
-    str: _encode_text,
     int: _encode_integer,
     float: _encode_float,
     bool: lambda value, _: "true" if value else "false",

@@ -13,15 +13,15 @@ from django_pgbroker.domain.failures.error_classes import name_class
 from django_pgbroker.domain.failures.fingerprint import fingerprint_absence, fingerprint_error
 from django_pgbroker.domain.failures.retry_after import lengthen_to_request
 from django_pgbroker.domain.failures.retry_by_error import wait_after
-from django_pgbroker.domain.failures.tracebacks import format_traceback
+from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT, format_traceback
 from django_pgbroker.domain.payload import encode_result, sanitise_text
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import ClaimedJob, ErrorRecord, LapsedJob, OverdueJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
+from django_pgbroker.domain.text import bounded_str
 
 MESSAGE_LIMIT = 2_000
-TRACEBACK_LIMIT = 20_000
 REASON_LIMIT = 500
 
 #: In place of a traceback that cannot be written.
@@ -306,7 +306,7 @@ def _reason_of(directive: Directive) -> str:
 
 def _text_of(error: object) -> str:
     try:
-        return str(error)
+        return bounded_str(error)
     except BaseException as raised:
         return f"<the text of this error raised {type(raised).__name__}>"
 

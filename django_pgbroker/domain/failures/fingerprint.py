@@ -9,6 +9,7 @@ from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.message_shape import shape_message
 from django_pgbroker.domain.failures.reworded import original_text
 from django_pgbroker.domain.failures.stack_memory import StackMemory
+from django_pgbroker.domain.text import bounded_str
 
 #: The innermost functions tell faults apart; further out is the frame of whoever called them.
 _FRAMES = 5
@@ -120,7 +121,7 @@ def _name_class(error: BaseException) -> str:
 
 def _text_of(error: BaseException) -> str:
     try:
-        return original_text(error, str(error))
+        return original_text(error, bounded_str(error))
     except BaseException:
         return ""
 

@@ -1,0 +1,192 @@
+"""Huge, deep, cyclic and shared values cost bounded work, in the encoder and in error messages."""
+
+import json
+import sys
+import tracemalloc
+from collections import OrderedDict, deque
+from contextlib import contextmanager
+from dataclasses import dataclass
+from types import MappingProxyType
+
+import pytest
+from django.utils.functional import SimpleLazyObject
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, PayloadTooLarge, show_value
+from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.payload import encode_result, sanitise_text
+from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
+from django_pgbroker.domain.verdicts import record_error
+from tests.domain.test_payload import json_values
+
+LIMIT = 2_000
+
+
+@dataclass
+class Pair:
+    left: object
+    right: object
+
+
+def doubled(pair=lambda value: [value, value], leaf=1, times=22):
+    """Small enough that unbounded C code, which no counter can interrupt, fails the test instead of hanging it."""
+    for _ in range(times):
+        leaf = pair(leaf)
+    return leaf
+
+
+def order_in_its_lines():
+    order = {"lines": []}
+    order["lines"] += [{"order": order}, {"order": order}]
+    return order
+
+
+@contextmanager
+def bounded(calls=1_000_000, memory=1_000_000):
+    """Fail as soon as the block exceeds a number of function calls, and afterwards if it used too many bytes."""
+    left = iter(range(calls))
+
+    def count(frame, event, argument):
+        if event == "call" and next(left, None) is None:
+            pytest.fail(f"More than {calls:,} calls.")
+
+    tracemalloc.start()
+    sys.setprofile(count)
+    try:
+        yield
+        assert tracemalloc.get_traced_memory()[1] < memory
+    finally:
+        sys.setprofile(None)
+        tracemalloc.stop()
+
+
+BAD_VALUES = {
+    "cycle": order_in_its_lines,
+    "shared lists": lambda: doubled(times=40),
+    "shared dicts": lambda: doubled(lambda value: {"a": value, "b": value}, times=40),
+    "shared floats": lambda: doubled(leaf=1.5, times=40),
+    "shared empty lists": lambda: doubled(leaf=[], times=40),
+    "shared views": lambda: doubled(lambda value: MappingProxyType({"a": value, "b": value})),
+    "repeated string": lambda: ["x" * 1_000] * 60_000,
+    "wide list": lambda: [None] * 500_000,
+    "wide dict": lambda: dict.fromkeys(map(str, range(50_000))),
+    "deep": lambda: doubled(lambda value: [value], times=50_000),
+    "huge string": lambda: "\x01" * 5_000_000,
+    "huge member": lambda: {"a": "x" * 5_000_000},
+    "huge key": lambda: {"x" * 5_000_000: 1},
+    "shared key": lambda: {doubled(lambda value: frozenset({(value, 1), (value, 2)}), times=20): 1},
+    "lazy string": lambda: SimpleLazyObject(str),
+}
+
+
+@pytest.fixture
+def _few_parts(monkeypatch):
+    """Counting calls is slow, so lower the number of parts that an error message may visit."""
+    monkeypatch.setattr("django_pgbroker.domain.text._MOST_PARTS", 500)
+
+
+@pytest.mark.usefixtures("_few_parts")
+@pytest.mark.parametrize("name", BAD_VALUES)
+def test_the_work_to_refuse_a_value_depends_on_the_limit_and_not_on_the_value(name):
+    value = BAD_VALUES[name]()
+
+    with bounded(calls=10 * LIMIT), pytest.raises(InvalidPayload) as raised:
+        encode_result(value, LIMIT)
+
+    assert len(str(raised.value)) < 400
+
+
+def test_a_cycle_is_reported_as_a_cycle():
+    with pytest.raises(InvalidPayload) as raised:
+        encode_result(order_in_its_lines())
+
+    assert (raised.value.code, raised.value.path) == ("invalid_payload", "result.lines[0].order")
+
+
+@pytest.mark.usefixtures("_few_parts")
+@pytest.mark.parametrize(
+    "make",
+    [
+        doubled,
+        lambda: doubled(lambda value: OrderedDict(a=value, b=value)),
+        lambda: doubled(lambda value: deque((value, value))),
+        lambda: doubled(lambda value: Pair(value, value)),
+        lambda: doubled(lambda value: ValueError(value, value)),
+        lambda: b"x" * 5_000_000,
+        BAD_VALUES["repeated string"],
+        BAD_VALUES["deep"],
+    ],
+)
+def test_a_message_shows_an_outline_of_a_huge_value(make):
+    value = make()
+
+    with bounded():
+        assert len(show_value(value)) <= 100
+        assert len(record_error(KeyError(value)).traceback) < 2_000
+
+
+def test_an_ordinary_value_is_shown_as_python_shows_it():
+    for value in (order_in_its_lines(), {"b": 1, "a": (2.5, None)}, Pair("x", b"y"), list(range(1_000))):
+        assert bounded_repr(value) == repr(value)
+
+
+def test_a_huge_name_is_not_copied_into_suggestions_or_stored_text():
+    name = "x" * 5_000_000
+
+    with bounded():
+        suggest(name, ["default"])
+        assert "5000000" in sanitise_text(name, 100)
+
+
+def test_an_error_that_quotes_a_huge_value_keeps_its_start_and_its_next_step():
+    message = str(InvalidOption(f"Unknown tenant {'x' * 5_000_000}. Create it."))
+
+    assert len(message) <= 400
+    assert message.startswith("Unknown tenant")
+    assert message.endswith("Create it.")
+
+
+@settings(max_examples=50)
+@given(json_values, st.integers(-3, 3))
+def test_a_value_is_refused_exactly_when_its_json_exceeds_the_limit(value, spare):
+    text = encode_result(value, 10**9)
+    limit = max(len(text.encode()) + spare, 0)
+
+    if spare >= 0:
+        assert encode_result(value, limit) == text
+    else:
+        with pytest.raises(PayloadTooLarge):
+            encode_result(value, limit)
+
+
+@settings(max_examples=50)
+@given(json_values)
+def test_the_fast_and_the_slow_path_write_the_same_json(value):
+    # A float sends the whole value through the slow path.
+    assert encode_result([0.5, value], 10**9) == f"[0.5,{encode_result(value, 10**9)}]"
+
+
+@settings(max_examples=60)
+@given(st.lists(st.booleans(), min_size=1, max_size=6), st.lists(st.tuples(st.integers(0, 5), st.integers(0, 5))))
+def test_any_graph_of_containers_is_refused_or_comes_back_equal(kinds, edges):
+    nodes = [[] if is_list else {} for is_list in kinds]
+    for number, (parent, child) in enumerate(edges):
+        container, member = nodes[parent % len(nodes)], nodes[child % len(nodes)]
+        container.append(member) if isinstance(container, list) else container.update({str(number): member})
+
+    try:
+        with bounded(calls=10 * LIMIT):
+            text = encode_result(nodes[0], LIMIT)
+    except InvalidPayload:
+        return
+    assert json.loads(text) == nodes[0]
+
+
+@given(st.text(st.characters()), st.integers(50, 80))
+def test_any_text_can_be_made_printable_and_short(text, limit):
+    escaped = make_printable(text)
+
+    assert escaped.isprintable()
+    assert make_printable(escaped) == escaped
+    assert len(abridge(text * 20, limit)) <= limit
