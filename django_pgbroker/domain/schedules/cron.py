@@ -69,8 +69,12 @@ class CronExpression:
 
     @property
     def follows_the_clock(self) -> bool:
-        """Whether the hour is ``*`` or ``*/n``: then it is due whenever the clock shows one of its times."""
-        return _EVERY_SO_MANY_HOURS.fullmatch(self.fields[2].text) is not None
+        """Whether the hour is ``*`` or ``*/n``: then it is due whenever the clock shows one of its times.
+
+        ``*/24`` is a fixed time of day, like ``0``.
+        """
+        hour = self.fields[2]
+        return _EVERY_SO_MANY_HOURS.fullmatch(hour.text) is not None and len(hour.values) > 1
 
     @property
     def steps_over_hours(self) -> bool:
@@ -151,8 +155,7 @@ def _parse(text: str, has_seconds: bool, day_rule: DayRule) -> CronExpression:
 
 def _split(text: str, has_seconds: bool) -> list[str]:
     """Six words, whatever was written."""
-    words = text.strip(" \t").replace("\t", " ").split(" ")
-    words = [word for word in words if word]
+    words = text.split()
     if not words:
         raise InvalidSchedule("cron", "The cron expression is empty. Use five fields, such as '0 7 * * mon-fri'.")
     if words[0].startswith("@"):

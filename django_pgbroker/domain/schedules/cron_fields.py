@@ -9,10 +9,16 @@ from django_pgbroker.domain.errors import InvalidSchedule
 MONTH_NAMES = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 DAY_NAMES = ("sun", "mon", "tue", "wed", "thu", "fri", "sat")
 
-_NUMBER = re.compile(r"[0-9]{1,2}")
-_NEAREST = re.compile(r"([0-9]{1,2})w")
+_FULL_NAMES = (
+    "january", "february", "march", "april", "may", "june", "july", "august", "september", "october", "november",
+    "december", "sunday", "monday", "tuesday", "wednesday", "weds", "thursday", "friday", "saturday",
+)  # fmt: skip
+
+_NUMBER = re.compile(r"0*[0-9]{1,2}")
+_NEAREST = re.compile(r"([0-9]+)w|w([0-9]+)")
 _NTH = re.compile(r"([^#]+)#(.*)")
-_LAST_WEEKDAY = re.compile(r"l([0-9a-z]+)")
+#: Not ``5L``, which is a Thursday in Quartz and a Friday in other dialects.
+_LAST_WEEKDAY = re.compile(r"l([0-9a-z]+)|([a-z]+)l|([0-9a-z]+)#l")
 
 
 class FieldKind(NamedTuple):
@@ -26,12 +32,18 @@ class FieldKind(NamedTuple):
 
     def read(self, text: str) -> int:
         """The number that ``text`` stands for; not all that can be read is in the bounds."""
-        if text in self.names:
-            return self.names.index(text) + self.first_name
         if _NUMBER.fullmatch(text):
             return int(text)
+        meant = {name[:3] for name in _FULL_NAMES if name.startswith(text)}.intersection(self.names)
+        if len(meant) == 1 and len(text) > 1:
+            return self.names.index(meant.pop()) + self.first_name
         known = f" or a name from {self.names[0]} to {self.names[-1]}" if self.names else ""
         raise self.refuse(f"Expected a number from {self.lowest} to {self.highest}{known}, got {_show(text)}.")
+
+    @property
+    def size(self) -> int:
+        """The number of different values."""
+        return _LAST_OF_ALL.get(self, self.highest) - self.lowest + 1
 
     def refuse(self, reason: str) -> InvalidSchedule:
         """The error that names this field."""
@@ -97,8 +109,7 @@ class Field(NamedTuple):
     @property
     def covers_all(self) -> bool:
         """Whether its plain items leave no number out."""
-        last = _LAST_OF_ALL.get(self.kind, self.kind.highest)
-        return len(self.values) == last - self.kind.lowest + 1
+        return len(self.values) == self.kind.size
 
 
 def read_field(kind: FieldKind, text: str) -> Field:
@@ -123,7 +134,8 @@ def _read_part(kind: FieldKind, item: str) -> Part:
     first, last = _read_bounds(kind, base, is_open=bool(slash))
     if not slash:
         return Part(Form.RANGE, first, last)
-    return Part(Form.RANGE, first, last, _read_step(kind, item, step_text, first, last))
+    step = _read_step(kind, item, step_text, first)
+    return Part(Form.RANGE, first, last, step) if first + step <= last else Part(Form.RANGE, first, first)
 
 
 def _read_bounds(kind: FieldKind, base: str, *, is_open: bool) -> tuple[int, int]:
@@ -133,10 +145,16 @@ def _read_bounds(kind: FieldKind, base: str, *, is_open: bool) -> tuple[int, int
     low_text, dash, high_text = base.partition("-")
     low = _read_number(kind, low_text)
     if not dash:
+        if is_open and low > end:
+            raise kind.refuse("A step cannot start at 7, because weeks end on Saturday. Use 0 for Sunday.")
         return low, (end if is_open else low)
     high = _read_number(kind, high_text)
-    if kind is DAY_OF_WEEK and high_text == "sun" and low_text != "sun":
-        high = 7
+    if kind is DAY_OF_WEEK:
+        # Sunday is 0 or 7, whichever makes the range run forwards. ``0-sun`` is the whole week.
+        if high == 0 and (low > 0 or (low_text.isdigit() and not high_text.isdigit())):
+            high = 7
+        elif low == 7 and high < 7:
+            low = 0
     if low > high:
         raise kind.refuse(
             f"The range {_show(base)} runs backwards. Use {_suggest_forward(kind, base, low, high)} instead."
@@ -151,15 +169,16 @@ def _read_number(kind: FieldKind, text: str) -> int:
     return number
 
 
-def _read_step(kind: FieldKind, item: str, text: str, first: int, last: int) -> int:
-    if not re.fullmatch(r"[0-9]{1,3}", text):
+def _read_step(kind: FieldKind, item: str, text: str, first: int) -> int:
+    if not re.fullmatch(r"[0-9]+", text):
         raise kind.refuse(f"The step in {_show(item)} must be an integer, as in */5.")
     step = int(text)
     if step == 0:
         raise kind.refuse(f"The step in {_show(item)} must be at least 1.")
-    if step > last - first:
+    if step > kind.size:
         raise kind.refuse(
-            f"The step in {_show(item)} is larger than its range, so only {first} matches. Use {first} instead."
+            f"The step in {_show(item)} is larger than {kind.size}, so only {first} matches. Use {first}, or an "
+            "interval schedule."
         )
     return step
 
@@ -182,9 +201,11 @@ def _read_special(kind: FieldKind, item: str) -> Part | None:
 def _read_special_day_of_month(item: str) -> Part | None:
     if item == "l":
         return Part(Form.LAST_DAY)
+    if item == "lw":
+        return Part(Form.NEAREST_WEEKDAY, first=DAY_OF_MONTH.highest)
     nearest = _NEAREST.fullmatch(item)
     if nearest:
-        return Part(Form.NEAREST_WEEKDAY, first=_read_number(DAY_OF_MONTH, nearest[1]))
+        return Part(Form.NEAREST_WEEKDAY, first=_read_number(DAY_OF_MONTH, nearest[1] or nearest[2]))
     if "l" in item or "w" in item:
         raise DAY_OF_MONTH.refuse(
             f"Invalid value {_show(item)}. Use L for the last day of the month, or 15W for the weekday nearest to the "
@@ -198,6 +219,9 @@ def _read_special_day_of_month(item: str) -> Part | None:
 
 
 def _read_special_day_of_week(item: str) -> Part | None:
+    last = _LAST_WEEKDAY.fullmatch(item)
+    if last:
+        return Part(Form.LAST_WEEKDAY, first=_read_number(DAY_OF_WEEK, last[1] or last[2] or last[3]) % 7)
     nth = _NTH.fullmatch(item)
     if nth:
         weekday = _read_number(DAY_OF_WEEK, nth[1]) % 7
@@ -206,9 +230,6 @@ def _read_special_day_of_week(item: str) -> Part | None:
                 f"Invalid value {_show(item)}. Use 1 to 5 after '#', as in mon#2 for the second Monday."
             )
         return Part(Form.NTH_WEEKDAY, first=weekday, nth=int(nth[2]))
-    last = _LAST_WEEKDAY.fullmatch(item)
-    if last:
-        return Part(Form.LAST_WEEKDAY, first=_read_number(DAY_OF_WEEK, last[1]) % 7)
     if item == "l" or re.fullmatch(r"[0-9a-z]+l", item):
         raise DAY_OF_WEEK.refuse(f"Invalid value {_show(item)}. Use L5 for the last Friday of the month.")
     return None
@@ -222,8 +243,6 @@ def _suggest_forward(kind: FieldKind, base: str, low: int, high: int) -> str:
     else:
         first, last = kind.lowest, kind.highest
     head = _spell(kind, last, base) if low == last else f"{low_text}-{_spell(kind, last, base)}"
-    if high < first:
-        return head
     return f"{head},{high_text}" if high == first else f"{head},{_spell(kind, first, base)}-{high_text}"
 
 

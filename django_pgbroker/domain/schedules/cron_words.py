@@ -140,7 +140,7 @@ def _name_step(unit: str, part: Part) -> str:
 def _step_of_all(field: Field) -> int:
     """The step of ``*/n``; 0 where the field is anything else."""
     part = field.parts[0]
-    return part.step if field.text.startswith("*/") and len(field.parts) == 1 else 0
+    return part.step if field.text.startswith("*/") and len(field.parts) == 1 and part.first < part.last else 0
 
 
 def _ordinal(number: int) -> str:
