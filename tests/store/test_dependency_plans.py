@@ -55,6 +55,7 @@ STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
         {"job_id": None, "group_id": 7, "target_job_ids": "{1,2}", "target_group_ids": "{9}"}, 40,
     ),
     ("find_signal_edges", {"tenant_id": 1, "name": "s1", "batch": 100}, 100),
+    ("find_edges_of_sent_signals", {"tenant": "default", "names": '{"s1","other"}', "batch": 100}, 110),
     ("find_missed_signals", {"after_tenant_id": 0, "after_name": "", "names": 20, "batch": 10}, 400),
     ("find_awaited_signals", {"after_tenant_id": 0, "after_name": "", "names": 20, "most": 1000}, 800),
     ("satisfy_edges", {"ids": "{1,2,3,4,5}"}, 40),

@@ -18,6 +18,7 @@ from django_pgbroker.domain.errors import (
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Links, Target, TargetKind, unite_edges
 from django_pgbroker.operations.databases import is_same_database
+from django_pgbroker.operations.workflows.signal_locks import lock_signals
 from django_pgbroker.store.errors import EnqueueConflict
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.linked_jobs import (
@@ -29,7 +30,6 @@ from django_pgbroker.store.workflows.linked_jobs import (
     find_parents,
     lock_dependencies_of_tenant,
     lock_parents,
-    lock_signals_to_wait,
 )
 from django_pgbroker.store.workflows.run_groups import find_run_group
 
@@ -122,7 +122,7 @@ def _lock(
     group_ids = [each.id for each in targets if each.kind is TargetKind.GROUP and each.id is not None]
     signals = [each.name for each in targets if each.kind is TargetKind.SIGNAL and each.name is not None]
     if signals:
-        lock_signals_to_wait(gateway, tenant, signals)
+        lock_signals(gateway, tenant, signals, is_sending=False)
     held = None
     if job_ids or group_ids or group_id is not None:
         held = lock_parents(gateway, job_ids, group_ids, group_id)

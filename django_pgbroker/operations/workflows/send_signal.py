@@ -12,11 +12,12 @@ from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.permissions import require
+from django_pgbroker.operations.workflows.signal_locks import lock_signals
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.new_names import create_missing_tenant
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.workflows.signals import add_signal, find_signal_edges, lock_signal_to_send, satisfy_edges
+from django_pgbroker.store.workflows.signals import add_signal, find_signal_edges, satisfy_edges
 
 #: Jobs that go on with the signal itself; a duty brings the others.
 _BATCH = 1_000
@@ -111,7 +112,7 @@ def _send(
 ) -> frozenset[str] | None:
     """The queues that have new pending jobs; None when the signal had been sent before."""
     sent_by = acting.name if acting else None
-    lock_signal_to_send(gateway, tenant, name)
+    lock_signals(gateway, tenant, [name], is_sending=True)
     added = add_signal(gateway, tenant, name, payload, sent_by)
     if added is None:
         create_missing_tenant(gateway, tenant)

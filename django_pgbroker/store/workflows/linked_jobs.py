@@ -12,6 +12,9 @@ from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, ar
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
+#: Beyond this, one lock covers all tenants. It is high because two transactions that both exceed it can deadlock.
+_MOST_TENANT_LOCKS = 500
+
 #: How ``find_parents`` numbers a signal; jobs and run groups are ``TargetKind.JOB`` and ``GROUP``.
 _SIGNAL = TargetKind.SIGNAL
 
@@ -165,22 +168,13 @@ def find_parents(
     return {Target(each.kind, each.id): each for each in parents}, sent
 
 
-def lock_signals_to_wait(gateway: CallerGateway, tenant: str, signals: Collection[str]) -> None:
-    """Have whoever sends one of the signals wait until the caller's transaction has ended.
-
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
-    gateway.fetch("lock_signals_to_wait", {"tenant": tenant, "signals": array_of_texts(signals)})
-
-
 def lock_dependencies_of_tenant(gateway: CallerGateway, tenant: str) -> None:
     """Let no other transaction of the tenant close a cycle meanwhile.
 
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    gateway.fetch("lock_dependencies_of_tenant", {"tenant": tenant})
+    gateway.fetch("lock_dependencies_of_tenant", {"tenant": tenant, "most": _MOST_TENANT_LOCKS})
 
 
 def find_cycle(

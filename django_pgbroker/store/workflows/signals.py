@@ -1,10 +1,10 @@
 """Send signals, satisfy the edges that wait for them, and read them. Called by ``send_signal`` and by a duty."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from datetime import datetime
 from typing import NamedTuple
 
-from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
@@ -52,13 +52,18 @@ class AwaitedSignal(NamedTuple):
     deadline_at: datetime | None
 
 
-def lock_signal_to_send(gateway: CallerGateway, tenant: str, name: str) -> None:
-    """Wait for the transactions that are about to wait for the signal; whoever comes later waits for this one.
+def take_signal_locks(
+    gateway: CallerGateway, tenant: str, names: Collection[str], *, is_sending: bool, most: int
+) -> int:
+    """Lock signals until the transaction holds ``most`` such locks, and return how many of ``names`` are locked."""
+    params = {"tenant": tenant, "names": array_of_texts(names), "is_sending": is_sending, "most": most}
+    return len(gateway.fetch("lock_signals", params))
 
-    Raises:
-        django.db.DatabaseError: as the server answered.
-    """
-    gateway.fetch("lock_signal_to_send", {"tenant": tenant, "name": name})
+
+def find_edges_of_sent_signals(gateway: CallerGateway, tenant: str, names: Collection[str], batch: int) -> list[int]:
+    """Return up to ``batch`` edges that still wait for one of these signals although it was sent."""
+    params = {"tenant": tenant, "names": array_of_texts(names), "batch": batch}
+    return [edge_id for (edge_id,) in gateway.fetch("find_edges_of_sent_signals", params)]
 
 
 def add_signal(
@@ -67,7 +72,7 @@ def add_signal(
     """Store a signal: the id of its tenant, and False where it had been sent before, and nothing has changed.
 
     Args:
-        gateway: in a transaction that holds the lock of ``lock_signal_to_send``.
+        gateway: in a transaction that has called ``take_signal_locks``.
         tenant, name: of the signal.
         payload: as JSON text.
         sent_by: who sends it.

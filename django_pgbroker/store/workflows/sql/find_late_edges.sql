@@ -5,6 +5,7 @@
 -- locks:
 -- index:   job_dependency_deadline
 -- Those whose parent's ending is still being told are left to that: it may have been completed in time.
+-- Those whose signal was sent in time are left to the signal sweeper.
 select id, job_id, on_failure, reason, signal, wanted::text, depends_on_job_id, depends_on_group_id
 from pgbroker.job_dependency as edge
 where deadline_at is not null
@@ -13,5 +14,11 @@ where deadline_at is not null
   and deadline_at <= (select pgbroker.clock())
   and not exists (select from pgbroker.parent_ending where job_id = edge.depends_on_job_id offset 0)
   and not exists (select from pgbroker.parent_ending where run_group_id = edge.depends_on_group_id offset 0)
+  and not exists (
+      select
+      from pgbroker.signal
+      where signal.tenant_id = edge.tenant_id and signal.name = edge.signal and signal.sent_at <= edge.deadline_at
+      offset 0
+  )
 order by deadline_at, id
 limit %(batch)s::bigint
