@@ -1,6 +1,5 @@
 """The form of a confirmation page: one field for each of the action's parameters, and a reason."""
 
-import json
 from datetime import UTC, datetime
 from typing import Any, assert_never
 
@@ -12,6 +11,7 @@ from django.utils.translation import gettext_lazy
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action import Action, Kind, Parameter
 from django_pgbroker.domain.options import LONGEST_TEXT
+from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY, LOWEST_PRIORITY
 from django_pgbroker.models import Queue, Tenant
 
@@ -64,8 +64,8 @@ class JSONField(forms.CharField):
     def clean(self, value: Any) -> Any:
         text = super().clean(value)
         try:
-            return json.loads(text) if text else None
-        except (ValueError, RecursionError) as error:
+            return read_json(text) if text else None
+        except ValueError as error:
             raise forms.ValidationError(_("Enter valid JSON (%(error)s).") % {"error": error}) from error
 
 

@@ -3,6 +3,7 @@
 The rules are the table in docs/reference/payload.md. Used by enqueue and by the worker's verdicts.
 """
 
+import json
 import math
 import re
 from collections.abc import Callable, Mapping
@@ -84,6 +85,18 @@ def encode_memory(value: object, path: str, limit: int = DEFAULT_LIMIT_BYTES) ->
         PayloadTooLarge: the text is longer than ``limit`` bytes.
     """
     return _encode_within(value, path, limit)
+
+
+def read_json(text: str, **options: Any) -> Any:
+    """Parse JSON that a person entered, like ``json.loads()``.
+
+    Raises:
+        ValueError: the text is invalid or nested too deeply for the parser.
+    """
+    try:
+        return json.loads(text, **options)
+    except RecursionError:
+        raise ValueError(f"The value is nested more than {DEEPEST_LEVEL} levels deep") from None
 
 
 def sanitise_text(text: str, limit: int) -> str:

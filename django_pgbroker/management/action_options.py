@@ -1,15 +1,16 @@
 """Turn the parameters of an action into command-line arguments, and read their values."""
 
-import json
 import sys
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Callable
 from datetime import timedelta
+from json import JSONDecodeError
 from typing import Any, NoReturn
 
 from django.core.management.base import CommandParser
 
 from django_pgbroker.domain.action import Action, Kind, Parameter
+from django_pgbroker.domain.payload import read_json
 from django_pgbroker.management.moments import MOMENT_HELP, read_moment
 
 
@@ -18,11 +19,13 @@ def _read_json(text: str) -> Any:
         raise ValueError(f"{constant} is not allowed")
 
     try:
-        return json.loads(sys.stdin.read() if text == "-" else text, parse_constant=refuse)
-    except (ValueError, RecursionError) as error:
+        return read_json(sys.stdin.read() if text == "-" else text, parse_constant=refuse)
+    except JSONDecodeError as error:
         raise ArgumentTypeError(
             f"Invalid JSON: {error}. Strings and keys need double quotes, such as '{{\"order_id\": 7}}'."
         ) from None
+    except ValueError as error:
+        raise ArgumentTypeError(f"Invalid JSON: {error}.") from None
 
 
 def _read_arguments(text: str) -> dict[str, Any]:

@@ -2,8 +2,8 @@
 
 from typing import Any
 
+from django_pgbroker.domain.text import make_printable
 from django_pgbroker.domain.verb_report import RefusalKind, VerbReport
-from django_pgbroker.management.columns import make_printable
 from django_pgbroker.management.exit_codes import ExitCode
 from django_pgbroker.operations.action_results import ResultText
 

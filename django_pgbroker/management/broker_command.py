@@ -7,7 +7,7 @@ from collections.abc import Callable
 from textwrap import fill
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.core.management.base import CommandError, CommandParser
 from django.db import Error, connections
 
 from django_pgbroker.conf import get_settings
@@ -24,11 +24,12 @@ from django_pgbroker.domain.errors import (
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.management.database_words import tell_refusal, write_lines
 from django_pgbroker.management.exit_codes import BROKEN_PIPE, EXIT_CODES_HELP, INTERRUPTED, ExitCode
+from django_pgbroker.management.printable_command import PrintableCommand, PrintableParser
 
 type Run = Callable[[Namespace], None]
 
 
-class BrokerCommand(BaseCommand):
+class BrokerCommand(PrintableCommand):
     """A command with subcommands, or with a ``run`` of its own.
 
     Subclasses declare options in ``add_arguments``, by ``add_subcommand`` and ``add_read_options``, and print with the
@@ -62,7 +63,7 @@ class BrokerCommand(BaseCommand):
         """
         if not hasattr(parser, "pgbroker_subcommands"):
             parser.pgbroker_subcommands = parser.add_subparsers(  # type: ignore[attr-defined]
-                title="subcommands", metavar="SUBCOMMAND", required=True
+                title="subcommands", metavar="SUBCOMMAND", required=True, parser_class=PrintableParser
             )
         own: CommandParser = parser.pgbroker_subcommands.add_parser(  # type: ignore[attr-defined]
             name,

@@ -3,7 +3,7 @@
 import psycopg
 from django.db import Error
 
-from django_pgbroker.management.columns import make_printable
+from django_pgbroker.domain.text import make_lines_printable
 
 #: What a statement meets where ``migrate`` has not been run, or only the one of an older release.
 _UNMIGRATED = (
@@ -26,4 +26,4 @@ def tell_refusal(alias: str, error: Error) -> str:
 
 def write_lines(error: Exception) -> str:
     """The message with its own lines, and nothing else that a terminal would obey."""
-    return "\n".join(make_printable(line) for line in str(error).strip().split("\n"))
+    return make_lines_printable(str(error).strip())

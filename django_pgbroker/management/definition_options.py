@@ -1,6 +1,5 @@
 """The words of a schedule's definition as options of a command line. Used by ``pgbroker_schedules``."""
 
-import json
 from argparse import ArgumentTypeError, Namespace
 from collections.abc import Mapping
 from datetime import datetime
@@ -8,6 +7,7 @@ from typing import Any
 
 from django.core.management.base import CommandParser
 
+from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.schedules.job_plan import JOB_WORDS
 from django_pgbroker.domain.schedules.misfire import MisfirePolicy
 from django_pgbroker.domain.schedules.overlap import Overlap
@@ -62,8 +62,8 @@ def read_object(text: str) -> dict[str, Any]:
         ArgumentTypeError: it is none.
     """
     try:
-        loaded = json.loads(text)
-    except (ValueError, RecursionError) as error:
+        loaded = read_json(text)
+    except ValueError as error:
         raise ArgumentTypeError(f"Invalid JSON: {error}.") from None
     if not isinstance(loaded, dict):
         raise ArgumentTypeError('Expected a JSON object, such as \'{"text": "x"}\'.')

@@ -6,17 +6,18 @@ from collections.abc import Sequence
 from typing import Any
 
 import psycopg
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import Error
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.duty import Duty
 from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.management.start import check_database
 from django_pgbroker.runtime.stopping import Stopping
 
 
-class DutyCommand(BaseCommand):
+class DutyCommand(PrintableCommand):
     """Runs duties until it is stopped, or each of them once."""
 
     #: Shown in ``pg_stat_activity``.

@@ -4,7 +4,7 @@ import re
 from collections.abc import Sequence
 
 from django_pgbroker.domain.names import DEFAULT_TENANT
-from django_pgbroker.management.columns import make_printable
+from django_pgbroker.domain.text import make_printable
 
 #: On a terminal a cell is cut here, or where the line would not fit; elsewhere, in JSON and by ``show`` it is whole.
 WIDEST_CELL = 60

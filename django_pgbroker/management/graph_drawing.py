@@ -5,8 +5,8 @@ from typing import Any
 
 from django.core.management.base import OutputWrapper
 
+from django_pgbroker.domain.text import make_printable
 from django_pgbroker.domain.workflows.graph import Graph, Line, Link, Node, NodeKind, lay_out
-from django_pgbroker.management.columns import make_printable
 
 #: Branch, last branch, trunk, chain, reference.
 _GLYPHS = ("├─ ", "└─ ", "│  ", "↓ ", "↑ above")

@@ -8,7 +8,8 @@ from typing import Any
 
 from django.core.management.base import OutputWrapper
 
-from django_pgbroker.management.columns import align_columns, make_printable
+from django_pgbroker.domain.text import make_printable
+from django_pgbroker.management.columns import align_columns
 from django_pgbroker.management.fitting import fit
 
 #: Scripts read the header line of piped output, so column names never change. A terminal shows these labels instead.

@@ -8,8 +8,8 @@ from django.core.management.base import OutputWrapper
 from django.utils import translation
 
 from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.audit_rows import AUDIT_HEAD, audit_row
-from django_pgbroker.management.columns import make_printable
 from django_pgbroker.management.graph_drawing import can_draw
 from django_pgbroker.management.listing import write_facts, write_moment, write_rows
 from django_pgbroker.management.schedule_rows import draw_strip, tell_wait

@@ -16,7 +16,7 @@ from rich.text import Text
 
 from django_pgbroker.domain.durations import describe_age, describe_seconds
 from django_pgbroker.domain.presence import Presence, describe_queues
-from django_pgbroker.management.columns import make_printable
+from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.glyphs import draw_bar, draw_curve
 from django_pgbroker.operations.board import Board, Rate, read_board
 from django_pgbroker.operations.overview import QueueOverview, WorkerOverview, describe_count, name_unserved

@@ -25,6 +25,7 @@ from django_pgbroker.domain.errors import (
 )
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.options import read_required_text
+from django_pgbroker.domain.payload import read_json
 from django_pgbroker.domain.schedules.job_plan import JOB_WORDS
 from django_pgbroker.domain.schedules.misfire import (
     DEFAULT_CATCH_UP_COUNT,
@@ -226,8 +227,8 @@ def _read_priority(text: str) -> int | str | None:
 
 def _read_json(text: str) -> dict[str, Any]:
     try:
-        found = json.loads(text)
-    except (ValueError, RecursionError) as error:
+        found = read_json(text)
+    except ValueError as error:
         raise forms.ValidationError(_("Enter valid JSON (%(error)s).") % {"error": error}) from error
     if not isinstance(found, dict):
         raise forms.ValidationError(_('Enter a JSON object, such as {"name": "value"}.'))

@@ -12,6 +12,7 @@ from typing import Final
 from croniter import CroniterBadDateError, croniter
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
+from django_pgbroker.domain.schedules.choices import read_choice
 from django_pgbroker.domain.schedules.cron_fields import (
     DAY_OF_MONTH,
     DAY_OF_WEEK,
@@ -130,11 +131,7 @@ def parse_cron(text: object, *, has_seconds: bool = False, day_rule: DayRule | s
             f"The cron expression has {len(text):,} characters, but the limit is {LONGEST_EXPRESSION}. Split it into "
             "two schedules.",
         )
-    try:
-        rule = DayRule(day_rule)
-    except ValueError:
-        raise InvalidSchedule("day_rule", f"Expected 'either' or 'both', got {show_value(day_rule)}.") from None
-    return _parse(text, bool(has_seconds), rule)
+    return _parse(text, bool(has_seconds), read_choice("day_rule", day_rule, DayRule))
 
 
 @lru_cache(maxsize=4096)

@@ -8,7 +8,7 @@ from dataclasses import asdict
 from typing import Any, NamedTuple
 
 import psycopg
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import Error, connections
 
 from django_pgbroker.bench.backlog import BATCH, measure_backlog
@@ -27,6 +27,7 @@ from django_pgbroker.bench.workflow import measure_workflow
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.plurals import counted
+from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.operations.schedules.tick_work import MOST_TOGETHER
 
 #: What a shell reports for a process that Ctrl-C ended.
@@ -148,7 +149,7 @@ MEASUREMENTS = {
 }
 
 
-class Command(BaseCommand):
+class Command(PrintableCommand):
     """Measures in a database of its own on the project's server, which is dropped afterwards."""
 
     help = (

@@ -6,13 +6,15 @@ from argparse import RawDescriptionHelpFormatter
 from typing import Any
 
 import psycopg
-from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.management.columns import align_columns, make_printable
+from django_pgbroker.domain.text import make_printable
+from django_pgbroker.management.columns import align_columns
+from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.operations.doctor.examination import Diagnosis, examine
 from django_pgbroker.operations.doctor.finding import Level
 
@@ -44,7 +46,7 @@ thresholds are listed in docs/how-to/doctor.md.
 """
 
 
-class Command(BaseCommand):
+class Command(PrintableCommand):
     """``manage.py pgbroker_doctor [--json] [--database ALIAS]``."""
 
     help = "Check the database and workers for problems and suggest fixes. Changes nothing."

@@ -14,6 +14,7 @@ from django_pgbroker.domain.errors import UnknownQueue
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.action_command import ActionCommand, Call
 from django_pgbroker.management.exit_codes import ExitCode
 from django_pgbroker.management.listing import write_json, write_moment, write_rows
@@ -105,7 +106,7 @@ manage.py pgbroker_queues purge mail --dry-run
             self.write_result(_encode_change(change, options))
         elif self.stdout.isatty():
             if not (is_partial or is_unchanged):
-                self.stdout.write(sentence)
+                self.stdout.write(make_printable(sentence))
         else:
             rows = [
                 (options.target, f"{would}{'changed' if change.is_changed else 'unchanged'}", str(change.reordered))

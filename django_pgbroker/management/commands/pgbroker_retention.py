@@ -7,7 +7,7 @@ from dataclasses import asdict
 from typing import Any
 
 import psycopg
-from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 from psycopg.errors import LockNotAvailable
 
@@ -19,6 +19,7 @@ from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.management.columns import align_columns
 from django_pgbroker.management.database_words import tell_refusal
+from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.operations.retention import DuePartition, RetentionPlan, plan_retention
 
 JSON_HELP = """
@@ -39,7 +40,7 @@ running: it delays an acknowledgement by at most 200 ms.
 """
 
 
-class Command(BaseCommand):
+class Command(PrintableCommand):
     """``manage.py pgbroker_retention [--dry-run [--days N]] [--json] [--database ALIAS]``."""
 
     help = "Delete job history older than PGBROKER['RETENTION_DAYS']."

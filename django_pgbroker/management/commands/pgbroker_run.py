@@ -2,15 +2,18 @@
 
 import sys
 from argparse import ArgumentParser
+from textwrap import indent
 from typing import Any
 
 import psycopg
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import Error
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.text import make_lines_printable, make_printable
+from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.management.start import check_database
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
@@ -20,7 +23,7 @@ from django_pgbroker.worker.single_run import CannotClaim, Ended, SingleRun
 NOT_CLAIMED = 2
 
 
-class Command(BaseCommand):
+class Command(PrintableCommand):
     """One job, in the main thread."""
 
     help = (
@@ -57,18 +60,19 @@ class Command(BaseCommand):
             sys.exit(1)
 
     def _tell(self, line: str) -> None:
-        self.stderr.write(line)
+        self.stderr.write(make_printable(line))
 
     def _show(self, job_id: int, ended: Ended) -> None:
         verdict = ended.verdict
         seconds = verdict.run_microseconds / 1_000_000
         if verdict.error and verdict.error.traceback:
-            self.stdout.write(verdict.error.traceback.rstrip())
+            # Indented, so that a line of the exception's message cannot pass for a line of this command.
+            self.stdout.write(indent(make_lines_printable(verdict.error.traceback.rstrip()), "    "))
         self.stdout.write(f"Job {job_id}: {verdict.outcome.label} after {seconds:.3f} s.")
         if verdict.reason:
-            self.stdout.write(f"Reason: {verdict.reason}")
+            self.stdout.write(f"Reason: {make_printable(verdict.reason)}")
         if verdict.result is not None:
-            self.stdout.write(f"Result: {verdict.result}")
+            self.stdout.write(f"Result: {make_printable(verdict.result)}")
         if not ended.is_recorded:
             self.stdout.write(
                 "The outcome was not recorded because the claim was lost or the database was unreachable."

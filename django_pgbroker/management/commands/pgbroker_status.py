@@ -6,7 +6,7 @@ from collections.abc import Iterable
 from dataclasses import asdict
 from typing import Any
 
-from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 
 from django_pgbroker.conf import get_settings
@@ -14,9 +14,11 @@ from django_pgbroker.domain.durations import describe_age, describe_seconds
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.presence import Presence, describe_queues
-from django_pgbroker.management.columns import align_columns, make_printable
+from django_pgbroker.domain.text import make_printable
+from django_pgbroker.management.columns import align_columns
 from django_pgbroker.management.database_words import tell_refusal
 from django_pgbroker.management.listing import write_moment
+from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.operations.overview import (
     STALE_AFTER_SECONDS,
     Overview,
@@ -69,7 +71,7 @@ The exit status is 0 whenever the database can be queried.
 """
 
 
-class Command(BaseCommand):
+class Command(PrintableCommand):
     """``manage.py pgbroker_status [--json | --watch [SECONDS]] [--database ALIAS]``."""
 
     help = "Show the status of queues, workers and schedules."

@@ -2,6 +2,7 @@
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, show_value
+from django_pgbroker.domain.names import check_tenant_name
 from django_pgbroker.domain.options import read_number, read_text
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.gateway import CallerGateway
@@ -23,6 +24,8 @@ def resolve_group(gateway: CallerGateway, meant: int | str, tenant: str | None =
     """
     if isinstance(meant, bool) or not isinstance(meant, int | str):
         raise InvalidOption(f"Expected a run group ID or name, got {show_value(meant)}.")
+    if tenant is not None and not isinstance(tenant, str):
+        check_tenant_name(tenant)
     number = read_number(meant)
     found: list[FoundGroup] = []
     if isinstance(meant, str) and not (meant.startswith("#") and number):

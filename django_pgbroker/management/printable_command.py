@@ -1,0 +1,34 @@
+"""The base of every command, which keeps its error messages short and free of control characters."""
+
+from typing import Any, NoReturn
+
+from django.core.management.base import BaseCommand, CommandError, CommandParser
+
+from django_pgbroker.domain.errors import shorten_message
+from django_pgbroker.domain.text import make_lines_printable
+
+
+class PrintableCommand(BaseCommand):
+    """Errors quote arguments and stored names, which can be huge or contain escape sequences."""
+
+    def create_parser(self, prog_name: str, subcommand: str, **kwargs: Any) -> CommandParser:
+        parser = super().create_parser(prog_name, subcommand, **kwargs)
+        # Django has no hook for the parser class.
+        parser.__class__ = PrintableParser
+        return parser
+
+    def execute(self, *args: Any, **options: Any) -> Any:
+        try:
+            return super().execute(*args, **options)
+        except CommandError as error:
+            error.args = (_clean(str(error)),)
+            raise
+
+
+class PrintableParser(CommandParser):
+    def error(self, message: str) -> NoReturn:
+        super().error(_clean(message))
+
+
+def _clean(message: str) -> str:
+    return make_lines_printable(shorten_message(message))
