@@ -21,6 +21,7 @@ from django_pgbroker.admin.display import (
     moment,
     shorten,
 )
+from django_pgbroker.admin.long_values import truncate_section
 from django_pgbroker.admin.schedules.schedule_strip import draw_strip
 from django_pgbroker.admin.workflows.signal_links import send_button
 from django_pgbroker.domain.durations import describe_seconds
@@ -66,9 +67,12 @@ class HtmlRenderer:
                 drawing=each.drawing and self.value(each.drawing),
                 remark=each.remark and self.value(each.remark),
             )
-            for each in sections
-            if not each.is_empty and self._may(each.permission)
+            for each in map(truncate_section, self.visible(sections))
         ]
+
+    def visible(self, sections: list[Section]) -> list[Section]:
+        """Return the sections that have content and that the user may see."""
+        return [each for each in sections if not each.is_empty and self._may(each.permission)]
 
     def value(self, value: Any) -> str:  # noqa: PLR0911, PLR0912 (one case per type)
         match value:
@@ -94,6 +98,8 @@ class HtmlRenderer:
                 return breakable(text)
             case Styled("excerpt", text):
                 return shorten(" ".join(text.split()))
+            case Styled("json", text):
+                return text
             case Styled("code", text):
                 return format_html("<code>{}</code>", text)
             case Styled("note", text):

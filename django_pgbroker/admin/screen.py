@@ -16,6 +16,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.display import NOTHING, is_key
 from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.long_values import DOWNLOAD, download_section
 from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.presenters.text import Text
@@ -133,8 +134,9 @@ class ReadOnlyScreen(_ModelAdmin):
     ) -> HttpResponse:
         """Hand the sections to the template; permissions have been checked by then."""
         if obj is not None:
-            context |= {"title": self.heading_of(obj), "subtitle": None}
-            context["sections"] = HtmlRenderer(self.admin_site, obj.read_at, request).sections(
-                self.sections(request, obj)
-            )
+            renderer, sections = HtmlRenderer(self.admin_site, obj.read_at, request), self.sections(request, obj)
+            if DOWNLOAD in request.GET:
+                prefix = f"{self.opts.model_name}-{obj.pk}"
+                return download_section(renderer.visible(sections), request.GET[DOWNLOAD], prefix)
+            context |= {"title": self.heading_of(obj), "subtitle": None, "sections": renderer.sections(sections)}
         return super().render_change_form(request, context, add, change, form_url, obj)

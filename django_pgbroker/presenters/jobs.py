@@ -137,7 +137,7 @@ def _progress(detail: JobDetail) -> list[Section]:
 
 def _steps(detail: JobDetail) -> list[Section]:
     def result(step: Any) -> Styled | None:
-        return None if step.result is None else Styled("excerpt", json.dumps(step.result, ensure_ascii=False))
+        return None if step.result is None else Styled("json", json.dumps(step.result, ensure_ascii=False))
 
     rows = [(step.name, step.finished_at, result(step)) for step in reversed(detail.steps) if step.name]
     table = Table((_("Step"), _("Finished"), _("Result")), rows, "step,finished,result", is_whole=True)

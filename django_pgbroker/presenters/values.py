@@ -29,7 +29,7 @@ class Badge(NamedTuple):
 
 
 class Styled(NamedTuple):
-    """Text that the admin styles: a dotted ``name``, ``code``, a ``note``, or an ``excerpt`` cut to one line."""
+    """Styled text: a dotted ``name``, ``code``, a ``note``, or an ``excerpt`` or ``json`` cut to one line."""
 
     style: str
     text: str
