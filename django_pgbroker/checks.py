@@ -7,11 +7,12 @@ from typing import Any
 from django.apps import AppConfig, apps
 from django.core.checks import CheckMessage, Error, register
 from django.core.checks import Warning as Concern
-from django.db import connections
+from django.db import connections, router
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.failures.retry_by_error import walk_choices
+from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.schedule_sync import list_declared
 from django_pgbroker.plugins import import_middleware
@@ -38,8 +39,9 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     messages: list[CheckMessage] = _check_vendor("DATABASE", settings.database)
     if settings.listen_database is not None:
         messages += _check_vendor("LISTEN_DATABASE", settings.listen_database)
-    if settings.transaction_pooler and not messages:
-        messages += _check_pooled(settings.database)
+    if not messages:
+        messages += _check_routers(settings.database)
+        messages += _check_pooled(settings.database) if settings.transaction_pooler else []
     return messages + _check_middleware(settings.middleware) + _check_schedules() + _check_error_names()
 
 
@@ -134,15 +136,34 @@ def _find_fault(error_name: str) -> str | None:
 
 
 def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
-    vendor = connections[alias].vendor
-    if vendor == "postgresql":
+    connection = connections[alias]
+    if connection.vendor != "postgresql":
+        cause = "has no ENGINE" if connection.vendor == "unknown" else f"uses {connection.vendor}"
+        required = "PostgreSQL"
+    elif getattr(connection.Database, "__name__", "") == "psycopg2":  # type: ignore[attr-defined]
+        cause, required = "uses psycopg2", "psycopg 3"
+    else:
         return []
     return [
         Error(
-            f"PGBROKER[{key!r}] refers to database {alias!r}, which uses {vendor}. django_pgbroker requires "
-            "PostgreSQL.",
-            hint="Use a database whose ENGINE is 'django.db.backends.postgresql' or a backend based on it.",
+            f"PGBROKER[{key!r}] refers to database {alias!r}, which {cause}. django_pgbroker requires {required}.",
+            hint=f"Set PGBROKER[{key!r}] to a database whose ENGINE is 'django.db.backends.postgresql' or a backend "
+            "based on it.",
             id="django_pgbroker.E002",
+        )
+    ]
+
+
+def _check_routers(alias: str) -> list[CheckMessage]:
+    """Only a warning, because another project may migrate the same database."""
+    if any(router.allow_migrate(each, "django_pgbroker") for each in connections if is_same_database(alias, each)):
+        return []
+    return [
+        Concern(
+            f"A router in DATABASE_ROUTERS doesn't allow migrating django_pgbroker on {alias!r}, so migrate won't "
+            "create its tables.",
+            hint=f"Return True from allow_migrate({alias!r}, 'django_pgbroker'), or change PGBROKER['DATABASE'].",
+            id="django_pgbroker.W006",
         )
     ]
 

@@ -4,13 +4,14 @@ That connections live and have no transaction open is always seen to; this is fo
 """
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction, markcoroutinefunction, sync_to_async
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
-from django.db.backends.signals import connection_created
 
+from django_pgbroker.runtime.django_connections import discard_connection, reset_session
 from django_pgbroker.worker.handlers.context import JobContext
 
 
@@ -48,18 +49,18 @@ class ConnectionHygieneMiddleware:
 
 
 def reset_sessions() -> None:
-    """Reset every connection of this thread that is open and in no transaction; those are thrown away anyway."""
+    """Reset this thread's open connections. That of an atomic job is reset after its commit; a rollback undoes SET."""
     for wrapper in connections.all(initialized_only=True):
-        if wrapper.vendor == "postgresql" and wrapper.connection is not None and not wrapper.in_atomic_block:
-            try:
-                _reset(wrapper)
-            except Exception:
-                wrapper.close()
+        if wrapper.vendor != "postgresql" or wrapper.connection is None:
+            continue
+        if wrapper.in_atomic_block:
+            wrapper.on_commit(partial(_reset, wrapper))
+        else:
+            _reset(wrapper)
 
 
 def _reset(wrapper: BaseDatabaseWrapper) -> None:
-    if not wrapper.get_autocommit():
-        return
-    wrapper.connection.execute("reset all", prepare=False)
-    wrapper.ensure_timezone()
-    connection_created.send(sender=wrapper.__class__, connection=wrapper)
+    try:
+        reset_session(wrapper)
+    except Exception:
+        discard_connection(wrapper)

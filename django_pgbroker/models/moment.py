@@ -1,6 +1,6 @@
 """A column that holds an instant: aware in Python, whatever the project says by ``USE_TZ``. For all models."""
 
-from datetime import datetime
+from datetime import UTC, datetime
 from typing import Any
 
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -9,7 +9,7 @@ from django.utils import timezone
 
 
 class Moment(DateTimeField):  # type: ignore[type-arg]
-    """A ``timestamptz``. With ``USE_TZ = False`` Django takes the zone off what it reads; here it is put back."""
+    """A ``timestamptz`` that is read in UTC, whatever ``USE_TZ`` and the connection's time zone are."""
 
     def deconstruct(self) -> Any:
         """Migrations know it as Django's own: the column is the same."""
@@ -17,7 +17,7 @@ class Moment(DateTimeField):  # type: ignore[type-arg]
         return name, "django.db.models.DateTimeField", args, kwargs
 
     def from_db_value(self, value: datetime | None, expression: object, connection: BaseDatabaseWrapper) -> Any:
-        """What Python is given; the session has Django's default zone where ``USE_TZ`` is off."""
-        if value is None or value.tzinfo is not None:
-            return value
-        return value.replace(tzinfo=timezone.get_default_timezone())
+        """Return the time in UTC. Python compares and subtracts two times of one local zone by their wall clocks."""
+        if value is None:
+            return None
+        return (value if value.tzinfo else value.replace(tzinfo=timezone.get_default_timezone())).astimezone(UTC)

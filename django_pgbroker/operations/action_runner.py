@@ -69,7 +69,7 @@ def performing(
     require(actor, action, queue=queue)
     gateway = open_caller_gateway(using or get_settings().database)
     try:
-        with gateway.all_or_nothing():
+        with gateway.all_or_nothing(read_committed=True):
             yield ActionRun(action, actor, gateway)
     except (DatabaseError, InterfaceError) as error:
         raise wrap_database_error(error, purpose) from error

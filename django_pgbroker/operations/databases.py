@@ -1,10 +1,15 @@
 """Reach the broker's tables by the alias that a caller names. Used by every operation."""
 
+from contextlib import AbstractContextManager
+
 from django.db import connections
 
-from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.gateway import CallerGateway, autocommit
+
+#: Keys of a database's settings, and the connection options that can take their place.
+_PLACE = {"NAME": "dbname", "HOST": "host", "PORT": "port"}
 
 
 def open_caller_gateway(alias: str) -> CallerGateway:
@@ -18,7 +23,7 @@ def open_caller_gateway(alias: str) -> CallerGateway:
     """
     if alias not in connections.settings:
         raise ConfigurationError(
-            f"The database {alias!r} is not defined in DATABASES. {suggest(alias, connections.settings)}".rstrip()
+            f"The database {show_value(alias)} is not defined in DATABASES. {suggest(alias, connections.settings)}".rstrip()
         )
     connection = connections[alias]
     if connection.vendor != "postgresql":
@@ -26,6 +31,11 @@ def open_caller_gateway(alias: str) -> CallerGateway:
             f"The database {alias!r} uses {connection.vendor}. django_pgbroker requires PostgreSQL."
         )
     return CallerGateway(alias, connection)
+
+
+def committing(alias: str) -> AbstractContextManager[None]:
+    """Commit the block's work even with ``AUTOCOMMIT = False``. For commands, which have no caller to commit it."""
+    return autocommit(connections[alias])
 
 
 def is_same_database(alias: str, other: str) -> bool:
@@ -37,4 +47,6 @@ def is_same_database(alias: str, other: str) -> bool:
 
 def _place_of(alias: str) -> tuple[str, ...]:
     given = connections[alias].settings_dict
-    return tuple(str(given.get(name) or "") for name in ("NAME", "HOST", "PORT"))
+    options = given["OPTIONS"]
+    named = [given.get(key) or options.get(option) for key, option in _PLACE.items()]
+    return tuple(str(value or "") for value in (*named, options.get("hostaddr"), options.get("service")))

@@ -2,7 +2,7 @@
 
 import selectors
 import time
-from typing import Any
+from typing import Any, Self
 
 import psycopg
 from psycopg.abc import RV, PQGen
@@ -20,6 +20,18 @@ class BoundedConnection(psycopg.Connection[tuple[Any, ...]]):
 
     #: Longest silence in the middle of a statement; None waits for ever. A change counts for a wait under way too.
     silence_seconds: float | None = 15.0
+
+    _original: object = None
+
+    @classmethod
+    def take_over(cls, original: psycopg.Connection[Any]) -> Self:
+        """Continue the session of another connection, in autocommit mode and with psycopg's default adapters."""
+        connection = cls(original.pgconn)
+        # Kept, because it complains if it is collected while the session is open.
+        connection._original = original
+        connection.commit()
+        connection.autocommit = True
+        return connection
 
     def wait(self, gen: PQGen[RV], *args: Any, **kwargs: Any) -> RV:
         """Run one of psycopg's generators to its end.

@@ -1,8 +1,10 @@
 """Open the broker's own connections from Django's settings. Used by the worker, the duties and the listener."""
 
+from types import SimpleNamespace
 from typing import Any
 
 import psycopg
+from django.core.exceptions import ImproperlyConfigured
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg import sql
@@ -37,6 +39,7 @@ _TRANSACTION_TIMEOUT_SINCE = 170_000
 _SESSION_SETTINGS = {
     "default_transaction_isolation": "read committed",
     "timezone": "UTC",
+    "intervalstyle": "postgres",
     "statement_timeout": "30s",
     "lock_timeout": "5s",
     "idle_in_transaction_session_timeout": "15s",
@@ -82,18 +85,24 @@ def open_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
 
 
 def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> BoundedConnection:
-    params = wrapper.get_connection_params()
-    for unused in ("cursor_factory", "context", "prepare_threshold"):
-        params.pop(unused, None)
-    options = params.pop("options", "")
-    connection = BoundedConnection.connect(
-        **{**_KEEPALIVES, **params},
-        autocommit=True,
-        prepare_threshold=None if is_pooled else 0,
-        application_name=f"pgbroker {role}"[:_NAME_LIMIT],
-        # a pooler refuses them; given in any case, so that those of the environment (PGOPTIONS) never count
-        options="" if is_pooled else options,
-    )
+    """Let the alias's backend connect, because it may supply the credentials, and take over the connection."""
+    options = {**_KEEPALIVES, **wrapper.settings_dict["OPTIONS"], "application_name": f"pgbroker {role}"[:_NAME_LIMIT]}
+    pool = options.pop("pool", None)
+    if is_pooled:
+        # A pooler refuses startup options. The empty string also overrides PGOPTIONS.
+        options["options"] = ""
+    backend: Any = type(wrapper)({**wrapper.settings_dict, "OPTIONS": options}, wrapper.alias)
+    if isinstance(pool, dict) and "connection_class" in pool:
+        backend.Database = SimpleNamespace(**{**vars(psycopg), "connect": pool["connection_class"].connect})
+    try:
+        opened = backend.get_new_connection(backend.get_connection_params())
+    except (psycopg.Error, ImproperlyConfigured):
+        raise
+    except Exception as error:
+        # A credential service that is down is an outage like any other.
+        raise psycopg.OperationalError(f"The database backend could not connect: {error!r}") from error
+    connection = BoundedConnection.take_over(opened)
+    connection.prepare_threshold = None if is_pooled else 0
     connection.adapters.register_dumper(int, Int8Dumper)
     return connection
 

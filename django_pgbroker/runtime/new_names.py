@@ -113,7 +113,8 @@ def _add(gateway: CallerGateway, names: Names) -> None:
     if gateway.is_in_transaction and _trial.get() != gateway.alias:
         _add_in_thread(gateway.alias, names, find_patience(gateway))
     else:
-        add_names(gateway, names)
+        with gateway.all_or_nothing(read_committed=True):
+            add_names(gateway, names)
 
 
 def _add_in_thread(alias: str, names: Names, patience_milliseconds: int) -> None:

@@ -7,16 +7,22 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import Any
+from weakref import WeakKeyDictionary
 
 from django.db import DatabaseError, InterfaceError, connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
 from psycopg.pq import TransactionStatus
 
+from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.store.errors import find_sqlstate
+from django_pgbroker.store.gateway import autocommit
 
 #: What the server answers when a limit is exceeded: query canceled, lock not available.
 _SQLSTATES = {"statement_timeout": "57014", "lock_timeout": "55P03"}
+
+#: The former settings of each psycopg connection that is limited. It may return to a pool before they are put back.
+_former: WeakKeyDictionary[Any, dict[str, str]] = WeakKeyDictionary()
 
 
 @contextmanager
@@ -29,13 +35,13 @@ def limit_sessions(limits: Mapping[str, float]) -> Iterator[None]:
     Raises:
         django.db.DatabaseError: a connection refused; the block has not run.
     """
-    connection_created.connect(_limit_new_connection, dispatch_uid="pgbroker_session_limits")
+    connection_created.connect(_limit_connection, dispatch_uid="pgbroker_session_limits")
     sessions = _Sessions(limits)
     token = _limited.set(sessions)
     try:
         for wrapper in connections.all(initialized_only=True):
             if wrapper.connection is not None:
-                sessions.limit(wrapper)
+                _limit_connection(wrapper)
         yield
     finally:
         _limited.reset(token)
@@ -49,27 +55,25 @@ def find_exceeded(limits: Mapping[str, float], error: BaseException) -> str | No
 
 
 class _Sessions:
-    """The connections that were limited, each with what it had before."""
+    """The connections that were limited for one handler."""
 
     def __init__(self, limits: Mapping[str, float]) -> None:
-        self._names = tuple(limits)
-        self._values = tuple(f"{max(1, round(seconds * 1000))}ms" for seconds in limits.values())
-        self._before: list[tuple[BaseDatabaseWrapper, Any, tuple[str, ...]]] = []
+        self._values = {name: f"{max(1, round(seconds * 1000))}ms" for name, seconds in limits.items()}
+        self._wrappers: set[BaseDatabaseWrapper] = set()
 
     def limit(self, wrapper: BaseDatabaseWrapper) -> None:
         """Set the limits, outside of any transaction, whose end might take them back."""
-        if wrapper.vendor == "postgresql":
-            before = _set(wrapper, self._names, self._values)
-            self._before.append((wrapper, wrapper.connection, before))
+        _former[wrapper.connection] = _set(wrapper, self._values)
+        self._wrappers.add(wrapper)
 
     def put_back(self) -> None:
         """Set what was before, or close. A connection with an open transaction is thrown away by others."""
-        for wrapper, raw, before in self._before:
-            if wrapper.connection is not raw or raw.info.transaction_status != TransactionStatus.IDLE:
+        for wrapper in self._wrappers:
+            if transaction_status(wrapper) != TransactionStatus.IDLE:
                 continue
             wrapper.inc_thread_sharing()  # the handler may have opened it in another thread
             try:
-                _set(wrapper, self._names, before)
+                _restore(wrapper)
             except (DatabaseError, InterfaceError):
                 wrapper.close()
             finally:
@@ -79,15 +83,23 @@ class _Sessions:
 _limited: ContextVar[_Sessions | None] = ContextVar("pgbroker_limited_sessions", default=None)
 
 
-def _limit_new_connection(connection: BaseDatabaseWrapper, **_: Any) -> None:
+def _limit_connection(connection: BaseDatabaseWrapper, **_: Any) -> None:
+    if connection.vendor != "postgresql":
+        return
+    _restore(connection)
     if sessions := _limited.get():
         sessions.limit(connection)
 
 
-def _set(wrapper: BaseDatabaseWrapper, names: tuple[str, ...], values: tuple[str, ...]) -> tuple[str, ...]:
+def _restore(wrapper: BaseDatabaseWrapper) -> None:
+    if values := _former.pop(wrapper.connection, None):
+        _set(wrapper, values)
+
+
+def _set(wrapper: BaseDatabaseWrapper, values: Mapping[str, str]) -> dict[str, str]:
     """Set, and answer what was before, in one round trip: a list of columns is evaluated in its order."""
-    columns = ", ".join("current_setting(%s), set_config(%s, %s, false)" for _ in names)
-    params = [word for name, value in zip(names, values, strict=True) for word in (name, name, value)]
-    with wrapper.cursor() as cursor:
+    columns = ", ".join("current_setting(%s), set_config(%s, %s, false)" for _ in values)
+    params = [word for name, value in values.items() for word in (name, name, value)]
+    with autocommit(wrapper), wrapper.cursor() as cursor:
         cursor.execute(f"select {columns}", params)
-        return tuple(cursor.fetchone()[::2])
+        return dict(zip(values, cursor.fetchone()[::2], strict=True))

@@ -12,6 +12,7 @@ from django.dispatch import Signal
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.job_failure import JobFailure
+from django_pgbroker.runtime.django_connections import has_open_transaction, leave_standby
 
 #: So many signals may wait; what comes beyond is dropped.
 MOST_WAITING = 10_000
@@ -37,7 +38,9 @@ class Sending(NamedTuple):
 
     def deliver(self) -> None:
         """Send it; what receivers raise is logged by Django."""
-        self.signal.send_robust(self.sender, **self.kwargs)
+        for _, response in self.signal.send_robust(self.sender, **self.kwargs):
+            if isinstance(response, Exception):
+                leave_standby(response)
 
 
 class HookCall(NamedTuple):
@@ -57,6 +60,7 @@ class HookCall(NamedTuple):
         try:
             self.hook(self.failure)
         except BaseException as error:
+            leave_standby(error)
             telemetry.error(
                 "hook.failed", f"{self.name} raised {type(error).__name__}.", exc_info=error, job=self.failure.job_id
             )
@@ -155,7 +159,7 @@ def _settle_connections() -> None:
     for wrapper in connections.all(initialized_only=True):
         if wrapper.connection is None:
             continue
-        if wrapper.in_atomic_block or not wrapper.get_autocommit():
+        if has_open_transaction(wrapper) or not wrapper.autocommit:
             _discard(wrapper)
         elif wrapper.errors_occurred:
             wrapper.close_if_unusable_or_obsolete()

@@ -4,27 +4,34 @@ from collections.abc import Sequence
 
 from django_pgbroker.domain.records import Verdict
 from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.encoding import storable_verdicts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
+from django_pgbroker.store.job_transaction import TransactionEnded
 
 #: SQLSTATEs of the closing statement: the claim is over; somebody wants the job cancelled.
 STALE = "PB001"
 CANCELLED = "PB002"
 
 
-def complete_job(gateway: CallerGateway, verdict: Verdict) -> None:
+def complete_job(gateway: CallerGateway, verdict: Verdict, marker: str) -> None:
     """Record that a job is completed, behind its fencing token, in the transaction that ``gateway`` is in.
 
     Raises:
         psycopg.Error: ``STALE`` or ``CANCELLED``, or as the server answered; the transaction has failed.
+        TransactionEnded: this is not the transaction that has ``marker``; nothing was recorded.
     """
+    gateway.connection.validate_no_broken_transaction()
+    [verdict] = storable_verdicts(gateway.connection.connection, [verdict])
     params = {
         "id": verdict.job_id,
         "token": verdict.lease_token,
         "run_microseconds": verdict.run_microseconds,
         "result": verdict.result,
         "reason": verdict.reason,
+        "marker": marker,
     }
-    gateway.send_closing("complete_job", params)
+    if not gateway.send_closing("complete_job", params):
+        raise TransactionEnded
 
 
 def send_count_completed_jobs(gateway: Gateway, verdicts: Sequence[Verdict]) -> None:

@@ -79,6 +79,11 @@ def is_locked_out(error: BaseException) -> bool:
     return find_sqlstate(error) == _LOCKED
 
 
+def is_read_only(error: BaseException) -> bool:
+    """Whether a write was refused by a read-only server, such as a standby after a failover."""
+    return find_sqlstate(error) == "25006"
+
+
 def wrap_database_error(error: DatabaseError | InterfaceError, purpose: str) -> BrokerDatabaseError:
     """The broker's error for one of Django's.
 

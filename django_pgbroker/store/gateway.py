@@ -2,14 +2,16 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
+from datetime import UTC, datetime
 from functools import cache
 from typing import Any
 
 import psycopg
-from django.conf import settings
 from django.db import DEFAULT_DB_ALIAS, DatabaseError, InterfaceError, connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.utils import CursorWrapper
+from psycopg.abc import AdaptContext, Buffer
+from psycopg.adapt import Loader
 from psycopg.pq import Format, PipelineStatus, TransactionStatus
 
 from django_pgbroker.store.reused_cursor import ReusedCursor
@@ -20,6 +22,20 @@ type Row = tuple[Any, ...]
 
 _SAVEPOINT = "pgbroker_guard"
 _TIMESTAMPTZ = psycopg.postgres.types["timestamptz"].oid
+
+
+class _UTCLoader(Loader):
+    """Load ``timestamptz`` in UTC. Python compares and subtracts two times of one local zone by their wall clocks."""
+
+    def __init__(self, oid: int, context: AdaptContext | None = None) -> None:
+        super().__init__(oid, context)
+        standard = psycopg.adapters.get_loader(oid, Format.TEXT)
+        assert standard is not None
+        self._standard = standard(oid, context)
+
+    def load(self, data: Buffer) -> datetime:
+        time: datetime = self._standard.load(data)
+        return time.astimezone(UTC)
 
 
 class Gateway:
@@ -183,11 +199,15 @@ class CallerGateway:
             return rows
 
     @contextmanager
-    def all_or_nothing(self, lock_timeout_milliseconds: int | None = None) -> Iterator[None]:
+    def all_or_nothing(
+        self, lock_timeout_milliseconds: int | None = None, *, read_committed: bool = False
+    ) -> Iterator[None]:
         """A transaction around the block, or a savepoint in the caller's: when it fails, the caller's writes stay.
 
         Args:
             lock_timeout_milliseconds: the longest wait for a lock; in the caller's transaction its own limit counts.
+            read_committed: override the project's isolation level, unless the transaction is the caller's. A lock
+                timeout implies it: the statement after a wait for a lock must see what its holder committed.
 
         Raises:
             django.db.DatabaseError: as the server answered.
@@ -196,6 +216,8 @@ class CallerGateway:
         is_own = not (connection.in_atomic_block or self.is_in_transaction)
         if is_own or connection.in_atomic_block:
             with transaction.atomic(using=self.alias):
+                if is_own and (read_committed or lock_timeout_milliseconds is not None):
+                    _use_read_committed(connection)
                 if is_own and lock_timeout_milliseconds is not None:
                     with connection.cursor() as cursor:
                         cursor.execute(f"set local lock_timeout = {int(lock_timeout_milliseconds)}")
@@ -211,29 +233,28 @@ class CallerGateway:
                 raise
             cursor.execute(f"release savepoint {_SAVEPOINT}")
 
-    def send_closing(self, name: str, params: Params) -> None:
-        """Run the last statement of the caller's transaction, whose answer is of no interest.
+    def send_closing(self, name: str, params: Params) -> int:
+        """Run the last statement of the caller's transaction, and return its number of rows.
 
         Raises:
-            django.db.transaction.TransactionManagementError: the transaction is to be rolled back already.
             psycopg.Error: as the server answered; the transaction has failed.
         """
-        self.connection.validate_no_broken_transaction()
-        self.connection.connection.execute(statement(name).text, params)
+        return int(self.connection.connection.execute(statement(name).text, params).rowcount)
 
     def _open_cursor(self, name: str) -> AbstractContextManager[CursorWrapper]:
-        """A cursor whose instants are aware: with ``USE_TZ = False`` Django takes the zone off what it reads."""
+        """Return a cursor that reads times in UTC, whatever ``USE_TZ`` and the connection's time zone are."""
         # A reused cursor keeps its last parameters and rows, so only this small and frequent statement gets one.
         if name == "insert_job":
             return ReusedCursor(self.connection)
         cursor = self.connection.cursor()
-        if not settings.USE_TZ and (loader := psycopg.adapters.get_loader(_TIMESTAMPTZ, Format.TEXT)):
-            cursor.adapters.register_loader("timestamptz", loader)
+        if self.connection.timezone is not UTC:
+            cursor.adapters.register_loader("timestamptz", _UTCLoader)
         return cursor
 
     @property
     def _binds_on_server(self) -> bool:
-        return bool(self.connection.settings_dict["OPTIONS"].get("server_side_binding"))
+        factory = self.connection.connection.cursor_factory
+        return not (isinstance(factory, type) and issubclass(factory, psycopg.ClientCursor))
 
     def _roll_back_to_savepoint(self) -> None:
         try:
@@ -251,6 +272,32 @@ def _guard(name: str) -> str:
     return f"savepoint {_SAVEPOINT}; {statement(name).text}; release savepoint {_SAVEPOINT}"
 
 
+def _use_read_committed(connection: BaseDatabaseWrapper) -> None:
+    with connection.wrap_database_errors:
+        connection.connection.execute("set transaction isolation level read committed")
+
+
+@contextmanager
+def autocommit(connection: BaseDatabaseWrapper) -> Iterator[None]:
+    """Commit the block's statements on a connection with ``AUTOCOMMIT = False``, unless a transaction is open."""
+    if connection.settings_dict["AUTOCOMMIT"] or connection.get_autocommit() or not _is_idle(connection):
+        yield
+        return
+    connection.set_autocommit(True)
+    try:
+        yield
+    finally:
+        if _is_idle(connection):
+            connection.set_autocommit(False)
+
+
+def _is_idle(connection: BaseDatabaseWrapper) -> bool:
+    raw = connection.connection
+    return (
+        not connection.in_atomic_block and raw is not None and raw.pgconn.transaction_status == TransactionStatus.IDLE
+    )
+
+
 @contextmanager
 def separate_transaction(alias: str, lock_timeout_milliseconds: int) -> Iterator[CallerGateway]:
     """A transaction of its own on a new connection, made by Django as the alias says and closed afterwards.
@@ -266,6 +313,7 @@ def separate_transaction(alias: str, lock_timeout_milliseconds: int) -> Iterator
     try:
         connection.ensure_connection()
         connection.set_autocommit(False)
+        _use_read_committed(connection)
         with connection.cursor() as cursor:
             # local: behind a transaction pooler a session setting would reach other clients
             cursor.execute(f"set local lock_timeout = {int(lock_timeout_milliseconds)}")

@@ -8,6 +8,7 @@ import psycopg
 
 from django_pgbroker.domain.progress import ProgressReport
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
+from django_pgbroker.store.encoding import storable_text
 from django_pgbroker.store.gateway import Gateway
 
 
@@ -21,6 +22,7 @@ def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) ->
         reports: at least one, one a job.
     """
     ids, tokens, told = zip(*sorted(reports, key=itemgetter(0)), strict=True)
+    stages = [progress and progress.stage and storable_text(gateway.connection, progress.stage) for progress in told]
     return gateway.send(
         "record_progress",
         {
@@ -28,6 +30,6 @@ def send_record_progress(gateway: Gateway, reports: Sequence[ProgressReport]) ->
             "tokens": array_of_integers(tokens),
             "dones": array_of_numbers(progress and progress.done for progress in told),
             "totals": array_of_numbers(progress and progress.total for progress in told),
-            "stages": array_of_texts(progress and progress.stage for progress in told),
+            "stages": array_of_texts(stages),
         },
     )

@@ -8,6 +8,7 @@ from django_pgbroker.domain.schedules.occurrence_states import Cause, Occurrence
 from django_pgbroker.domain.schedules.schedule_plan import DueSchedule
 from django_pgbroker.store.arrays import array_of_integers, array_of_moments, array_of_numbers, array_of_texts
 from django_pgbroker.store.duty_lock import duty_key
+from django_pgbroker.store.encoding import storable_text
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
@@ -196,7 +197,7 @@ def fail_schedules(gateway: CallerGateway, reasons: Sequence[tuple[int, str]]) -
         "fail_schedules",
         {
             "ids": array_of_integers(schedule_id for schedule_id, _ in reasons),
-            "reasons": array_of_texts(reason for _, reason in reasons),
+            "reasons": array_of_texts(storable_text(gateway.connection.connection, reason) for _, reason in reasons),
         },
     )
     return dict(rows)

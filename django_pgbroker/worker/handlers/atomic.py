@@ -1,44 +1,143 @@
 """Run an atomic job: the handler's writes, the jobs it enqueues and its acknowledgement commit together."""
 
 from collections.abc import Callable
+from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any
 
-from django.db import transaction
+import psycopg
+from django.db import Error, transaction
 
 from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.directives import Discard
+from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.store.complete import CANCELLED, STALE, complete_job
 from django_pgbroker.store.errors import find_sqlstate
-from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.extended_leases import archive_progress, extend_lease
+from django_pgbroker.store.gateway import CallerGateway, autocommit
+from django_pgbroker.store.job_transaction import JobTransaction, TransactionEnded
+from django_pgbroker.worker.handlers.link import JobLink
 
 _STOPS = {
     STALE: Stop(StopKind.LOST, "lease lost before commit; transaction rolled back"),
     CANCELLED: Stop(StopKind.CANCELLED, "cancelled before commit; transaction rolled back"),
 }
+_SERIALIZATION_FAILURE = "40001"
+_NO_PRIVILEGE = "42501"
+_CONFLICT = Stop(StopKind.LOST, "the job was changed during its transaction; transaction rolled back")
+
+#: The job types whose handlers turned out to raise their isolation level themselves, by alias and ID.
+_uses_snapshot: set[tuple[str, int]] = set()
+
+_current: ContextVar["_AtomicRun | None"] = ContextVar("pgbroker_atomic_run", default=None)
 
 
 def run_atomic(claim: ClaimedJob, alias: str, call: Callable[[], Any], judge: Callable[[Any], Verdict]) -> Verdict:
     """Run ``call`` in a transaction, and record the outcome that ``judge`` makes of its result before the commit.
 
     Exceptions from the handler or the commit propagate. If the connection was lost during a commit that succeeded, the
-    fencing token rejects the failure that the caller then reports.
+    fencing token rejects the failure that the caller then reports. Raises ``Discard`` if the handler ended the
+    transaction, because a retry could repeat writes that were committed.
     """
-    committed: list[bool] = []
-    try:
-        with transaction.atomic(using=alias, durable=True):
-            # Registered first, so that it runs before a hook of the handler can raise.
-            transaction.on_commit(lambda: committed.append(True), using=alias)
-            verdict = judge(call())
-            complete_job(CallerGateway(alias), verdict)
-    except BaseException as error:
-        if not committed:
-            if stop := _STOPS.get(find_sqlstate(error) or ""):
-                raise JobStopped(stop) from error
-            raise
-        message = f"The job completed, but {type(error).__name__} was raised after its commit."
-        telemetry.error(
-            "job.raised_after_commit", message, exc_info=error, job=claim.id,
-            token=claim.lease_token,
-        )  # fmt: skip
+    gateway = CallerGateway(alias)
+    with autocommit(gateway.connection):
+        run = _AtomicRun(claim, gateway)
+        _current.set(run)
+        try:
+            verdict = run.perform(call, judge)
+        except TransactionEnded as error:
+            raise Discard("not retried: the handler ended its transaction") from error
+        finally:
+            _current.set(None)
     return verdict._replace(is_recorded=True)
+
+
+def is_transaction_ended(error: BaseException) -> bool:
+    """Return whether ``run_atomic`` raised ``error`` because the handler ended its transaction."""
+    return type(error) is Discard and type(error.__cause__) is TransactionEnded
+
+
+class AtomicLink:
+    """The ``JobLink`` of the current atomic job, which prepares its transaction for progress reports."""
+
+    def __init__(self, link: JobLink) -> None:
+        self._link = link
+        self._run = _current.get()
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._link, name)
+
+    def report_progress(self, job_id: int, lease_token: int, progress: Progress) -> None:
+        if self._run:
+            self._run.prepare_for_progress()
+        self._link.report_progress(job_id, lease_token, progress)
+
+
+class _AtomicRun:
+    """One attempt. Under ``REPEATABLE READ`` and ``SERIALIZABLE``, it needs an extended lease."""
+
+    def __init__(self, claim: ClaimedJob, gateway: CallerGateway) -> None:
+        self._claim = claim
+        self._gateway = gateway
+        self._transaction = JobTransaction(gateway.connection, claim.lease_token)
+        self._type = (gateway.alias, claim.job_type_id)
+        self._is_extended = False
+        self._has_progress = False
+
+    def perform(self, call: Callable[[], Any], judge: Callable[[Any], Verdict]) -> Verdict:
+        alias, claim = self._gateway.alias, self._claim
+        committed: list[bool] = []
+        try:
+            with transaction.atomic(using=alias, durable=True):
+                # Registered first, so that it runs before a hook of the handler can raise.
+                transaction.on_commit(lambda: committed.append(True), using=alias)
+                if self._transaction.begin() or self._type in _uses_snapshot:
+                    self._extend_lease()
+                with self._transaction.guard():
+                    value = call()
+                verdict = judge(value)
+                self._complete(verdict)
+        except BaseException as error:
+            if not committed:
+                if stop := _STOPS.get(find_sqlstate(error) or ""):
+                    raise JobStopped(stop) from error
+                raise
+            message = f"The job completed, but {type(error).__name__} was raised after its commit."
+            telemetry.error("job.raised_after_commit", message, exc_info=error, job=claim.id, token=claim.lease_token)
+        if self._has_progress:
+            with suppress(Error):
+                archive_progress(self._gateway, claim.id)
+        return verdict
+
+    def _extend_lease(self) -> None:
+        try:
+            with self._transaction.restart_after():
+                extend_lease(self._gateway, self._claim, get_settings().lease_seconds)
+        except Error as error:
+            # A role that may only call complete_job() can still run jobs that are shorter than a heartbeat.
+            if find_sqlstate(error) != _NO_PRIVILEGE:
+                raise
+        else:
+            self._is_extended = True
+
+    def prepare_for_progress(self) -> None:
+        """Keep the progress row out of the snapshot. Completing could not delete it after a second report."""
+        if self._is_extended and not self._has_progress:
+            self._has_progress = True
+            self._transaction.take_snapshot()
+
+    def _complete(self, verdict: Verdict) -> None:
+        try:
+            if self._is_extended:
+                self._transaction.avoid_table_scans()
+            complete_job(self._gateway, verdict, self._transaction.marker)
+        except psycopg.Error as error:
+            is_known = self._type in _uses_snapshot
+            if error.sqlstate != _SERIALIZATION_FAILURE or (is_known and not self._is_extended):
+                raise
+            # The job was cancelled or reclaimed, which the acknowledgement finds out, or its lease was renewed.
+            _uses_snapshot.add(self._type)
+            raise JobStopped(_CONFLICT) from error

@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
+from django_pgbroker.domain.errors import show_value
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.domain.verdicts import interrupt
@@ -66,7 +67,7 @@ class ChunkJob:
             RuntimeError: The job already has an outcome.
         """
         if not isinstance(error, BaseException):
-            raise TypeError(f"fail() requires an exception instance, got {error!r}.")
+            raise TypeError(f"fail() requires an exception instance, got {show_value(error)}.")
         self._decide()
         self.error = error
 

@@ -4,13 +4,13 @@ import json
 import os
 from asyncio import CancelledError
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext, suppress
+from contextlib import AbstractContextManager, nullcontext, suppress
 from contextvars import copy_context
 from functools import partial
 from inspect import isawaitable
 from time import perf_counter
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
-from typing import Any
+from typing import Any, cast
 
 from asgiref.sync import async_to_sync
 
@@ -22,8 +22,9 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_stop, record_error
 from django_pgbroker.registry import JobType, choose_retry_policy
+from django_pgbroker.runtime.django_connections import leave_standby
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
-from django_pgbroker.worker.handlers.atomic import run_atomic
+from django_pgbroker.worker.handlers.atomic import AtomicLink, is_transaction_ended, run_atomic
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
 from django_pgbroker.worker.handlers.context import JobContext, running_job
 from django_pgbroker.worker.handlers.events import asend_started, log_outcome, send_started
@@ -47,9 +48,6 @@ class PayloadMissing(Exception):
 class NothingRan(Exception):
     """The handler returned an awaitable or a lazy iterator without running it."""
 
-
-#: Stops that are enforced. During a drain, the handler is only asked to stop.
-_FORCED = (StopKind.CANCELLED, StopKind.TIMED_OUT)
 
 #: Objects that do nothing until they are iterated.
 _LAZY = (GeneratorType, AsyncGeneratorType, map, filter)
@@ -150,8 +148,7 @@ class Executor:
         settle_asyncio()
         for job in jobs:
             send_started(job_type, partial(getattr, job, "ctx"))
-        limits = job_type.session_limits
-        with limit_sessions(limits) if limits else nullcontext():
+        with _limit(job_type):
             process_id = os.getpid()
             try:
                 # Pass a copy, because the handler may change the list.
@@ -180,7 +177,9 @@ class Executor:
         judge = partial(self._judge_value, job_type, claim, started)
         try:
             region.enter()
-            verdict = copy_context().run(run_atomic, claim, self._directory.database, call, judge)
+            # Outside the transaction, whose commit would keep the limits for the next job.
+            with _limit(job_type):
+                verdict = copy_context().run(run_atomic, claim, self._directory.database, call, judge)
         finally:
             region.leave()
         if aliases := settle_connections(closes_all=self._is_forced(claim)):
@@ -206,8 +205,7 @@ class Executor:
         arguments, get_context = self._prepare(job_type, claim)
         settle_asyncio()
         send_started(job_type, get_context)
-        limits = job_type.session_limits
-        with limit_sessions(limits) if limits else nullcontext():
+        with nullcontext() if job_type.is_atomic else _limit(job_type):
             process_id = os.getpid()
             try:
                 if self._chain:
@@ -228,16 +226,19 @@ class Executor:
 
     def _context_of(self, job_type: JobType, claim: ClaimedJob) -> JobContext:
         queue, tenant = self._directory.queues[claim.queue_id], self._directory.tenants[claim.tenant_id]
+        link = cast("JobLink", AtomicLink(self._link)) if job_type.is_atomic else self._link
         return JobContext(
-            claim, job_type.name, queue, tenant, link=self._link, make_memory=self._make_memory,
+            claim, job_type.name, queue, tenant, link=link, make_memory=self._make_memory,
             database=self._directory.database,
         )  # fmt: skip
 
     def _make_memory(self, claim: ClaimedJob) -> JobMemory:
-        return JobMemory(claim.id, claim.lease_token, self._link, self._directory.database, self._result_limit)
+        alias, is_atomic = self._directory.database, self._directory.job_types[claim.job_type_id].is_atomic
+        return JobMemory(claim.id, claim.lease_token, self._link, alias, self._result_limit, is_atomic=is_atomic)
 
     def _judge(self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int) -> Verdict:
         try:
+            leave_standby(error)
             settle_connections(closes_all=self._is_forced(claim))
             verdict = self._judge_raised(job_type, claim, error, run_microseconds)
         except BaseException as broken:
@@ -267,7 +268,7 @@ class Executor:
             most = job_type.max_interruptions
             return judge_stop(claim, error.stop, ran, policy, job_type=job_type.name, most_interruptions=most)
         stop = self._link.find_stop(claim.lease_token)
-        if stop is not None and stop.kind in _FORCED:
+        if stop is not None and stop.is_forced and not is_transaction_ended(error):
             return judge_stop(claim, stop, ran, policy, error=error)
         if limit := find_exceeded(job_type.session_limits, error):
             exceeded = Stop(StopKind.TIMED_OUT, f"{limit} of {job_type.session_limits[limit]:g}s exceeded")
@@ -294,7 +295,11 @@ class Executor:
     def _is_forced(self, claim: ClaimedJob) -> bool:
         """Return whether the job was cancelled or timed out, which leaves its connections in an unknown state."""
         stop = self._link.find_stop(claim.lease_token)
-        return stop is not None and stop.kind in _FORCED
+        return stop is not None and stop.is_forced
+
+
+def _limit(job_type: JobType) -> AbstractContextManager[None]:
+    return limit_sessions(job_type.session_limits) if job_type.session_limits else nullcontext()
 
 
 def _load_arguments(claim: ClaimedJob) -> dict[str, Any]:

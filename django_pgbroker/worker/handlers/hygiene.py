@@ -1,12 +1,12 @@
 """Keep Django's connections usable from job to job, also when a handler leaves a transaction open or forks.
 
-Connections stay open regardless of ``CONN_MAX_AGE``, because connecting takes milliseconds. The checks run no query.
+Connections stay open regardless of ``CONN_MAX_AGE``, because connecting takes milliseconds. The checks run no query
+on PostgreSQL.
 """
 
 import os
 import select
 import sys
-import traceback
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
@@ -17,6 +17,14 @@ from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
+
+from django_pgbroker.domain.failures.tracebacks import summarize_traceback
+from django_pgbroker.runtime.django_connections import (
+    end_reads,
+    has_open_transaction,
+    leave_standby,
+    transaction_status,
+)
 
 #: The timeout of a cancel request.
 _CANCEL_SECONDS = 2.0
@@ -32,20 +40,23 @@ class OpenTransaction(Exception):
 def drop_dead_connections() -> None:
     """Close this thread's broken connections, so that the next query reconnects."""
     for wrapper in connections.all(initialized_only=True):
-        if wrapper.connection is not None and not wrapper.in_atomic_block and _has_news(wrapper):
+        if wrapper.connection is not None and not wrapper.in_atomic_block and _is_dead(wrapper):
             wrapper.close()
 
 
 def settle_connections(*, closes_all: bool = False) -> list[str]:
     """Discard this thread's connections with an open transaction and return their aliases.
 
-    Pooled connections go back to their pool. ``closes_all`` discards every connection.
+    Pooled connections go back to their pool. ``closes_all`` discards every connection. Call it inside the ``except``
+    block of a handler's error, so that connections to a standby are discarded too.
     """
     left_open = []
+    leave_standby(sys.exception())
     for wrapper in connections.all(initialized_only=True):
-        if wrapper.connection is None:
+        if wrapper.connection is None and not wrapper.in_atomic_block:
             continue
-        if _has_open_transaction(wrapper):
+        end_reads(wrapper)
+        if has_open_transaction(wrapper):
             left_open.append(wrapper.alias)
             _throw_away(wrapper)
         elif closes_all:
@@ -55,37 +66,23 @@ def settle_connections(*, closes_all: bool = False) -> list[str]:
     return left_open
 
 
-def _has_news(wrapper: BaseDatabaseWrapper) -> bool:
-    """An idle connection is only readable if the server has closed it."""
-    raw = wrapper.connection
-    if getattr(raw, "closed", False):
-        return True
-    fileno = getattr(raw, "fileno", None)
-    if fileno is None:
-        return False
-    poll = select.poll()
+def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
+    """An idle connection to PostgreSQL is only readable if the server has closed it. Other vendors are pinged."""
     try:
-        poll.register(fileno(), select.POLLIN)
+        if transaction_status(wrapper) is None:
+            return not wrapper.is_usable()
+        poll = select.poll()
+        poll.register(wrapper.connection.fileno(), select.POLLIN)
     except Exception:
         return True
     return bool(poll.poll(0))
 
 
-def _has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
-    """Django's flags alone miss a raw BEGIN, the server's status alone misses autocommit switched off."""
-    if wrapper.in_atomic_block or not wrapper.get_autocommit():
-        return True
-    info = getattr(wrapper.connection, "info", None)
-    return info is not None and info.transaction_status not in (TransactionStatus.IDLE, TransactionStatus.UNKNOWN)
-
-
 def cancel_statement(wrapper: BaseDatabaseWrapper) -> None:
     """Cancel the connection's running statement, which would outlive its client. Safe from any thread."""
-    raw = wrapper.connection
-    info = getattr(raw, "info", None)
-    if info is not None and info.transaction_status == TransactionStatus.ACTIVE:
+    if transaction_status(wrapper) == TransactionStatus.ACTIVE:
         with suppress(Exception):
-            raw.cancel_safe(timeout=_CANCEL_SECONDS)
+            wrapper.connection.cancel_safe(timeout=_CANCEL_SECONDS)
 
 
 def _throw_away(wrapper: BaseDatabaseWrapper) -> None:
@@ -154,6 +151,7 @@ def end_fork(process_id: int) -> None:
     """
     if os.getpid() == process_id:
         return
-    if sys.exception():
-        traceback.print_exc()
-    os._exit(1 if sys.exception() else 0)
+    if error := sys.exception():
+        sys.stderr.write(summarize_traceback(error))
+        sys.stderr.flush()
+    os._exit(1 if error else 0)

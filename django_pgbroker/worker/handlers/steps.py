@@ -9,7 +9,7 @@ from django.core.exceptions import SynchronousOnlyOperation
 from django_pgbroker.domain.errors import InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.payload import encode_memory
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
-from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.gateway import CallerGateway, autocommit
 from django_pgbroker.store.steps import CURSOR, find_steps, record_step
 from django_pgbroker.worker.handlers.link import JobLink
 
@@ -21,15 +21,19 @@ _LOST = Stop(StopKind.LOST, "lease lost; step or cursor not saved")
 class JobMemory:
     """The saved steps of one job. Loaded on first use, and written as each step finishes.
 
-    It uses the handler's Django connection, so inside ``transaction.atomic()`` a step commits with its writes.
+    It uses the handler's Django connection, so inside ``transaction.atomic()`` a step commits with its writes. An
+    atomic job writes none: they would be rolled back or deleted with it, and only cause serialization failures.
     """
 
-    def __init__(self, job_id: int, lease_token: int, link: JobLink, database: str, limit_bytes: int) -> None:
+    def __init__(
+        self, job_id: int, lease_token: int, link: JobLink, database: str, limit_bytes: int, *, is_atomic: bool = False
+    ) -> None:
         self._job_id = job_id
         self._lease_token = lease_token
         self._link = link
         self._database = database
         self._limit = limit_bytes
+        self._is_atomic = is_atomic
         self._known: dict[str, Any] = {}
         self._is_read = False
         #: The steps that were entered in this attempt.
@@ -39,7 +43,9 @@ class JobMemory:
         if not self._is_read:
             # The worker marks the job, because the handler's transaction would lock its row for too long.
             self._link.mark_memory(self._job_id, self._lease_token)
-            found = find_steps(CallerGateway(self._database), self._job_id)
+            gateway = CallerGateway(self._database)
+            with autocommit(gateway.connection):
+                found = find_steps(gateway, self._job_id)
             self._known = {name: json.loads(text) for name, text in found.items()}
             self._is_read = True
 
@@ -61,7 +67,9 @@ class JobMemory:
             raise JobStopped(stop)
 
     def _is_in_transaction(self) -> bool:
-        return CallerGateway(self._database).is_in_transaction
+        gateway = CallerGateway(self._database)
+        with autocommit(gateway.connection):
+            return gateway.is_in_transaction
 
     def enter(self, name: str) -> bool:
         """Start a step and return whether it is new. Call ``read`` first."""
@@ -89,8 +97,11 @@ class JobMemory:
 
     def _store(self, name: str, value: object, path: str) -> None:
         text = encode_memory(value, path, self._limit)
-        if not record_step(CallerGateway(self._database), self._job_id, self._lease_token, name, text):
-            raise JobStopped(_LOST)
+        if not self._is_atomic:
+            gateway = CallerGateway(self._database)
+            with autocommit(gateway.connection):
+                if not record_step(gateway, self._job_id, self._lease_token, name, text):
+                    raise JobStopped(_LOST)
         self._known[name] = json.loads(text)
 
 

@@ -1,0 +1,74 @@
+"""Inspect, reset and discard Django's connections, whatever their vendor."""
+
+from contextlib import suppress
+
+from django.db import connections
+from django.db.backends.base.base import BaseDatabaseWrapper
+from django.db.backends.signals import connection_created
+from psycopg.pq import TransactionStatus
+
+from django_pgbroker.store.errors import is_read_only
+from django_pgbroker.store.gateway import autocommit
+
+
+def transaction_status(wrapper: BaseDatabaseWrapper) -> int | None:
+    """Return psycopg's ``TransactionStatus``, or ``None`` for another driver or without a connection."""
+    pgconn = getattr(wrapper.connection, "pgconn", None)
+    return None if pgconn is None else int(pgconn.transaction_status)
+
+
+def has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
+    """Django's flags alone miss a raw BEGIN, and the driver's status alone misses autocommit switched off."""
+    if wrapper.in_atomic_block or (wrapper.settings_dict["AUTOCOMMIT"] and not wrapper.autocommit):
+        return True
+    if wrapper.vendor == "sqlite":
+        return bool(wrapper.connection.in_transaction)
+    return transaction_status(wrapper) not in (None, TransactionStatus.IDLE, TransactionStatus.UNKNOWN)
+
+
+def end_reads(wrapper: BaseDatabaseWrapper) -> None:
+    """With ``AUTOCOMMIT = False``, any query starts a transaction. Roll it back, unless it is known to have written."""
+    if wrapper.settings_dict["AUTOCOMMIT"] or wrapper.in_atomic_block:
+        return
+    with suppress(Exception):
+        if (status := transaction_status(wrapper)) is None:
+            is_over = not has_open_transaction(wrapper)
+        else:
+            written = "select pg_current_xact_id_if_assigned()"
+            is_over = status == TransactionStatus.INTRANS and wrapper.connection.execute(written).fetchone() == (None,)
+        if is_over:
+            wrapper.rollback()
+
+
+def reset_session(wrapper: BaseDatabaseWrapper) -> None:
+    """Give a PostgreSQL connection the settings of a new one. Does nothing if a transaction is open."""
+    end_reads(wrapper)
+    if has_open_transaction(wrapper):
+        return
+    with autocommit(wrapper):
+        wrapper.connection.execute("reset all", prepare=False)
+        # Not ensure_timezone(), which closes the pool. init_connection_state() skips the zone of a pooled connection.
+        if getattr(wrapper, "pool", None):
+            wrapper.connection.execute("select set_config('TimeZone', %s, false)", [wrapper.timezone_name])
+        wrapper.init_connection_state()
+        connection_created.send(sender=wrapper.__class__, connection=wrapper)
+
+
+def discard_connection(wrapper: BaseDatabaseWrapper) -> None:
+    """Close a PostgreSQL connection for good, with the others in its pool, which lead to the same server."""
+    if wrapper.connection is None:
+        return
+    with suppress(Exception):
+        # Closed first, so that a pool replaces it.
+        wrapper.connection.close()
+        wrapper.close()
+        if drain := getattr(getattr(wrapper, "pool", None), "drain", None):  # Added in psycopg_pool 3.3.
+            drain()
+
+
+def leave_standby(error: BaseException | None) -> None:
+    """Discard this thread's PostgreSQL connections if ``error`` shows that a failover left one on a standby."""
+    if error is not None and is_read_only(error):
+        for wrapper in connections.all(initialized_only=True):
+            if wrapper.vendor == "postgresql":
+                discard_connection(wrapper)

@@ -1,0 +1,55 @@
+"""Adapt the text that a job reports to a database whose encoding is not UTF8."""
+
+import codecs
+from collections.abc import Sequence
+from functools import cache
+from typing import Any
+
+import psycopg
+
+from django_pgbroker.domain.records import Verdict
+
+_CODECS = {"KOI8R": "koi8-r", "KOI8U": "koi8-u"}
+
+
+def storable_text(connection: psycopg.Connection[Any], text: str) -> str:
+    """Escape the characters that the database cannot store, as Python does. Only for text that people read."""
+    codec = _codec_of(connection)
+    return text if codec is None else _escape(text, codec)
+
+
+def storable_verdicts(connection: psycopg.Connection[Any], verdicts: Sequence[Verdict]) -> Sequence[Verdict]:
+    """Escape errors and reasons. A result is data, so it is dropped instead of changed, and the reason says so."""
+    codec = _codec_of(connection)
+    return verdicts if codec is None else [_adapt(verdict, codec) for verdict in verdicts]
+
+
+def _adapt(verdict: Verdict, codec: str) -> Verdict:
+    if verdict.result and _escape(verdict.result, codec) != verdict.result:
+        reason = "result not stored: it contains characters that the database's encoding does not support"
+        verdict = verdict._replace(result=None, reason=reason)
+    if error := verdict.error:
+        texts: dict[str, Any] = {
+            name: _escape(text, codec) for name, text in error._asdict().items() if isinstance(text, str)
+        }
+        verdict = verdict._replace(error=error._replace(**texts))
+    return verdict._replace(reason=verdict.reason and _escape(verdict.reason, codec))
+
+
+def _escape(text: str, codec: str) -> str:
+    return text.encode(codec, "backslashreplace").decode(codec)
+
+
+def _codec_of(connection: psycopg.Connection[Any]) -> str | None:
+    return _find_codec(connection.info.parameter_status("server_encoding") or "UTF8")
+
+
+@cache
+def _find_codec(encoding: str) -> str | None:
+    """Return Python's name for a server encoding, or ``None`` if it stores any text. SQL_ASCII stores raw bytes."""
+    if encoding in ("UTF8", "SQL_ASCII"):
+        return None
+    try:
+        return codecs.lookup(_CODECS.get(encoding, encoding.replace("WIN", "cp"))).name
+    except LookupError:
+        return "ascii"

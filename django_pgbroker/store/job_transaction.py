@@ -1,0 +1,120 @@
+"""Mark the transaction of an atomic job, and detect a handler that ends it.
+
+The mark is a setting with two values. ``SET LOCAL`` gives it one for this transaction. ``SET`` gives it another, which
+appears only if the transaction commits. Neither takes a snapshot, so a handler can still run ``SET TRANSACTION``.
+"""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from typing import Any
+
+import psycopg
+from django.db.backends.base.base import BaseDatabaseWrapper
+from psycopg.pq import TransactionStatus
+
+_SETTING = "pgbroker.atomic_job"
+
+
+class TransactionEnded(Exception):
+    """An atomic handler committed, rolled back or closed the job's connection."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "The handler of an atomic job ended its transaction, so some of its writes may be committed. Remove the "
+            "COMMIT, ROLLBACK or connection.close(), or remove atomic=True. Check the data before you redrive the job."
+        )
+
+
+class JobTransaction:
+    """The transaction of one attempt, inside ``atomic()``. Its own statements bypass Django's query log."""
+
+    def __init__(self, wrapper: BaseDatabaseWrapper, lease_token: int) -> None:
+        self._wrapper = wrapper
+        self._raw: Any = None
+        #: The setting's value while the transaction is open.
+        self.marker = f"open {lease_token:d}"
+        self._committed = f"committed {lease_token:d}"
+
+    def begin(self) -> bool:
+        """Mark the transaction. Return whether it keeps one snapshot, unlike ``READ COMMITTED``."""
+        self._raw = self._wrapper.connection
+        level = self._run(
+            f"show transaction_isolation; set {_SETTING} = '{self._committed}'; set local {_SETTING} = '{self.marker}'"
+        )
+        return level in ("repeatable read", "serializable")
+
+    @contextmanager
+    def restart_after(self) -> Iterator[None]:
+        """Run and commit the block under ``READ COMMITTED``, then begin again. Use it before the handler starts."""
+        self._run("rollback; begin isolation level read committed")
+        try:
+            yield
+            self._run("commit")
+        finally:
+            if not self._raw.closed:
+                self._raw.rollback()
+                self.begin()
+
+    def take_snapshot(self) -> None:
+        if self._status == TransactionStatus.INTRANS:
+            self._run("select 1")
+
+    def avoid_table_scans(self) -> None:
+        """Under ``SERIALIZABLE``, scanning the job table would conflict with every other job that completes."""
+        self._run("set local enable_seqscan = off; set local enable_bitmapscan = off")
+
+    @contextmanager
+    def guard(self) -> Iterator[None]:
+        """Raise ``TransactionEnded`` if the block ends the transaction, whatever else it raises.
+
+        If the block returns with a transaction open, ``complete_job`` checks that it is the same one.
+        """
+        try:
+            with self._wrapper.execute_wrapper(self._execute):
+                yield
+        except TransactionEnded:
+            raise
+        except BaseException as error:
+            if self._has_ended() or self._was_replaced():
+                raise TransactionEnded from error
+            raise
+        if self._has_ended() or (self._status == TransactionStatus.INERROR and self._was_replaced()):
+            raise TransactionEnded
+
+    def _execute(self, execute: Callable[..., Any], sql: Any, params: Any, many: bool, context: dict[str, Any]) -> Any:
+        """Stop the handler before it writes outside the job's transaction."""
+        if self._has_ended():
+            raise TransactionEnded
+        result = execute(sql, params, many, context)
+        if self._status == TransactionStatus.INTRANS and context["cursor"].statusmessage == "RESET":
+            self.begin()  # RESET ALL removes the mark.
+        return result
+
+    @property
+    def _status(self) -> int:
+        return int(self._raw.pgconn.transaction_status)
+
+    def _has_ended(self) -> bool:
+        """Check without a query. A connection that was lost, and not closed, is an ordinary failure."""
+        current = self._wrapper.connection
+        if current is not self._raw:
+            return current is not None or not self._raw.broken
+        return self._status == TransactionStatus.IDLE or (self._raw.closed and not self._raw.broken)
+
+    def _was_replaced(self) -> bool:
+        """Ask the server whether another transaction followed this one. A failed transaction is rolled back."""
+        with suppress(psycopg.Error):
+            show = f"show {_SETTING}"
+            if self._status == TransactionStatus.INTRANS:
+                return bool(self._raw.execute(show, prepare=False).fetchone()[0] != self.marker)
+            if self._status == TransactionStatus.INERROR:
+                self._raw.rollback()
+                self._wrapper.needs_rollback = True
+                return bool(self._raw.execute(show, prepare=False).fetchone()[0] == self._committed)
+        return False
+
+    def _run(self, statements: str) -> Any:
+        """Return the first value of the first statement, if it has one."""
+        with self._wrapper.wrap_database_errors:
+            cursor = self._raw.execute(statements, prepare=False)
+            return cursor.fetchone()[0] if cursor.description else None
