@@ -5,6 +5,7 @@ import logging
 import pytest
 
 from django_pgbroker import telemetry
+from django_pgbroker.domain.failures.exception_groups import walk_leaves
 from django_pgbroker.domain.verdicts import record_error
 from tests.domain.test_bounded_values import bounded, doubled
 
@@ -98,6 +99,14 @@ def test_an_oversized_exception_makes_a_short_entry_in_any_format(name, caplog):
         assert len(output) < 10_000
         assert type(error).__name__ in output
         assert_is_only_text(output)
+
+
+@pytest.mark.parametrize("name", ["wide group", "deep group", "shared group"])
+def test_each_member_of_a_group_is_visited_once(name):
+    group = OVERSIZED[name]()
+
+    with bounded():
+        assert [type(each) for each in walk_leaves(group)] == [ValueError]
 
 
 def test_the_stored_traceback_of_a_long_chain_has_the_root_cause_and_the_last_error():
