@@ -1,4 +1,4 @@
-"""What happens around ``migrate``: a schema where migrations are switched off, then partitions and declared names."""
+"""What happens around ``migrate``: a schema where no migration creates it, then partitions and declared names."""
 
 import sys
 from typing import Any, TextIO
@@ -6,22 +6,41 @@ from typing import Any, TextIO
 from django.apps import AppConfig
 from django.db import connections, router
 from django.db.migrations.loader import MigrationLoader
+from django.db.migrations.recorder import MigrationRecorder
 
-from django_pgbroker.migrations._schema_change import MIGRATE_LOCK, forward_scripts, run_ddl
-from django_pgbroker.operations.installation import is_installed, prepare_database
+from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, MIGRATE_LOCK, build_schema
+from django_pgbroker.migrations._schema_version import read_version
+from django_pgbroker.operations.installation import has_stored_work, is_installed, prepare_database
 
 
-def build_unmigrated_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
-    """Run the DDL at once in a project that switches our migrations off (``--nomigrations``, ``MIGRATION_MODULES``)."""
+def reconcile_schema(*, sender: AppConfig, using: str, **_: Any) -> None:
+    """Create the tables if no migration will, and warn about a schema that disagrees with ``django_migrations``.
+
+    No migration creates them if ours are switched off (``--nomigrations``, ``MIGRATION_MODULES``), or if they are
+    recorded as applied and the schema was dropped.
+    """
     if not _is_ours(sender, using):
         return
-    if sender.label in MigrationLoader(None, ignore_no_migrations=True).migrated_apps:
-        return
+    is_migrated = sender.label in MigrationLoader(None, ignore_no_migrations=True).migrated_apps
     with connections[using].schema_editor() as schema_editor:
         schema_editor.execute(f"select pg_advisory_xact_lock({MIGRATE_LOCK})", params=None)
-        if not is_installed(using):
-            for script in forward_scripts():
-                run_ddl(schema_editor, script)
+        if not is_migrated:
+            if not is_installed(using):
+                build_schema(schema_editor)
+            return
+        applied = MigrationRecorder(connections[using]).applied_migrations()
+        recorded = [int(name[:4]) for label, name in applied if label == sender.label and name[:4].isdigit()]
+        if recorded and not is_installed(using):
+            build_schema(schema_editor, last=max(recorded))
+            sys.stderr.write(
+                "The django_pgbroker tables were missing, so empty tables were created. To get earlier jobs back, "
+                "restore the pgbroker schema from a backup.\n"
+            )
+        elif not recorded and read_version(using) and has_stored_work(using):
+            sys.stderr.write(
+                "django_migrations has no record of the pgbroker schema. Its jobs and schedules are kept, and workers "
+                f"will run them. {HOW_TO_DISCARD}\n"
+            )
 
 
 def prepare_migrated_schema(

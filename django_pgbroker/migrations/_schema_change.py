@@ -6,12 +6,15 @@ from pathlib import Path
 
 from django.apps import apps
 from django.contrib.auth.management import create_permissions
+from django.core.management.base import CommandError
 from django.db import DatabaseError, router, transaction
 from django.db.backends.base.schema import BaseDatabaseSchemaEditor
 from django.db.migrations.operations import RunSQL
 from django.db.migrations.operations.base import Operation
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
+
+from django_pgbroker.migrations._schema_version import read_version, write_version
 
 _FOLDER = Path(__file__).parent / "sql"
 _REVERSE = ".reverse.sql"
@@ -21,6 +24,8 @@ LOCK_TIMEOUT = "set local lock_timeout = '3s'"
 
 #: One migrator at a time and database. Taken before the lock timeout, which would count for it too.
 MIGRATE_LOCK = int.from_bytes(b"pgbroker")
+
+HOW_TO_DISCARD = "To delete all jobs, run `DROP SCHEMA pgbroker CASCADE;` and migrate again."
 
 
 class SchemaChange(RunSQL):
@@ -42,6 +47,7 @@ class SchemaChange(RunSQL):
         )
         self.file = file
         self.migration = migration
+        self.number = int(migration[:4])
 
     def describe(self) -> str:
         """What ``migrate --plan`` says."""
@@ -55,8 +61,9 @@ class SchemaChange(RunSQL):
         to_state: ProjectState,
     ) -> None:
         """Apply the change, unless the database is another one or it was applied meanwhile."""
-        if self._is_due(app_label, schema_editor, applied=False):
+        if self._is_due(app_label, schema_editor, applied=False) and not self._is_in_schema(schema_editor):
             run_ddl(schema_editor, str(self.sql))
+            write_version(schema_editor, self.number)
             if not schema_editor.collect_sql:
                 add_permissions(app_label, schema_editor.connection.alias)
 
@@ -70,6 +77,21 @@ class SchemaChange(RunSQL):
         """Undo the change, unless the database is another one or it was undone meanwhile."""
         if self._is_due(app_label, schema_editor, applied=True):
             run_ddl(schema_editor, str(self.reverse_sql))
+            if self.number > 1:
+                write_version(schema_editor, self.number - 1)
+
+    def _is_in_schema(self, schema_editor: BaseDatabaseSchemaEditor) -> bool:
+        """Return whether the schema has this change although Django has no record of it."""
+        if schema_editor.collect_sql:
+            return False
+        version = read_version(schema_editor.connection.alias)
+        if version is None and self.number == 1:
+            raise CommandError(
+                "The pgbroker schema already has tables, but django_migrations has no record of them. To keep the "
+                "jobs, run `manage.py migrate django_pgbroker NUMBER --fake` with the last migration that was applied, "
+                f"then migrate again. {HOW_TO_DISCARD}"
+            )
+        return version is not None and version >= self.number
 
     def _is_due(self, app_label: str, schema_editor: BaseDatabaseSchemaEditor, applied: bool) -> bool:
         connection = schema_editor.connection
@@ -88,17 +110,22 @@ def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str) -> None:
     schema_editor.execute(ddl, params=None)
 
 
-def add_permissions(app_label: str, alias: str) -> None:
-    """Add the content types and permissions of our models while the lock is held.
+def add_permissions(app_label: str, alias: str, *, in_new_database: bool = False) -> None:
+    """Add the content types and permissions of our models, if their tables are ready.
 
-    Django adds them after migrate without any lock, and of several migrators at once all but one would fail there.
-    Where their tables are not ready yet, that later moment has to do.
+    Migrations call this while they hold the lock. Django adds them after migrate without any lock, and of several
+    migrators at once all but one would fail there. A new database is skipped by default, because the apps listed
+    earlier must get the first IDs, as they do after ``flush``.
     """
-    with suppress(DatabaseError), transaction.atomic(alias):
-        create_permissions(apps.get_app_config(app_label), verbosity=0, interactive=False, using=alias)
+    with suppress(DatabaseError, LookupError), transaction.atomic(alias):
+        if in_new_database or apps.get_model("contenttypes", "ContentType").objects.using(alias).exists():
+            create_permissions(apps.get_app_config(app_label), verbosity=0, interactive=False, using=alias)
 
 
-def forward_scripts() -> list[str]:
-    """The DDL of all migrations, in their order, for a database that is built without them."""
-    files = sorted(path for path in _FOLDER.glob("*.sql") if not path.name.endswith(_REVERSE))
-    return [path.read_text(encoding="utf-8") for path in files]
+def build_schema(schema_editor: BaseDatabaseSchemaEditor, last: int | None = None) -> None:
+    """Run the DDL of the migrations up to ``last``, by default of all, in a database without our tables."""
+    for path in sorted(_FOLDER.glob("*.sql")):
+        number = int(path.name[:4])
+        if not path.name.endswith(_REVERSE) and (last is None or number <= last):
+            run_ddl(schema_editor, path.read_text(encoding="utf-8"))
+            write_version(schema_editor, number)

@@ -1,11 +1,12 @@
 """Make a migrated database ready for work: partitions, the default tenant, and the names that the code declares."""
 
-from django.db import DatabaseError, connections
+from django.db import DatabaseError, connections, transaction
 from psycopg.errors import LockNotAvailable
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
+from django_pgbroker.models import DeadLetter, Job, Schedule
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
 from django_pgbroker.runtime.new_names import declare_names
@@ -16,6 +17,23 @@ from django_pgbroker.store.partitions import ensure_partitions
 def is_installed(alias: str) -> bool:
     """Whether the tables of the broker exist in the database of ``alias``."""
     return bool(CallerGateway(alias).fetch("is_installed")[0][0])
+
+
+def read_schema_comment(alias: str) -> tuple[str | None, bool] | None:
+    """Return the comment that migrations leave and whether the schema is that of 0.1.0, or ``None`` without tables."""
+    rows = CallerGateway(alias).fetch("read_schema_comment")
+    return (rows[0][0], rows[0][1]) if rows else None
+
+
+def has_stored_work(alias: str) -> bool:
+    """Return whether the database has live jobs, dead letters or schedules that this role can read."""
+    if alias not in connections or connections[alias].vendor != "postgresql":
+        return False
+    try:
+        with transaction.atomic(alias):
+            return any(model.objects.using(alias).exists() for model in (Job, DeadLetter, Schedule))
+    except DatabaseError:
+        return False
 
 
 def require_installed(alias: str) -> None:

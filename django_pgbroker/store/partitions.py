@@ -22,6 +22,19 @@ MOVE_LIMIT = 100_000
 #: One process at a time and database builds partitions or drops them.
 PARTITION_LOCK = int.from_bytes(b"pgb:part")
 
+_STRANDED = "{default} where finished_at >= {lower} and finished_at < {upper}"
+_ATTACH = "alter table {parent} attach partition {partition} for values from ({lower}) to ({upper})"
+
+#: Logical replication would publish rows written before the ATTACH under the partition's name, which subscribers lack.
+#: It ignores unlogged tables.
+_MOVE_AND_ATTACH = [
+    "create unlogged table {moved} (like {parent})",
+    f"with moved as (delete from {_STRANDED} returning *) insert into {{moved}} select * from moved",  # noqa: S608
+    _ATTACH,
+    "insert into {parent} select * from {moved}",
+    "drop table {moved}",
+]
+
 
 class Partition(NamedTuple):
     """One partition: the table it belongs to, its name, and its bounds in UTC (``None``: open or out of range)."""
@@ -96,7 +109,7 @@ def _fill_patiently(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
 
 
 def _fill(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
-    """Build the partition apart, move its rows into it and attach it; ``None`` if somebody else has done it."""
+    """Build the partition apart, attach it and move its rows into it; ``None`` if somebody else has done it."""
     is_outermost = gateway.connection.info.transaction_status == TransactionStatus.IDLE
     with gateway.transaction():
         if is_outermost:
@@ -126,6 +139,7 @@ def _build_and_attach(gateway: Gateway, gap: _Gap, name: str) -> None:
         "parent": sql.Identifier("pgbroker", gap.parent),
         "default": sql.Identifier("pgbroker", f"{gap.parent}_default"),
         "partition": sql.Identifier("pgbroker", name),
+        "moved": sql.Identifier("pgbroker", f"{name}_moved"),
         "lower": sql.Literal(gap.lower),
         "upper": sql.Literal(gap.upper),
     }
@@ -135,12 +149,12 @@ def _build_and_attach(gateway: Gateway, gap: _Gap, name: str) -> None:
         "revoke all on table {partition} from public",
         # locked before it is read, in the mode that ATTACH needs: no row may arrive in between, no lock may grow
         "lock table {default} in access exclusive mode",
-        "with moved as (delete from {default} where finished_at >= {lower} and finished_at < {upper} returning *)"
-        " insert into {partition} select * from moved",
-        "alter table {parent} attach partition {partition} for values from ({lower}) to ({upper})",
     ]
     if gap.has_begun:
         # a writer that had chosen the default partition would fail after the ATTACH: let it wait before it chooses
         steps.insert(2, "lock table only {parent} in share row exclusive mode")
     for step in steps:
+        gateway.connection.execute(sql.SQL(step).format(**names))
+    has_rows = gateway.connection.execute(sql.SQL(f"select from {_STRANDED} limit 1").format(**names)).rowcount
+    for step in _MOVE_AND_ATTACH if has_rows else [_ATTACH]:
         gateway.connection.execute(sql.SQL(step).format(**names))

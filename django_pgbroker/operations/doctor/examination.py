@@ -8,6 +8,7 @@ from django.db import DatabaseError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.operations.doctor import (
+    copies,
     history,
     schedule_targets,
     schedules,
@@ -54,6 +55,8 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "wraparound": tables.examine_wraparound,
     "notify_queue": server.examine_notify_queue,
     "replication_slots": server.examine_replication_slots,
+    "publications": copies.examine_publications,
+    "restore": copies.examine_restore,
     "server_settings": server.examine_server_settings,
     "rights": server.examine_rights,
 }

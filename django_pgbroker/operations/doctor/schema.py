@@ -15,6 +15,7 @@ EXPECTED_INDEXES = {
     "error_group": {"error_group_pkey", "error_group_dead", "error_group_minded", "error_group_seen"},
     "error_group_member": {"error_group_member_pkey", "error_group_member_key"},
     "execution": {"execution_pkey"},
+    "installation": {"installation_pkey"},
     "job": {
         "job_pkey",
         "job_blocked",
@@ -45,7 +46,7 @@ EXPECTED_INDEXES = {
     "parent_ending": {"parent_ending_pkey", "parent_ending_group", "parent_ending_job"},
     "run_group": {"run_group_pkey", "run_group_name_key", "run_group_parent", "run_group_unsealed"},
     "run_group_delta": {"run_group_delta_pkey", "run_group_delta_group"},
-    "schedule": {"schedule_pkey", "schedule_due", "schedule_name_key"},
+    "schedule": {"schedule_pkey", "schedule_due", "schedule_failing", "schedule_name_key"},
     "schedule_run": {
         "schedule_run_pkey",
         "schedule_run_occurrence_key",

@@ -1,0 +1,25 @@
+"""Record the last applied migration in the schema itself, because it can outlive the table ``django_migrations``."""
+
+import re
+
+from django.db.backends.base.schema import BaseDatabaseSchemaEditor
+
+from django_pgbroker.operations.installation import read_schema_comment
+
+_PREFIX = "django_pgbroker migration "
+
+
+def write_version(schema_editor: BaseDatabaseSchemaEditor, version: int) -> None:
+    """Store the number as a comment on a function, which takes no lock that a worker could wait for."""
+    schema_editor.execute(f"comment on function pgbroker.clock() is '{_PREFIX}{version}'", params=None)
+
+
+def read_version(alias: str) -> int | None:
+    """Return the number of the last migration in the schema, 0 without tables, or ``None`` if it is unknown."""
+    schema = read_schema_comment(alias)
+    if schema is None:
+        return 0
+    comment, is_first_release = schema
+    if found := re.fullmatch(rf"{_PREFIX}(\d+)", comment or ""):
+        return int(found[1])
+    return 8 if is_first_release else None

@@ -1,0 +1,111 @@
+"""A job has one idempotency key for life, also while workers of 0.1.0 and of this version run side by side."""
+
+import pytest
+
+from django_pgbroker import redrive_jobs
+from django_pgbroker.migrations._schema_change import SchemaChange
+from django_pgbroker.store.claim import claim_jobs
+from tests.worker.links import make_loose_context
+
+IDENTITY = SchemaChange("0011_identity", migration="0011_identity")
+
+
+def test_the_key_is_the_same_after_a_retry_and_a_redrive(declare, run_until_empty):
+    keys, tokens = [], []
+
+    @declare(max_attempts=2)
+    def charge(ctx):
+        keys.append(ctx.idempotency_key)
+        tokens.append(ctx.lease_token)
+        raise ValueError
+
+    handle = charge.enqueue()
+    run_until_empty()
+    redrive_jobs([handle.id], actor="ada")
+    run_until_empty()
+
+    assert keys == [keys[0]] * 4
+    assert keys[0].startswith(f"pgbroker-job-{handle.id}-")
+    assert tokens == sorted(set(tokens))
+
+
+@pytest.fixture
+def upgrade(broker_database, rows):
+    """Return a function that applies the migration to the rows that exist by then."""
+
+    def upgrade():
+        rows.gateway.connection.execute(f"{IDENTITY.reverse_sql};{IDENTITY.sql}", prepare=False)
+
+    return upgrade
+
+
+def claim(rows):
+    wanted = {"queue_id": rows.queue(), "job_type_ids": [rows.job_type()]}
+    [claimed] = claim_jobs(rows.gateway, **wanted, batch=1, lease_seconds=60, worker_id=1)
+    return claimed
+
+
+def has_plain_key(rows, *, created_in=None):
+    """Claim the stored job, or a new one that is created so many seconds from now."""
+    if created_in is not None:
+        job_id = rows.job(rows.queue())
+        rows.run("update pgbroker.job set created_at = now() + %s * interval '1 s' where id = %s", created_in, job_id)
+    claimed = claim(rows)
+    return make_loose_context(claimed).idempotency_key == f"pgbroker-job-{claimed.id}"
+
+
+def test_only_stored_jobs_keep_the_plain_key(rows, upgrade):
+    rows.job(rows.queue())
+    upgrade()
+
+    assert has_plain_key(rows)
+    assert not has_plain_key(rows, created_in=0)
+
+
+def test_new_jobs_get_plain_keys_while_an_old_worker_is_alive(rows, upgrade):
+    old = rows.worker()
+    upgrade()
+    rows.run("update pgbroker.worker set registration = gen_random_uuid() where id = %s", rows.worker())
+    assert has_plain_key(rows, created_in=0)
+
+    rows.run("update pgbroker.worker set heartbeat_at = now() + interval '1 hour' where id = %s", old)
+    rows.run("update pgbroker.worker set heartbeat_at = now() + interval '3 hours' where id <> %s", old)
+
+    assert has_plain_key(rows, created_in=3600)
+    assert not has_plain_key(rows, created_in=7200)
+
+
+@pytest.mark.parametrize("is_upgraded", [False, True])
+def test_an_old_worker_that_starts_late_counts_only_before_the_first_new_worker(rows, upgrade, start, is_upgraded):
+    upgrade()
+    if is_upgraded:
+        start(until_empty=True).join()
+    rows.run(
+        "insert into pgbroker.worker (name, hostname, process_id, version, queues, concurrency, heartbeat_seconds)"
+        " values ('old', 'host', 1, '0.1.0', '{}', 1, 12)"
+    )
+
+    assert has_plain_key(rows, created_in=0) is not is_upgraded
+
+
+def test_tokens_increase_when_old_and_new_workers_take_turns(rows, upgrade):
+    next_old_token = "select nextval('pgbroker.lease_token_seq')"
+    tokens = []
+    for _ in range(3):
+        rows.job(rows.queue())
+        tokens += [rows.one(next_old_token), claim(rows).lease_token]
+    upgrade()
+    tokens.append(rows.one(next_old_token))
+
+    assert tokens == sorted(set(tokens))
+
+
+def test_a_role_that_could_claim_before_the_migration_needs_no_new_grant(broker_database, rows):
+    job_id = rows.job(rows.queue())
+    grants = [f"grant all on {what} schema pgbroker to shop" for what in ("", "all tables in", "all sequences in")]
+    script = [IDENTITY.reverse_sql, "create role shop", *grants, "grant execute on function pgbroker.clock to shop"]
+
+    with rows.gateway.connection.transaction(force_rollback=True):
+        rows.gateway.connection.execute(";".join([*script, IDENTITY.sql, "set local role shop"]), prepare=False)
+        rows.worker()
+        assert claim(rows).id == job_id
