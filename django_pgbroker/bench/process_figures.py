@@ -3,8 +3,6 @@
 import os
 from pathlib import Path
 
-_TICKS_A_SECOND = os.sysconf("SC_CLK_TCK")
-
 
 def resident_mb(process_id: int) -> float | None:
     """The resident memory (VmRSS) of a process in units of 1,000,000 bytes; None where there is no /proc."""
@@ -24,4 +22,4 @@ def processor_seconds(process_id: int) -> float | None:
         return None
     # the second field, a name in parentheses, may hold spaces
     after_name = text.rpartition(")")[2].split()
-    return (int(after_name[11]) + int(after_name[12])) / _TICKS_A_SECOND
+    return (int(after_name[11]) + int(after_name[12])) / os.sysconf("SC_CLK_TCK")

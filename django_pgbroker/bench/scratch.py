@@ -20,6 +20,7 @@ from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
+from django_pgbroker.worker.windows import refuse_windows
 
 QUEUE = "bench"
 SMALL_QUEUE = "bench_small"
@@ -104,6 +105,7 @@ def scratch_database(alias: str) -> Iterator[Gateway]:
         BenchError: the role may not create databases.
         django.db.Error: the server is away.
     """
+    refuse_windows()
     if not registry.knows(JOB_TYPE):
         registry.register(JobType(name=JOB_TYPE, handler=do_nothing, queue=QUEUE))
     with settings_for_bench(), _another_database(alias):

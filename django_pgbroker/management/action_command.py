@@ -1,10 +1,10 @@
 """The base of the commands that offer operator actions. Their subcommands are generated from ``domain.actions``."""
 
 import os
-import pwd
 import sys
 from argparse import Namespace
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from typing import Any
 
@@ -18,11 +18,11 @@ from django_pgbroker.domain.actions import actions_on
 from django_pgbroker.domain.errors import VerbRefused
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.options import LONGEST_TEXT
+from django_pgbroker.domain.text import make_printable
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.management.action_options import add_parameter, read_parameters
 from django_pgbroker.management.action_output import encode_report, exit_code_of, report_rows, summarize
 from django_pgbroker.management.broker_command import BrokerCommand, Run
-from django_pgbroker.management.columns import make_printable
 from django_pgbroker.management.exit_codes import ExitCode
 from django_pgbroker.management.job_selection import read_selection
 from django_pgbroker.management.listing import write_json, write_rows
@@ -30,6 +30,11 @@ from django_pgbroker.operations.action_results import ResultText, load_function
 from django_pgbroker.operations.actors import Person
 from django_pgbroker.operations.job_changes import Matches, count_matching
 from django_pgbroker.runtime.new_names import undoing_new_names
+
+try:
+    import pwd
+except ImportError:  # Windows
+    pwd = None  # type: ignore[assignment]
 
 #: An action's function with its parameters and actor bound. It takes the target.
 type Call = Callable[..., Any]
@@ -272,8 +277,7 @@ def _find_user(username: str) -> Person:
 
 def _name_system() -> str:
     """The account of this process, never what an environment variable says."""
-    try:
-        account = pwd.getpwuid(os.getuid()).pw_name
-    except KeyError:
-        account = f"uid {os.getuid()}"
+    account = f"uid {os.getuid()}" if pwd else "unknown"
+    with suppress(KeyError, OSError):
+        account = pwd.getpwuid(os.getuid()).pw_name if pwd else os.getlogin()
     return f"system ({make_printable(account)})"[:LONGEST_TEXT]

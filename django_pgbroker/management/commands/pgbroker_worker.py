@@ -10,7 +10,7 @@ from dataclasses import replace
 from typing import Any, NamedTuple, NoReturn
 
 import psycopg
-from django.core.management.base import BaseCommand, CommandError
+from django.core.management.base import CommandError
 from django.db import Error, connections
 
 from django_pgbroker.conf import get_settings
@@ -21,6 +21,7 @@ from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.sampler import leave_samples
 from django_pgbroker.management.health_place import HealthPlace, answering, read_health_place
 from django_pgbroker.management.own_command import repeat_command
+from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.management.reloading import DRAIN_SECONDS, ReloadingSupervisor
 from django_pgbroker.management.start import check_connections, check_database
 from django_pgbroker.management.title import set_title
@@ -28,9 +29,11 @@ from django_pgbroker.runtime.announcer import flush_announcements
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.stopping import ignore_signals
 from django_pgbroker.worker.budget import DUTY_PROCESSES
+from django_pgbroker.worker.green_threads import refuse_green_threads
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns, parse_queues
 from django_pgbroker.worker.supervisor import MOST_PROCESSES, ORDERED_AWAY, Supervisor, follow_control_pipe
+from django_pgbroker.worker.windows import refuse_windows
 from django_pgbroker.worker.worker import Worker
 
 
@@ -48,7 +51,7 @@ class Place(NamedTuple):
         return cls(number, processes, control_pipe)
 
 
-class Command(BaseCommand):
+class Command(PrintableCommand):
     """A worker: any number may run, on any number of machines."""
 
     help = (
@@ -153,6 +156,8 @@ class Command(BaseCommand):
             CommandError: the options or the database cannot be used.
         """
         try:
+            refuse_windows()
+            refuse_green_threads()
             worker_options = _read_options(**options)
             if probe:
                 return
@@ -232,6 +237,8 @@ class Command(BaseCommand):
             follow_control_pipe(place.control_pipe, worker.stopping)
         ended = threading.Event()
         runner = MaintenanceRunner(options.database, DUTIES, ended, label=options.name) if with_maintenance else None
+        if runner:
+            worker.health.maintenance_failure = runner.describe_failure
         # Only the supervisor can abort: a signal and a command on the control pipe may be the same request.
         with (
             answering(self._health, worker.health, self._show_health),

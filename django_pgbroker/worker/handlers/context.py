@@ -12,6 +12,7 @@ from typing import Any, cast
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
+from django_pgbroker import telemetry
 from django_pgbroker.domain.own_headers import hide_own
 from django_pgbroker.domain.progress import make_progress
 from django_pgbroker.domain.records import ClaimedJob
@@ -286,7 +287,7 @@ class JobLogger(logging.LoggerAdapter[logging.Logger]):
     """Add the job's IDs to ``record.fields``, keeping the caller's ``extra`` and ``fields``."""
 
     def __init__(self, job_type: str, fields: dict[str, Any]) -> None:
-        super().__init__(logging.getLogger(f"{LOGGER_PREFIX}{job_type}"), {"fields": fields})
+        super().__init__(telemetry.get_logger(f"{LOGGER_PREFIX}{job_type}"), {"fields": fields})
         self._fields = fields
 
     def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:

@@ -22,6 +22,7 @@ import django
 from django.conf import ENVIRONMENT_VARIABLE
 from django.db import connections
 
+from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError, UnknownJobType
 from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.progress import Progress
@@ -31,7 +32,7 @@ from django_pgbroker.domain.verdicts import judge_error
 from django_pgbroker.registry import discover, registry
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.hygiene import protect_forks
-from django_pgbroker.worker.handlers.interruption import StatementCanceller
+from django_pgbroker.worker.handlers.interruption import StatementCanceller, release_logging_locks
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, find_deadline
 from django_pgbroker.worker.pools.base import pop_all
 from django_pgbroker.worker.pools.process.protocol import (
@@ -112,6 +113,7 @@ class MainRegion:
         self._token = 0
         self._is_inside = False
         self._answered = 0
+        self._was_interrupted = False
 
     def prepare(self, token: int) -> None:
         self._token = token
@@ -125,6 +127,9 @@ class MainRegion:
                 self._is_inside = False
             except JobStopped:
                 continue
+        if self._was_interrupted:
+            self._was_interrupted = False
+            release_logging_locks()
 
     def answer(self, _number: int, _frame: FrameType | None) -> None:
         """Handle the signal: raise ``JobStopped`` in the intended handler, once per request."""
@@ -134,6 +139,7 @@ class MainRegion:
         if (stop := self._page.find_stop(self._token)) is None:
             return
         self._answered = calls
+        self._was_interrupted = True
         self._statements.cancel(threading.get_ident())
         if self._is_inside:
             raise JobStopped(stop)
@@ -193,15 +199,8 @@ class Child:
         self._directory.database = config.database
         self._link = ChildLink(self._page, self._send)
         self._executor = Executor(self._directory, config.result_limit_bytes, self._link, HandlerHeartbeats())
-        if config.memory_limit_mb and resource:
-            limit = config.memory_limit_mb * 1_048_576
-            soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
-            resource.setrlimit(resource.RLIMIT_DATA, (limit, hard))
-            try:
-                _require_room(config.memory_limit_mb)
-            except ConfigurationError:
-                resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))  # Reporting the error needs memory too.
-                raise
+        if config.memory_limit_mb:
+            _limit_memory(config.memory_limit_mb)
 
     # -------------------------------------------------------------------------------------------- the main thread
 
@@ -289,6 +288,23 @@ def _end_in_time(status: int) -> None:
     timer = threading.Timer(_EXIT_SECONDS, os._exit, [status])
     timer.daemon = True
     timer.start()
+
+
+def _limit_memory(limit_mb: int) -> None:
+    """Limit the heap of this process. A lower hard limit stays in force."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
+    limit = limit_mb * 1_048_576
+    try:
+        resource.setrlimit(resource.RLIMIT_DATA, (limit if hard == resource.RLIM_INFINITY else min(limit, hard), hard))
+    except (ValueError, OSError) as error:
+        message = f"The system refused CHILD_MEMORY_LIMIT_MB, so this child process runs without it. Error: {error}"
+        telemetry.warning("child.memory_not_limited", message, pid=os.getpid())
+        return
+    try:
+        _require_room(limit_mb)
+    except ConfigurationError:
+        resource.setrlimit(resource.RLIMIT_DATA, (soft, hard))  # Reporting the error needs memory too.
+        raise
 
 
 def _require_room(limit_mb: int) -> None:
