@@ -25,6 +25,7 @@ from django_pgbroker.domain.names import suggest
 from django_pgbroker.management.database_words import tell_refusal, write_lines
 from django_pgbroker.management.exit_codes import BROKEN_PIPE, EXIT_CODES_HELP, INTERRUPTED, ExitCode
 from django_pgbroker.management.printable_command import PrintableCommand, PrintableParser
+from django_pgbroker.operations.databases import committing
 
 type Run = Callable[[Namespace], None]
 
@@ -94,7 +95,8 @@ class BrokerCommand(PrintableCommand):
         run: Run = options.pop("run", self.run)
         try:
             options["database"] = _read_alias(options.get("database"))
-            run(Namespace(**options))
+            with committing(options["database"]):
+                run(Namespace(**options))
         except NotPermitted as error:
             raise CommandError(write_lines(error), returncode=ExitCode.NOT_PERMITTED) from error
         except (ErrorGroupNotFound, JobNotFound, JobFinished, GroupNotFound, ScheduleNotFound, VerbRefused) as error:

@@ -26,7 +26,7 @@ class PrintableCommand(BaseCommand):
 
 
 class PrintableParser(CommandParser):
-    def error(self, message: str) -> NoReturn:
+    def error(self, message: str) -> NoReturn:  # type: ignore[misc]
         super().error(_clean(message))
 
 

@@ -28,7 +28,8 @@ def lock_signals(gateway: CallerGateway, tenant: str, names: Collection[str], *,
     held = take_signal_locks(gateway, tenant, names, is_sending=is_sending, most=MOST_SIGNAL_LOCKS)
     if held == len(names) or not gateway.connection.in_atomic_block:
         return
-    recheck = next((hook for _, hook, _ in gateway.connection.run_on_commit if isinstance(hook, _Recheck)), None)
+    hooks = (entry[1] for entry in gateway.connection.run_on_commit)
+    recheck = next((hook for hook in hooks if isinstance(hook, _Recheck)), None)
     if recheck is None:
         recheck = _Recheck(gateway)
         transaction.on_commit(recheck, using=gateway.alias)
