@@ -13,11 +13,19 @@ class BrokerManager(models.Manager[Any]):
     Screens, commands and user code need not name the alias, and a project needs no router for these tables.
     """
 
+    def contribute_to_class(self, model: type[models.Model], name: str) -> None:
+        """Also load related objects and deferred fields, which a router could send to a replica or another database."""
+        super().contribute_to_class(model, name)
+        model._meta.base_manager_name = name
+
     def get_queryset(self) -> models.QuerySet[Any, Any]:
-        """All rows, in the database of the settings unless the manager was told another.
+        """All rows, in the database of the settings unless the manager was told another or follows an instance.
 
         Raises:
             ConfigurationError: ``settings.PGBROKER`` is wrong.
         """
         rows = super().get_queryset()
-        return rows if self._db else rows.using(get_settings().database)
+        if self._db:
+            return rows
+        instance = self._hints.get("instance")  # type: ignore[attr-defined]
+        return rows.using((instance and instance._state.db) or get_settings().database)

@@ -20,7 +20,7 @@ from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.operations.enqueue import store_job
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.job_types import job
@@ -64,7 +64,8 @@ def change_jobs_in_background(
         gateway=open_caller_gateway(using),
         ctx=ctx,
     )
-    return request.run(Cutoff(cutoff["job_id"], datetime.fromisoformat(cutoff["at"])))
+    with committing(using):
+        return request.run(Cutoff(cutoff["job_id"], datetime.fromisoformat(cutoff["at"])))
 
 
 def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> int:

@@ -22,9 +22,8 @@ def open_caller_gateway(alias: str) -> CallerGateway:
         ConfigurationError: there is no such alias, or it is not PostgreSQL.
     """
     if alias not in connections.settings:
-        raise ConfigurationError(
-            f"The database {show_value(alias)} is not defined in DATABASES. {suggest(alias, connections.settings)}".rstrip()
-        )
+        hint = suggest(alias, connections.settings)
+        raise ConfigurationError(f"The database {show_value(alias)} is not defined in DATABASES. {hint}".rstrip())
     connection = connections[alias]
     if connection.vendor != "postgresql":
         raise ConfigurationError(

@@ -12,11 +12,13 @@ import psycopg
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
+from django_pgbroker.domain.directives import Discard
+
 _SETTING = "pgbroker.atomic_job"
 
 
-class TransactionEnded(Exception):
-    """An atomic handler committed, rolled back or closed the job's connection."""
+class TransactionEnded(Discard):
+    """An atomic handler committed, rolled back or closed the job's connection. A retry could repeat its writes."""
 
     def __init__(self) -> None:
         super().__init__(

@@ -10,6 +10,7 @@ from itertools import islice, takewhile
 from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
+from django_pgbroker.domain.schedules.choices import read_choice
 from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Recurrence
 
 DEFAULT_GRACE = timedelta(minutes=1)
@@ -53,11 +54,7 @@ class MisfireRule:
     window: timedelta = DEFAULT_CATCH_UP_WINDOW
 
     def __post_init__(self) -> None:
-        try:
-            object.__setattr__(self, "policy", MisfirePolicy(self.policy))
-        except ValueError:
-            known = ", ".join(repr(each.value) for each in MisfirePolicy)
-            raise InvalidSchedule("misfire", f"Expected one of {known}, got {show_value(self.policy)}.") from None
+        object.__setattr__(self, "policy", read_choice("misfire", self.policy, MisfirePolicy))
         _check_span("grace", self.grace, LONGEST_GRACE)
         _check_span("window", self.window, LONGEST_WINDOW)
         if type(self.count) is not int or not 1 <= self.count <= MOST_LISTED:

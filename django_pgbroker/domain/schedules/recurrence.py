@@ -4,12 +4,12 @@ import hashlib
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from enum import StrEnum
 from itertools import islice
 from typing import NamedTuple
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
 from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.schedules.choices import read_choice
 from django_pgbroker.domain.schedules.cron import DayRule, parse_cron
 from django_pgbroker.domain.schedules.occurrences import CronPattern, IntervalPattern, OncePattern, Pattern
 from django_pgbroker.domain.schedules.time_zones import find_zone
@@ -77,7 +77,7 @@ class Recurrence:
     def __post_init__(self) -> None:
         find_zone(self.zone)
         for name, kind in (("day_rule", DayRule), ("missing", MissingTime), ("repeated", RepeatedTime)):
-            object.__setattr__(self, name, _check_choice(name, getattr(self, name), kind))
+            object.__setattr__(self, name, read_choice(name, getattr(self, name), kind))
         if not isinstance(self.has_seconds, bool):
             raise InvalidSchedule("has_seconds", f"Expected True or False, got {show_value(self.has_seconds)}.")
         for name in ("at", "anchor", "start", "end"):
@@ -218,14 +218,6 @@ def _to_utc(instant: datetime) -> datetime:
     if instant.utcoffset() is None:
         raise ValueError(f"Expected an aware datetime, but {instant} has no time zone.")
     return instant.astimezone(UTC)
-
-
-def _check_choice[Kind: StrEnum](name: str, value: object, kind: type[Kind]) -> Kind:
-    try:
-        return kind(value)  # type: ignore[arg-type]
-    except ValueError:
-        known = ", ".join(repr(each.value) for each in kind)
-        raise InvalidSchedule(name, f"Expected one of {known}, got {show_value(value)}.") from None
 
 
 def _check_instant(name: str, value: object, zone: str) -> datetime | None:

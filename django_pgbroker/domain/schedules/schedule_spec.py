@@ -10,6 +10,7 @@ from zoneinfo import ZoneInfo
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import read_required_text
+from django_pgbroker.domain.schedules.choices import read_choice
 from django_pgbroker.domain.schedules.group_template import GroupTemplate, read_template
 from django_pgbroker.domain.schedules.job_plan import JOB_WORDS, JobPlan, read_job
 from django_pgbroker.domain.schedules.misfire import MisfireRule
@@ -171,11 +172,7 @@ def _check_limits(target: JobPlan | GroupTemplate, jitter: timedelta) -> None:
 
 
 def _read_overlap(given: object) -> Overlap:
-    try:
-        return Overlap(given)  # type: ignore[arg-type]
-    except ValueError:
-        known = ", ".join(repr(each.value) for each in Overlap)
-        raise InvalidSchedule("overlap", f"Expected one of {known}, got {show_value(given)}.") from None
+    return read_choice("overlap", given, Overlap)
 
 
 def _read_instant(word: str, given: object) -> object:

@@ -42,7 +42,7 @@ def list_zones() -> frozenset[str]:
 
 
 def _explain(name: str) -> str:
-    lowered = name.strip().lower()
+    lowered = name[:100].strip().lower()
     if lowered.removeprefix("etc/") in {"utc", "uct", "gmt", "zulu", "z", "universal", "greenwich", "gmt0"}:
         return "Use 'UTC'."
     similar = _find_similar(lowered)

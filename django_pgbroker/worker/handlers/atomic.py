@@ -10,7 +10,6 @@ from django.db import Error, transaction
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
@@ -39,8 +38,8 @@ def run_atomic(claim: ClaimedJob, alias: str, call: Callable[[], Any], judge: Ca
     """Run ``call`` in a transaction, and record the outcome that ``judge`` makes of its result before the commit.
 
     Exceptions from the handler or the commit propagate. If the connection was lost during a commit that succeeded, the
-    fencing token rejects the failure that the caller then reports. Raises ``Discard`` if the handler ended the
-    transaction, because a retry could repeat writes that were committed.
+    fencing token rejects the failure that the caller then reports. Raises ``TransactionEnded`` if the handler
+    ended the transaction.
     """
     gateway = CallerGateway(alias)
     with autocommit(gateway.connection):
@@ -48,8 +47,6 @@ def run_atomic(claim: ClaimedJob, alias: str, call: Callable[[], Any], judge: Ca
         _current.set(run)
         try:
             verdict = run.perform(call, judge)
-        except TransactionEnded as error:
-            raise Discard("not retried: the handler ended its transaction") from error
         finally:
             _current.set(None)
     return verdict._replace(is_recorded=True)
@@ -57,7 +54,7 @@ def run_atomic(claim: ClaimedJob, alias: str, call: Callable[[], Any], judge: Ca
 
 def is_transaction_ended(error: BaseException) -> bool:
     """Return whether ``run_atomic`` raised ``error`` because the handler ended its transaction."""
-    return type(error) is Discard and type(error.__cause__) is TransactionEnded
+    return type(error) is TransactionEnded
 
 
 class AtomicLink:

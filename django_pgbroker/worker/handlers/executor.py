@@ -17,6 +17,7 @@ from asgiref.sync import async_to_sync
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.directives import Directive
+from django_pgbroker.domain.failures.exception_groups import walk_leaves
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
@@ -374,5 +375,5 @@ class AsyncExecutor(Executor):
 def _is_end_of_tasks(error: BaseException) -> bool:
     """Return whether the error, or every error in the group, is a task cancellation or a stop."""
     if isinstance(error, BaseExceptionGroup):
-        return error.split((CancelledError, JobStopped))[1] is None
+        return all(isinstance(each, CancelledError | JobStopped) for each in walk_leaves(error))
     return isinstance(error, CancelledError)

@@ -1,0 +1,1 @@
+"""A small project that runs jobs under one of many database configurations."""

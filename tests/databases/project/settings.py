@@ -1,0 +1,21 @@
+"""The test names the database and the configurations in the environment."""
+
+import json
+import os
+
+from tests.databases.project.configurations import CONFIGURATIONS
+
+SECRET_KEY = "tests"
+INSTALLED_APPS = ["django_pgbroker", "tests.databases.project"]
+TIME_ZONE = "UTC"
+FOLDER = os.environ["PROJECT_FOLDER"]
+DATABASES = {"default": {"OPTIONS": {}, **json.loads(os.environ["PROJECT_DATABASE"])}}
+PGBROKER = {
+    "MIDDLEWARE": [
+        f"django_pgbroker.middleware.{name}Middleware" for name in ("Logging", "Locale", "ConnectionHygiene")
+    ],
+    "POLL_MAX_SECONDS": 0.1,
+}
+
+for name in os.environ["PROJECT_CONFIGURATIONS"].split("+"):
+    CONFIGURATIONS[name](globals())

@@ -1,0 +1,120 @@
+"""Django's connections from one job to the next, and configurations that are refused."""
+
+import sys
+from types import SimpleNamespace
+
+import psycopg
+import pytest
+from django.core.management import CommandError, call_command
+from django.db import connection, connections
+
+from django_pgbroker import JobState
+from django_pgbroker.checks import check_settings
+from django_pgbroker.models import ArchivedJob, Tenant
+from django_pgbroker.operations.databases import is_same_database
+from django_pgbroker.runtime.connections import open_connection
+from tests.migrations.conftest import as_alias
+
+pytestmark = pytest.mark.oldest
+
+
+def ask(statement):
+    with connection.cursor() as cursor:
+        cursor.execute(statement)
+        return cursor.fetchone()[0]
+
+
+@pytest.fixture
+def pool(broker_database, monkeypatch):
+    """Give the threads of a worker a pool of one connection. This thread keeps its own."""
+    options = {"pool": {"min_size": 1, "max_size": 1}}
+    monkeypatch.setitem(connections.settings, "default", {**connection.settings_dict, "OPTIONS": options})
+    yield
+    connections.create_connection("default").close_pool()
+
+
+@pytest.mark.parametrize("atomic", [False, True])
+def test_sql_timeouts_do_not_reach_the_next_job(pool, declare, run_until_empty, atomic):
+    @declare(statement_timeout=41, atomic=atomic)
+    def limited():
+        limit = ask("show statement_timeout")
+        if not atomic:
+            connection.close()  # The connection returns to the pool with its limit.
+        return limit
+
+    @declare()
+    def unlimited():
+        return ask("show statement_timeout")
+
+    handles = [limited.enqueue(), unlimited.enqueue()]
+    run_until_empty(concurrency=1)
+    assert [handle.result() for handle in handles] == ["41s", "0"]
+
+
+@pytest.mark.parametrize("is_pooled", [False, True])
+def test_a_connection_that_became_read_only_is_replaced(request, declare, run_until_empty, is_pooled):
+    if is_pooled:
+        request.getfixturevalue("pool")
+
+    @declare(max_attempts=2)
+    def write(ctx):
+        if ctx.attempt == 1:
+            ask("select set_config('default_transaction_read_only', 'on', false)")
+        Tenant.objects.create(name="written")
+
+    handle = write.enqueue()
+    run_until_empty(concurrency=1)
+    assert handle.status() is JobState.COMPLETED
+
+
+def test_without_autocommit_a_job_that_does_not_commit_its_writes_fails(declare, run_until_empty, monkeypatch):
+    @declare(max_attempts=1)
+    def forgets():
+        Tenant.objects.create(name="forgotten")
+
+    forgets.enqueue()
+    monkeypatch.setitem(connections.settings, "default", {**connection.settings_dict, "AUTOCOMMIT": False})
+    run_until_empty()
+    assert ArchivedJob.objects.get().error_class.endswith("OpenTransaction")
+
+
+def test_a_backend_that_cannot_get_its_credentials_is_an_outage(broker_database, monkeypatch):
+    def fail(self, params):
+        raise TimeoutError("no token")
+
+    with monkeypatch.context() as patch, pytest.raises(psycopg.OperationalError, match="no token"):  # noqa: PT012
+        patch.setattr(type(connections["default"]), "get_new_connection", fail)
+        open_connection("default", "test")
+
+
+def test_aliases_with_different_services_are_different_databases(monkeypatch):
+    for key, value in {"NAME": "", "OPTIONS": {"service": "shop"}}.items():
+        monkeypatch.setitem(connection.settings_dict, key, value)
+    with as_alias({**connection.settings_dict, "OPTIONS": {"service": "jobs"}}) as alias:
+        assert not is_same_database("default", alias)
+
+
+class OwnAppsOnly:
+    def allow_migrate(self, db, app_label, **hints):
+        return app_label == "shop"
+
+
+def test_a_router_that_prevents_the_migrations_is_reported(settings):
+    settings.DATABASE_ROUTERS = [OwnAppsOnly()]
+    assert [each.id for each in check_settings(None)] == ["django_pgbroker.W006"]
+
+
+def test_a_backend_on_psycopg2_is_refused(monkeypatch):
+    monkeypatch.setattr(type(connections["default"]), "Database", SimpleNamespace(__name__="psycopg2"))
+    [error] = check_settings(None)
+    assert error.id == "django_pgbroker.E002"
+    assert "psycopg2" in error.msg
+
+
+@pytest.mark.parametrize(
+    ("module", "function"), [("gevent.monkey", "is_module_patched"), ("eventlet.patcher", "is_monkey_patched")]
+)
+def test_a_worker_refuses_green_threads(broker_database, monkeypatch, module, function):
+    monkeypatch.setitem(sys.modules, module, SimpleNamespace(**{function: lambda name: True}))
+    with pytest.raises(CommandError, match=module.partition(".")[0]):
+        call_command("pgbroker_worker", "--until-empty")
