@@ -83,7 +83,7 @@ class JobFilter:
             self._check_fingerprint(self.fingerprint)
         for name in _TIMES:
             if getattr(self, name) is not None:
-                read_time(name, getattr(self, name))
+                object.__setattr__(self, name, read_time(name, getattr(self, name)))
         for begin, end in (_TIMES[:2], _TIMES[2:]):
             after, before = getattr(self, begin), getattr(self, end)
             if after is not None and before is not None and after >= before:

@@ -6,11 +6,11 @@ from datetime import datetime, timedelta
 from typing import NamedTuple
 
 from django.db.models import F, Q, Sum
-from django.db.models.functions import Left
 
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import DeadLetter, StatMinute
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.left import Left
 from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.overview import QueueOverview, WorkerOverview, list_queues, list_workers

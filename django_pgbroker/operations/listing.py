@@ -4,7 +4,6 @@ from dataclasses import replace
 from typing import Any, cast
 
 from django.db.models import Model, QuerySet
-from django.db.models.functions import Left
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, UnknownJobType, UnknownQueue
@@ -14,6 +13,7 @@ from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.left import Left
 from django_pgbroker.models.querysets import ArchivedJobQuerySet, in_group
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pages import Page, read_page

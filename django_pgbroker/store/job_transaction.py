@@ -48,7 +48,10 @@ class JobTransaction:
     @contextmanager
     def restart_after(self) -> Iterator[None]:
         """Run and commit the block under ``READ COMMITTED``, then begin again. Use it before the handler starts."""
-        self._run("rollback; begin isolation level read committed")
+        # The timeout frees the block's locks if the process freezes.
+        self._run(
+            "rollback; begin isolation level read committed; set local idle_in_transaction_session_timeout = '15s'"
+        )
         try:
             yield
             self._run("commit")

@@ -1,4 +1,4 @@
-"""Refuse to run a worker in a process whose threads are greenlets."""
+"""Refuse to run a worker in a process that gevent or eventlet has monkey-patched."""
 
 import sys
 
@@ -6,19 +6,19 @@ from django_pgbroker.domain.errors import ConfigurationError
 
 
 def refuse_green_threads() -> None:
-    """Raise ``ConfigurationError`` if gevent or eventlet has patched threads.
+    """Raise ``ConfigurationError`` if gevent or eventlet has patched the standard library.
 
     A busy handler would block heartbeats and timeouts, and Django would take every handler for async code while an
-    async job runs.
+    async job runs. If threads are left unpatched, the worker hangs on the other patched modules.
     """
     gevent, eventlet = sys.modules.get("gevent.monkey"), sys.modules.get("eventlet.patcher")
-    if gevent and gevent.is_module_patched("threading"):
+    if gevent and gevent.is_anything_patched():
         library, call = "gevent", "patch_all()"
-    elif eventlet and eventlet.is_monkey_patched("thread"):
+    elif eventlet and eventlet.already_patched:
         library, call = "eventlet", "monkey_patch()"
     else:
         return
     raise ConfigurationError(
-        f"Workers need real threads, but {library} has monkey-patched the threading module. Call {call} only in your "
-        "web server's entry point, such as wsgi.py, and not in manage.py or your settings."
+        f"Workers can't run after {library} has monkey-patched the standard library. Call {call} only in your web "
+        "server's entry point, such as wsgi.py, and not in manage.py or your settings."
     )

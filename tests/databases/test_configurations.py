@@ -16,9 +16,9 @@ from tests.scenarios.processes import PROJECT, database_of_this_run
 #: Together, they use every configuration.
 COMBINATIONS = [
     "pool+health_checks+repeatable_read+time_zone+libpq+latin1+replica+second_vendor",
-    "no_autocommit+persistent+naive_times+cursor_factory+credentials_in_connect+startup_options+sql_ascii+empty_default",
-    "service+assume_role+serializable+server_side_binding+prepare_threshold+atomic_requests+client_cursors+test",
-    "several_hosts+serializable_database+credentials_in_params+sqlite_default",
+    "no_autocommit+persistent+naive_times+cursor_factory+credentials_in_connect+sql_ascii+empty_default",
+    "credentials_in_params+service+assume_role+serializable+server_side_binding+prepare_threshold+client_cursors+test",
+    "several_hosts+serializable_database+pool_with_credentials+startup_options+atomic_requests+sqlite_default",
 ]
 NAME = "test_pgbroker_configuration"
 
@@ -57,7 +57,6 @@ def run_project(postgres_server, tmp_path):
         )  # fmt: skip
         sys.stderr.write(done.stderr)
         assert done.returncode == 0, done.stderr[-1500:]
-        (tmp_path / "report.json").write_text(done.stdout)
         return json.loads(done.stdout)
 
     with connect(database) as server:
@@ -70,8 +69,8 @@ def run_project(postgres_server, tmp_path):
 @pytest.mark.parametrize(
     "names",
     [
-        *(pytest.param(each, marks=pytest.mark.slow) for each in [*COMBINATIONS, "pool_with_credentials"]),
-        *(pytest.param(each, marks=pytest.mark.drill) for each in CONFIGURATIONS if each != "pool_with_credentials"),
+        *(pytest.param(each, marks=pytest.mark.slow) for each in COMBINATIONS),
+        *(pytest.param(each, marks=pytest.mark.drill) for each in CONFIGURATIONS),
     ],
 )
 def test_jobs_and_commands_work(run_project, names):
@@ -93,17 +92,17 @@ def test_jobs_and_commands_work(run_project, names):
         assert each["result"][0] == ("0" if each["type"] in ("unlimited", "async") else "42s"), each
         assert each["result"][2] == user
         assert each["offset"] == 0
-        # Async jobs share connections, so they may see each other's settings.
+        # Async jobs share connections, and return them to a pool before the middleware can reset them.
         assert each["result"][1] is False or each["type"] == "async" or "pool" in names, each
     assert all(effects == [each["id"] for each in worked] for effects in report["effects"])
     assert {each["progress"]["stage"] for each in jobs["plain"]} == {text}
     assert [each["result"] for each in follow_ups] == ["é"] * 3
     assert (special["outcomes"][-1], special["result"]) == (Outcome.COMPLETED, None if "latin1" in names else "é…")
-    assert failed["error_message"] == text
+    assert failed["error_message"].lstrip(".") == text
     assert timed_out["outcomes"] == [Outcome.TIMED_OUT]
     assert report["is_paused"]
     assert report["doctor"]
 
 
 def test_the_combinations_use_every_configuration():
-    assert {*"+".join(COMBINATIONS).split("+"), "pool_with_credentials"} == set(CONFIGURATIONS)
+    assert set("+".join(COMBINATIONS).split("+")) == set(CONFIGURATIONS)

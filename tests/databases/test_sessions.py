@@ -112,9 +112,9 @@ def test_a_backend_on_psycopg2_is_refused(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("module", "function"), [("gevent.monkey", "is_module_patched"), ("eventlet.patcher", "is_monkey_patched")]
+    ("module", "name"), [("gevent.monkey", "is_anything_patched"), ("eventlet.patcher", "already_patched")]
 )
-def test_a_worker_refuses_green_threads(broker_database, monkeypatch, module, function):
-    monkeypatch.setitem(sys.modules, module, SimpleNamespace(**{function: lambda name: True}))
+def test_a_worker_refuses_green_threads(broker_database, monkeypatch, module, name):
+    monkeypatch.setitem(sys.modules, module, SimpleNamespace(**{name: lambda: True}))
     with pytest.raises(CommandError, match=module.partition(".")[0]):
         call_command("pgbroker_worker", "--until-empty")

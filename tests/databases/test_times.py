@@ -1,11 +1,12 @@
 """Times are read and compared in UTC, whatever the time zone of Django's connection."""
 
 from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
 
 import pytest
-from django.db import connection
+from django.db import connection, connections
 
-from django_pgbroker import enqueue
+from django_pgbroker import JobFilter, enqueue
 from django_pgbroker.models import Job, Schedule
 from django_pgbroker.operations.clock import read_clock
 from tests.fixtures.schedules import JOB
@@ -20,7 +21,7 @@ def in_berlin(request, schedules, settings):
     def reconnect():
         connection.close()
         for name in ("timezone", "timezone_name"):
-            vars(connection).pop(name, None)
+            vars(connections["default"]).pop(name, None)
 
     with pytest.MonkeyPatch.context() as patch:
         if request.param == "USE_TZ":
@@ -52,6 +53,13 @@ def test_every_occurrence_runs_on_time_while_the_clocks_change(schedules, change
         assert {each.next_run_at - read_clock("default") for each in Schedule.objects.all()} == {
             QUARTER - timedelta(seconds=1)
         }
+
+
+def test_a_filter_can_span_the_repeated_hour():
+    berlin = ZoneInfo("Europe/Berlin")
+    after, before = datetime(2027, 10, 31, 2, 45, tzinfo=berlin), datetime(2027, 10, 31, 2, 15, fold=1, tzinfo=berlin)
+    chosen = JobFilter(created_after=after, created_before=before)
+    assert chosen.created_before - chosen.created_after == 2 * QUARTER
 
 
 def test_delays_and_expiry_are_elapsed_time(schedules, change):

@@ -6,7 +6,8 @@
 -- moves:   running -> completed
 -- locks:   the job's row, waited for
 -- index:   job_pkey
+-- The timeout frees the job's row if the process freezes before its commit.
 select pgbroker.complete_job(
     %(id)s::bigint, %(token)s::bigint, %(run_microseconds)s::bigint, %(result)s::text::jsonb, %(reason)s::text
-), set_config('pgbroker.atomic_job', '', false)
+), set_config('pgbroker.atomic_job', '', false), set_config('idle_in_transaction_session_timeout', '15s', true)
 where current_setting('pgbroker.atomic_job', true) = %(marker)s::text

@@ -52,6 +52,7 @@ run("pgbroker_worker", "--until-empty", "--concurrency", "2", "--child-processes
 run("pgbroker_queues", "pause", "new")
 connections.close_all()
 run("pgbroker_status")
+run("pgbroker_jobs", "list", "--state", "dead")
 run("pgbroker_jobs", "show", str(ArchivedJob.objects.get(job_type__name="fails").id))
 doctor = StringIO()
 with suppress(SystemExit):

@@ -77,7 +77,7 @@ def special_result():
 
 @job("fails", max_attempts=1)
 def fails():
-    raise ValueError(TEXT)
+    raise ValueError("." * 199 + TEXT)  # Lists show the first 200 characters.
 
 
 @job("slow_query", statement_timeout=0.05, max_attempts=1)
