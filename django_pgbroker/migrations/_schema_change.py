@@ -107,7 +107,14 @@ class SchemaChange(RunSQL):
 def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str) -> None:
     """Run a script under a lock timeout, as one string without parameters so that ``%`` means itself."""
     schema_editor.execute(LOCK_TIMEOUT, params=None)
-    schema_editor.execute(ddl, params=None)
+    # With OPTIONS["prepare_threshold"] = 0, psycopg would prepare the script, which fails for several statements.
+    schema_editor.connection.ensure_connection()
+    raw = schema_editor.connection.connection
+    threshold, raw.prepare_threshold = raw.prepare_threshold, None
+    try:
+        schema_editor.execute(ddl, params=None)
+    finally:
+        raw.prepare_threshold = threshold
 
 
 def add_permissions(app_label: str, alias: str, *, in_new_database: bool = False) -> None:

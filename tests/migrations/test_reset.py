@@ -66,3 +66,9 @@ def test_a_dropped_schema_is_created_again_with_a_warning(database, capsys):
 
         assert database.tables() == TABLES
         assert "backup" in capsys.readouterr().err
+
+
+def test_migrate_works_when_every_statement_is_prepared(database):
+    database.migrate(OPTIONS={"server_side_binding": True, "prepare_threshold": 0})
+
+    assert database.tables() == TABLES
