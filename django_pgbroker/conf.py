@@ -102,13 +102,14 @@ class Settings:
     payload_limit_bytes: int = _setting(65_536, "The maximum size of a job's arguments as UTF-8 JSON.", 256, 16_777_216)
     result_limit_bytes: int = _setting(65_536, "The maximum size of a job's result as UTF-8 JSON.", 256, 16_777_216)
     lease_seconds: float = _setting(
-        60,
-        "How long a job's lease lasts without a heartbeat. When it expires, the job is reclaimed from its worker.",
+        50,
+        "How long a job's lease lasts without a heartbeat. When it expires, the job is reclaimed from its worker. The "
+        "default is never less than twice `HEARTBEAT_SECONDS`.",
         2,
         86_400,
     )
     heartbeat_seconds: float = _setting(
-        12, "How often a worker sends a heartbeat and renews its leases. At most half of `LEASE_SECONDS`.", 0.5, 3_600
+        10, "How often a worker sends a heartbeat and renews its leases. At most half of `LEASE_SECONDS`.", 0.5, 3_600
     )
     reclaim_interval_seconds: float = _setting(5, "How often to check for expired leases.", 0.1, 3_600)
     stop_grace_seconds: float = _setting(
@@ -259,6 +260,8 @@ def read_settings(given: Any, databases: Iterable[str]) -> Settings:
     for key, read in _READERS.items():
         if key in given:
             checked[key.lower()] = read(given[key], ageing)
+    heartbeat = checked.get("heartbeat_seconds", Settings.heartbeat_seconds)
+    checked.setdefault("lease_seconds", max(Settings.lease_seconds, 2 * heartbeat))
     result = Settings(**checked)
     _check_together(result, databases)
     return result

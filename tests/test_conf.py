@@ -25,7 +25,16 @@ def test_without_settings_the_documented_defaults_hold():
     assert (defaults.default_queue, defaults.default_max_attempts, defaults.default_priority) == ("default", 3, 0)
     assert (defaults.default_timeout_seconds, defaults.drain_seconds) == (300, 30)
     assert (defaults.poll_min_seconds, defaults.poll_max_seconds) == (0.01, 5)
-    assert (defaults.lease_seconds, defaults.heartbeat_seconds) == (60, 12)
+    assert (defaults.lease_seconds, defaults.heartbeat_seconds) == (50, 10)
+
+
+def test_by_default_a_crashed_workers_jobs_are_reclaimed_within_a_minute():
+    defaults = read_settings({}, ["default"])
+    assert defaults.lease_seconds + 1.1 * defaults.reclaim_interval_seconds < 60
+
+
+def test_the_default_lease_grows_with_a_long_heartbeat_interval():
+    assert read_settings({"HEARTBEAT_SECONDS": 30}, ["default"]).lease_seconds == 60
 
 
 def test_the_reference_page_is_the_table_of_the_code():

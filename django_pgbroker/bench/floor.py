@@ -32,6 +32,9 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
         "batch": _BATCH,
         "begin": 0,
         "lease_seconds": 60.0,
+        "registration": None,
+        "versions": "{}",
+        "takes_suspect": True,
         "worker_id": 0,
     }
     while rows := gateway.fetch("claim_jobs", claim):
@@ -46,6 +49,7 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
             "run_microseconds": "{" + ",".join(["1"] * count) + "}",
             **dict.fromkeys(("results", "errors", "reasons"), "{" + ",".join(["NULL"] * count) + "}"),
             "lapsed": False,
+            "spared": "{}",
         }
         if gateway.fetch("acknowledge_jobs", acknowledge):
             raise BenchError(

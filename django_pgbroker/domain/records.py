@@ -37,6 +37,8 @@ class ClaimedJob(NamedTuple):
     left_behind: int
     key_suffix: int | None = None
     tenant_name: str | None = None
+    #: The number of worker crashes that the job was running in since it last ran to its end.
+    suspicion: int = 0
 
 
 class ErrorRecord(NamedTuple):
@@ -95,6 +97,15 @@ class LapsedJob(NamedTuple):
     job_type: str
     deaths: int = 0
     headers: str | None = None
+    #: Whether its worker held other jobs too, so that any of them may have caused the crash.
+    is_shared: bool = False
+    #: Whether its worker has exited, or stayed silent for the grace period after it was marked as lost.
+    is_worker_gone: bool = True
+
+    @property
+    def is_charged(self) -> bool:
+        """Whether the loss counts as an attempt and as a crash."""
+        return self.has_begun and not self.is_shared
 
 
 class OverdueJob(NamedTuple):
@@ -120,7 +131,7 @@ class ReclaimedJob(NamedTuple):
     job_type: str
     attempt: int
     next_state: JobState
-    had_begun: bool = True
+    is_charged: bool = True
 
 
 class Promotion(NamedTuple):

@@ -26,6 +26,14 @@ class Stop(NamedTuple):
     kind: StopKind
     reason: str
 
+    @property
+    def is_forced(self) -> bool:
+        """Whether the worker interrupts the handler, instead of only asking it to stop."""
+        return self.kind in (StopKind.CANCELLED, StopKind.TIMED_OUT) or self == CUT_OFF
+
+
+CUT_OFF = Stop(StopKind.LOST, "lease could not be renewed in time")
+
 
 class JobStopped(BaseException):
     """Raised inside a handler that must stop. Don't catch it. Clean up in a `finally` block instead.

@@ -5,6 +5,7 @@ from django_pgbroker.maintenance.deferred import DeferredResolver
 from django_pgbroker.maintenance.duty import Duty
 from django_pgbroker.maintenance.error_groups import ErrorGrouper, ErrorPruner
 from django_pgbroker.maintenance.expirer import Expirer
+from django_pgbroker.maintenance.frozen_sessions import FrozenSessions
 from django_pgbroker.maintenance.gatekeeper import Gatekeeper
 from django_pgbroker.maintenance.group_folder import GroupFolder
 from django_pgbroker.maintenance.group_sealer import GroupSealer
@@ -16,7 +17,7 @@ from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.maintenance.resumer import Resumer
 from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.sampler import Sampler
-from django_pgbroker.maintenance.scheduler import Scheduler
+from django_pgbroker.maintenance.scheduler import Scheduler, ScheduleRetrier
 from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.maintenance.signals import SignalSweeper
 from django_pgbroker.maintenance.stat_pruner import StatPruner
@@ -26,12 +27,14 @@ from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
 #: What ``pgbroker_scheduler`` runs: everything that makes jobs due.
 SCHEDULER_DUTIES: tuple[type[Duty], ...] = (
     Scheduler,
+    ScheduleRetrier,
     Promoter,
     Resumer,
     GroupFolder,
     Settler,
     DeferredResolver,
     SignalSweeper,
+    FrozenSessions,
 )
 
 #: What ``pgbroker_reaper`` runs: everything that recovers, ends, measures and tidies.
@@ -51,7 +54,8 @@ REAPER_DUTIES: tuple[type[Duty], ...] = (
     BlockedSweeper,
     WorkflowPruner,
     GroupSealer,
+    FrozenSessions,
 )
 
 #: What a worker runs unless it is started with ``--no-maintenance``.
-DUTIES: tuple[type[Duty], ...] = SCHEDULER_DUTIES + REAPER_DUTIES
+DUTIES: tuple[type[Duty], ...] = tuple(dict.fromkeys(SCHEDULER_DUTIES + REAPER_DUTIES))

@@ -3,7 +3,9 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import cached_property
 
+from django_pgbroker.maintenance.grace_period import GracePeriod
 from django_pgbroker.store.gateway import Gateway
 
 
@@ -17,6 +19,7 @@ class Swept:
         woken_queues: names of queues with new pending jobs.
         has_gate_news: whether other job types, queues or jobs are barred than before.
         reports: called once the tick is committed, in order; what was rolled back is never told.
+        waits_for_grace: work was left until the grace period is over.
     """
 
     moved: int
@@ -24,6 +27,7 @@ class Swept:
     woken_queues: frozenset[str] = frozenset()
     has_gate_news: bool = False
     reports: tuple[Callable[[], None], ...] = ()
+    waits_for_grace: bool = False
 
 
 class Duty(ABC):
@@ -43,6 +47,11 @@ class Duty(ABC):
     is_routine: bool = False
     #: False for a duty that commits in steps of its own and minds other processes by itself: no transaction, no lock.
     in_transaction: bool = True
+
+    @cached_property
+    def grace(self) -> GracePeriod:
+        """While it lasts, jobs stay with workers that may be alive. The runner replaces it with its own."""
+        return GracePeriod()
 
     @abstractmethod
     def tick(self, gateway: Gateway, batch: int) -> Swept:

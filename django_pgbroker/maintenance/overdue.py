@@ -32,6 +32,8 @@ class Overdue(Duty):
         if not overdue:
             self._told.clear()
             return Swept(0)
+        if self.grace.seconds_left:
+            return Swept(0, waits_for_grace=True)
         if self._takes_back:
             taken = take_back_overdue_jobs(gateway, overdue)
             told = [job for job in overdue if job.id in taken]

@@ -15,6 +15,9 @@ _BREATH_SECONDS = 0.1
 #: A failing duty comes again within this time, and is told of this often.
 _FAILURE_CAP_SECONDS = 60.0
 
+#: After this many failures in a row, the worker reports that it is not ready.
+_FAILING_AFTER = 3
+
 #: A batch that was made smaller grows back by this part of its full size with each tick that went well.
 _RESTORE_STEPS = 20
 
@@ -30,6 +33,8 @@ class Pace:
         self.duty = duty
         self.batch = duty.batch_size
         self.failures = 0
+        #: Whether errors other than timeouts keep the task from running.
+        self.is_failing = False
         self.due_at = time.monotonic() + _draw(0, min(duty.interval_seconds, _STAGGER_SECONDS))
         self._backoff = BackoffTimer(first_seconds=1.0, cap_seconds=_FAILURE_CAP_SECONDS)
         self._told_at = float("-inf")
@@ -48,6 +53,7 @@ class Pace:
         """Take a tick that went well into account; whether it ended a row of failures."""
         has_recovered = self.failures > 0
         self.failures = 0
+        self.is_failing = False
         self._backoff.reset()
         self._told_at = float("-inf")
         self.batch = min(self.batch + max(self.duty.batch_size // _RESTORE_STEPS, 1), self.duty.batch_size)
@@ -56,6 +62,7 @@ class Pace:
     def record_failure(self, is_timeout: bool) -> bool:
         """Back off after a failed tick, with half the batch after a time-out; whether it is time to tell people."""
         self.failures += 1
+        self.is_failing = self.failures >= _FAILING_AFTER and not is_timeout
         if is_timeout:
             self.batch = max(self.batch // 2, 1)
         self._wait(self._backoff.next_seconds())

@@ -6,11 +6,12 @@ from functools import partial
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.domain.records import ReclaimedJob
+from django_pgbroker.domain.records import LapsedJob, ReclaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.duty import Duty, Swept
 from django_pgbroker.maintenance.taken_back import TakenBack, report_taken_back
 from django_pgbroker.runtime.quarantine_rule import deaths_before_quarantine
+from django_pgbroker.store.extended_leases import expire_extended_leases
 from django_pgbroker.store.failures.quarantine import DeadlyType, count_deaths
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.reclaim import reclaim_jobs
@@ -26,26 +27,37 @@ class Reclaimer(Duty):
 
     def tick(self, gateway: Gateway, batch: int) -> Swept:
         """Take up to ``batch`` jobs back; what kills its workers again and again is set aside."""
-        reclaimed = reclaim_jobs(gateway, batch, deaths_before_quarantine)
+        if not self.grace.seconds_left:
+            expire_extended_leases(gateway, get_settings().lease_seconds)
+        self._has_left_jobs = False
+        reclaimed = reclaim_jobs(
+            gateway, batch, deaths_before_quarantine, grace_seconds=self.grace.seconds, is_due=self._is_due
+        )
         deadly = self._count_deaths(gateway, reclaimed)
         return Swept(
             len(reclaimed),
             has_more=len(reclaimed) >= batch,
             woken_queues=frozenset(job.queue for job in reclaimed if job.next_state is JobState.PENDING),
             has_gate_news=bool(deadly),
+            waits_for_grace=self._has_left_jobs,
             reports=(
                 *(report for job in reclaimed for report in _report(job)),
                 *(_report_type(each) for each in deadly),
             ),
         )
 
+    def _is_due(self, job: LapsedJob) -> bool:
+        is_due = job.is_worker_gone or not self.grace.seconds_left
+        self._has_left_jobs |= not is_due
+        return is_due
+
     def _count_deaths(self, gateway: Gateway, reclaimed: list[ReclaimedJob]) -> tuple[DeadlyType, ...]:
-        """Each job type once a tick: a host that dies with fifty jobs of a type says as much about it as with one.
+        """Each job type once a tick: a host that dies with fifty workers says as much about a type as with one.
 
         A type that somebody holds just now is not counted: jobs come back whatever operators have open.
         """
         settings = get_settings()
-        died = {job.job_type for job in reclaimed if job.had_begun}
+        died = {job.job_type for job in reclaimed if job.is_charged}
         if not died or settings.quarantine_type_after_deaths is None:
             return ()
         most, window = settings.quarantine_type_after_deaths, settings.quarantine_window_seconds

@@ -11,12 +11,14 @@ from psycopg import errors
 
 from django_pgbroker import telemetry
 from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.grace_period import GracePeriod
 from django_pgbroker.maintenance.pace import Pace
 from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.gates_news import announce_gates
 from django_pgbroker.store.duty_lock import try_duty_lock
+from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
 
 #: Full batches that a duty may take in a row before the other duties get their turn.
@@ -58,6 +60,9 @@ class MaintenanceRunner:
     def __init__(self, alias: str, duties: Sequence[type[Duty]], stopping: threading.Event, *, label: str = "") -> None:
         self._alias = alias
         self._paces = [Pace(duty()) for duty in duties]
+        self._grace = GracePeriod()
+        for pace in self._paces:
+            pace.duty.grace = self._grace
         self._stopping = stopping
         self._role = f"maintenance {label}".strip()
         self._gateway: Gateway | None = None
@@ -68,6 +73,13 @@ class MaintenanceRunner:
     def start(self) -> None:
         """Begin the loop."""
         self._thread.start()
+
+    def describe_failure(self) -> str | None:
+        """Return why maintenance is not running, or ``None``. Any thread can call this."""
+        if self._is_away:
+            return "maintenance cannot write to the database"
+        failing = [pace.duty.name for pace in self._paces if pace.is_failing]
+        return f"maintenance tasks keep failing: {', '.join(failing)}" if failing else None
 
     def run_in_foreground(self) -> None:
         """Begin the loop and return when it has ended, for a process that does nothing else.
@@ -99,10 +111,15 @@ class MaintenanceRunner:
         try:
             while not self._stopping.is_set():
                 pace = min(self._paces, key=lambda each: each.due_at)
-                if not self._stopping.wait(pace.wait_seconds):
+                if not self._wait(pace.wait_seconds):
                     self._take_turn(pace)
         finally:
             self._disconnect()
+
+    def _wait(self, seconds: float) -> bool:
+        """Return whether the runner was stopped meanwhile."""
+        self._grace.expect(seconds)
+        return self._stopping.wait(seconds)
 
     def run_once(self) -> list[DutyReport]:
         """Run each duty until nothing is left for it, one after the other.
@@ -122,8 +139,9 @@ class MaintenanceRunner:
             if swept is None:
                 break
             moved = (moved or 0) + swept.moved
-            if not swept.has_more:
+            if not (swept.has_more or swept.waits_for_grace):
                 break
+            self._wait(self._grace.seconds_left if swept.waits_for_grace else 0.0)
         return DutyReport(pace.duty.name, moved)
 
     def _take_turn(self, pace: Pace) -> None:
@@ -137,7 +155,7 @@ class MaintenanceRunner:
         except Exception as error:  # whatever a duty raises, the others go on
             if self._stopping.is_set():
                 return
-            if gateway.connection.closed:
+            if gateway.connection.closed or is_read_only(error):
                 self._wait_for_database(error)
             else:
                 self._back_off(pace, error)
@@ -196,6 +214,7 @@ class MaintenanceRunner:
     def _connect(self) -> Gateway:
         if self._gateway is None or self._gateway.connection.closed:
             self._gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
+            self._grace.restart()
         return self._gateway
 
     def _disconnect(self) -> None:

@@ -1,17 +1,21 @@
 """Make the jobs and run groups of schedules that are due."""
 
 import time
+from collections.abc import Callable
 from datetime import datetime, timedelta
 from functools import partial
 
-from django.db import connections
+from django.db import DatabaseError, connections
 
 from django_pgbroker import telemetry
 from django_pgbroker.maintenance.duty import Duty, Swept
 from django_pgbroker.maintenance.replanning import Replanning
-from django_pgbroker.operations.schedules.scheduling import make_due_occurrences
-from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences
+from django_pgbroker.operations.schedules.scheduling import make_due_occurrences, retry_failed_schedules
+from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences, ScheduleTick
+from django_pgbroker.runtime.django_connections import discard_connection
+from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.schedules.failed_schedules import find_failed_schedules
 from django_pgbroker.store.schedules.occurrences import has_due_schedules
 from django_pgbroker.store.schedules.schedule_plans import rewind_schedules
 
@@ -44,21 +48,9 @@ class Scheduler(Duty):
         """Make the occurrences of up to ``batch`` schedules."""
         if not self._replanning.is_done:
             return self._begin(gateway, batch)
-        if not self._is_due(gateway):
-            return Swept(0)
-        connection = connections[gateway.alias]
-        if not connection.in_atomic_block and not connection.get_autocommit():
-            # DATABASES says AUTOCOMMIT: False, and nobody would commit here
-            connection.set_autocommit(True)
-        try:
-            tick = make_due_occurrences(gateway.alias, batch)
-        finally:
-            connection.close_if_unusable_or_obsolete()
-        if tick is None:
-            return Swept(0)
-        reports = [partial(_tell_failure, each) for each in tick.failed]
-        reports += [partial(_tell_missed, each) for each in tick.missed]
-        return Swept(tick.made, tick.has_more, frozenset(tick.woken_queues), reports=tuple(reports))
+        if self._is_due(gateway):
+            return _run_tick(gateway.alias, partial(make_due_occurrences, gateway.alias, batch))
+        return Swept(0)
 
     def _begin(self, gateway: Gateway, batch: int) -> Swept:
         """Work out a page of the schedules anew; with the last one, set back what counts from a time to come."""
@@ -95,6 +87,50 @@ class Scheduler(Duty):
                 counted_from=str(counted_from),
             )
         return bool(rewound)
+
+
+class ScheduleRetrier(Duty):
+    """Try each failed run once in this process. During a deploy, the process that failed may have had older code."""
+
+    name = "schedule_retrier"
+    interval_seconds = 2
+    batch_size = 100
+    in_transaction = False
+
+    def __init__(self) -> None:
+        self._tried: set[tuple[int, datetime]] = set()
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Try up to ``batch`` schedules."""
+        failed = find_failed_schedules(gateway)
+        self._tried &= failed
+        untried = sorted(failed - self._tried)[:batch]
+        if not untried:
+            return Swept(0)
+        swept = _run_tick(gateway.alias, partial(retry_failed_schedules, gateway.alias, [each for each, _ in untried]))
+        self._tried.update(untried)
+        return swept
+
+
+def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> Swept:
+    """Call ``make``, which uses this thread's Django connection, and report what it did."""
+    connection = connections[alias]
+    if not connection.in_atomic_block and not connection.get_autocommit():
+        # DATABASES says AUTOCOMMIT: False, and nobody would commit here
+        connection.set_autocommit(True)
+    try:
+        tick = make()
+    except DatabaseError as error:
+        if is_read_only(error):
+            discard_connection(connection)
+        raise
+    finally:
+        connection.close_if_unusable_or_obsolete()
+    if tick is None:
+        return Swept(0)
+    reports = [partial(_tell_failure, each) for each in tick.failed]
+    reports += [partial(_tell_missed, each) for each in tick.missed]
+    return Swept(tick.made, tick.has_more, frozenset(tick.woken_queues), reports=tuple(reports))
 
 
 def _tell_failure(failed: FailedSchedule) -> None:

@@ -52,6 +52,7 @@ class Job(models.Model):
     cancel_reason = models.TextField(null=True, blank=True)
     is_tracked = models.BooleanField(default=False)
     snoozes = models.SmallIntegerField(default=0)
+    suspicion = models.SmallIntegerField(default=0)
 
     objects = BrokerManager.from_queryset(JobQuerySet)()
 

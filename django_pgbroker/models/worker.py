@@ -35,6 +35,7 @@ class Worker(models.Model):
     draining_at = Moment(null=True, blank=True)
     stopped_at = Moment(null=True, blank=True)
     stop_reason = models.TextField(null=True, blank=True)
+    reclaimed_at = Moment(null=True, blank=True)
 
     objects = BrokerManager.from_queryset(WorkerQuerySet)()
 

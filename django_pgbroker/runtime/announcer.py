@@ -11,6 +11,7 @@ import time
 from dataclasses import dataclass
 from typing import NamedTuple
 
+import psycopg
 from django.core import mail
 from django.db import connections, transaction
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -209,11 +210,17 @@ def _identify(alias: str, connection: BaseDatabaseWrapper | None = None) -> Data
 
 def _send(due: list[Wake], gateways: dict[Database, Gateway]) -> None:
     for database in {wake.database for wake in due}:
-        if database not in gateways:
-            if _identify(database.alias) != database:
-                continue  # the alias points elsewhere by now: that database is none of this process's business
-            gateways[database] = open_gateway(database.alias, "announcer", statement_timeout="5s")
-        notify_queues(gateways[database], CHANNEL, [wake.queue for wake in due if wake.database == database])
+        queues = [wake.queue for wake in due if wake.database == database]
+        if database in gateways:
+            try:
+                notify_queues(gateways[database], CHANNEL, queues)
+                continue
+            except psycopg.Error:  # The connection may date from before a restart or a failover.
+                gateways.pop(database).connection.close()
+        if _identify(database.alias) != database:
+            continue  # the alias points elsewhere by now: that database is none of this process's business
+        gateways[database] = open_gateway(database.alias, "announcer", statement_timeout="5s")
+        notify_queues(gateways[database], CHANNEL, queues)
 
 
 def _close(gateways: dict[Database, Gateway]) -> None:
@@ -229,5 +236,6 @@ def _begin_anew() -> None:
 
 
 _announcer = Announcer()
-os.register_at_fork(after_in_child=_begin_anew)
+if hasattr(os, "register_at_fork"):  # Windows cannot fork.
+    os.register_at_fork(after_in_child=_begin_anew)
 atexit.register(flush_announcements)

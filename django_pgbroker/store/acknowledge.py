@@ -1,7 +1,7 @@
 """Record verdicts, each behind its fencing token. Called in the worker's turn and by the reclaimer."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from operator import itemgetter
 from typing import Any
 
@@ -9,13 +9,15 @@ import psycopg
 
 from django_pgbroker.domain.records import AckReport, ErrorRecord, Verdict
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
+from django_pgbroker.store.encoding import storable_verdicts
 from django_pgbroker.store.gateway import Gateway
 
 
 def send_acknowledge_jobs(
-    gateway: Gateway, verdicts: Sequence[Verdict], *, lapsed: bool = False
+    gateway: Gateway, verdicts: Sequence[Verdict], *, lapsed: bool = False, spared: Collection[int] = ()
 ) -> psycopg.Cursor[Any]:
     """Send the acknowledge; in a pipeline its answer arrives with the transaction's end. See ``acknowledge_jobs``."""
+    verdicts = storable_verdicts(gateway.connection, verdicts)
     ids, tokens, outcomes, next_states, delays, run_microseconds, results, errors, reasons, _ = zip(
         *sorted(verdicts, key=itemgetter(0)), strict=True
     )
@@ -32,6 +34,7 @@ def send_acknowledge_jobs(
             "errors": array_of_texts([error and _encode_error(error) for error in errors]),
             "reasons": array_of_texts(reasons),
             "lapsed": lapsed,
+            "spared": array_of_integers(spared),
         },
     )
 
@@ -45,13 +48,16 @@ def read_ack_report(cursor: psycopg.Cursor[Any]) -> AckReport:
     )
 
 
-def acknowledge_jobs(gateway: Gateway, verdicts: Sequence[Verdict], *, lapsed: bool = False) -> AckReport:
+def acknowledge_jobs(
+    gateway: Gateway, verdicts: Sequence[Verdict], *, lapsed: bool = False, spared: Collection[int] = ()
+) -> AckReport:
     """Record what became of claimed jobs: history, archive or back to the queue, counters.
 
     Args:
         gateway: a connection of the broker's own.
         verdicts: at least one, one a job.
         lapsed: only where the lease is over, asked under the lock (for the reclaimer).
+        spared: IDs of lost jobs that keep their attempt and their place in the queue.
 
     Returns:
         The exceptions: ``busy`` ones are still ours and can be tried again, ``stale`` ones changed nothing.
@@ -60,7 +66,7 @@ def acknowledge_jobs(gateway: Gateway, verdicts: Sequence[Verdict], *, lapsed: b
         psycopg.DataError: a verdict holds what PostgreSQL cannot store; nothing was recorded.
         psycopg.OperationalError: the database is away.
     """
-    return read_ack_report(send_acknowledge_jobs(gateway, verdicts, lapsed=lapsed))
+    return read_ack_report(send_acknowledge_jobs(gateway, verdicts, lapsed=lapsed, spared=spared))
 
 
 def _encode_error(error: ErrorRecord) -> str:
@@ -70,5 +76,6 @@ def _encode_error(error: ErrorRecord) -> str:
             "message": error.message,
             "traceback": error.traceback,
             "fingerprint": error.fingerprint,
-        }
+        },
+        ensure_ascii=False,
     )

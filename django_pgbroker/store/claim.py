@@ -26,6 +26,9 @@ def send_claim_jobs(
     lease_seconds: float,
     worker_id: int,
     floor: float = NO_FLOOR,
+    registration: str | None = None,
+    versions: str = "{}",
+    takes_suspect: bool = True,
 ) -> psycopg.Cursor[Any]:
     """Send the claim; in a pipeline its answer arrives with the transaction's end. See ``claim_jobs``."""
     return gateway.send(
@@ -38,6 +41,9 @@ def send_claim_jobs(
             "begin": begin,
             "lease_seconds": lease_seconds,
             "worker_id": worker_id,
+            "registration": registration,
+            "versions": versions,
+            "takes_suspect": takes_suspect,
         },
     )
 

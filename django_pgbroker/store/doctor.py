@@ -3,6 +3,7 @@
 from collections.abc import Iterator, Mapping
 from datetime import datetime
 from typing import Any, NamedTuple
+from uuid import UUID
 
 from psycopg import sql
 
@@ -21,6 +22,9 @@ _CLAIM_TYPES = {
     "begin": "bigint",
     "lease_seconds": "float8",
     "worker_id": "bigint",
+    "registration": "text",
+    "versions": "bigint[]",
+    "takes_suspect": "boolean",
 }
 
 
@@ -187,7 +191,8 @@ def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNod
         psycopg.Error: as the server answered; the role needs the rights of a worker.
     """
     values = {"queue_id": queue_id, "job_type_ids": "{0}", "floor": "-Infinity", "batch": 100, "begin": 100,
-              "lease_seconds": 60, "worker_id": 0}  # fmt: skip
+              "lease_seconds": 60, "worker_id": 0, "registration": UUID(int=0), "versions": "{1}",
+              "takes_suspect": True}  # fmt: skip
     numbered = {name: f"${number}" for number, name in enumerate(_CLAIM_TYPES, 1)}
     text = statement("claim_jobs").text % numbered
     connection = gateway.connection

@@ -17,7 +17,12 @@ _SPREAD_SECONDS = 0.01
 
 
 def reclaim_jobs(
-    gateway: Gateway, batch: int, quarantine_after: Callable[[str], int | None] = lambda _: None
+    gateway: Gateway,
+    batch: int,
+    quarantine_after: Callable[[str], int | None] = lambda _: None,
+    *,
+    grace_seconds: float = 0.0,
+    is_due: Callable[[LapsedJob], bool] = lambda _: True,
 ) -> list[ReclaimedJob]:
     """Move up to ``batch`` lapsed jobs back to their queue, or to the dead letters when their attempts are spent.
 
@@ -31,6 +36,8 @@ def reclaim_jobs(
         gateway: a connection of the broker's own.
         batch: the most jobs to move.
         quarantine_after: asked with a job type's name after how many deaths a job of it waits in quarantine.
+        grace_seconds: decides ``LapsedJob.is_worker_gone``.
+        is_due: called after the query. Jobs for which it returns ``False`` stay with their workers.
 
     Returns:
         What was moved.
@@ -38,16 +45,20 @@ def reclaim_jobs(
     Raises:
         psycopg.OperationalError: the database is away; nothing has moved.
     """
-    lapsed = [LapsedJob._make(row) for row in gateway.fetch("find_lapsed_jobs", {"batch": batch})]
+    rows = gateway.fetch("find_lapsed_jobs", {"batch": batch, "grace": float(grace_seconds)})
+    lapsed = [job for job in map(LapsedJob._make, rows) if is_due(job)]
     if not lapsed:
         return []
     spread = _SPREAD_SECONDS * (len(lapsed) - 1)
     judged = [_judge(job, spread, quarantine_after(job.job_type)) for job in lapsed]
     verdicts = {verdict.job_id: verdict for verdict in divert_quarantined(gateway, judged)}
-    report = acknowledge_jobs(gateway, list(verdicts.values()), lapsed=True)
+    if workers := {job.worker_id for job in lapsed if job.is_shared and job.worker_id is not None}:
+        gateway.execute("note_reclaimed_workers", {"ids": array_of_integers(workers)})
+    spared = [job.id for job in lapsed if job.has_begun and job.is_shared]
+    report = acknowledge_jobs(gateway, list(verdicts.values()), lapsed=True, spared=spared)
     return [
         ReclaimedJob(
-            job.id, job.worker_id, job.queue, job.job_type, job.attempt, verdicts[job.id].next_state, job.has_begun
+            job.id, job.worker_id, job.queue, job.job_type, job.attempt, verdicts[job.id].next_state, job.is_charged
         )
         for job in lapsed
         if job.id not in report.busy and job.id not in report.stale
@@ -61,9 +72,10 @@ def _judge(job: LapsedJob, spread_seconds: float, quarantine_after: int | None) 
     return judge_loss(job, seconds + spread_seconds * random.random(), quarantine_after)  # noqa: S311 - no secret
 
 
-def find_claims_of_worker(gateway: Gateway, worker_id: int) -> set[tuple[int, int]]:
+def find_claims_of_worker(gateway: Gateway, worker_id: int, registration: str | None = None) -> set[tuple[int, int]]:
     """What the database says one worker holds: pairs of job id and lease token."""
-    return {(job_id, token) for job_id, token in gateway.fetch("find_claims_of_worker", {"worker_id": worker_id})}
+    params = {"worker_id": worker_id, "registration": registration}
+    return {(job_id, token) for job_id, token in gateway.fetch("find_claims_of_worker", params)}
 
 
 def find_recorded_claims(gateway: Gateway, claims: Collection[tuple[int, int]]) -> set[tuple[int, int]]:

@@ -19,6 +19,7 @@ def register_worker(
     job_type_ids: Iterable[int],
     concurrency: int,
     heartbeat_seconds: float,
+    registration: str | None = None,
 ) -> tuple[int, float]:
     """Make the presence row of this process; every start is a new row, whatever its name.
 
@@ -36,6 +37,7 @@ def register_worker(
             "job_type_ids": array_of_integers(job_type_ids),
             "concurrency": concurrency,
             "heartbeat_seconds": heartbeat_seconds,
+            "registration": registration,
         },
     )
     return worker_id, epoch_seconds
@@ -49,6 +51,7 @@ def beat_worker(
     concurrency: int,
     wall_clock: float,
     is_draining: bool = False,
+    registration: str | None = None,
 ) -> Orders | None:
     """Say that the worker lives, and bring back what operators ask of it; None when its row is gone or is held.
 
@@ -59,6 +62,7 @@ def beat_worker(
         concurrency: how many can run at once.
         wall_clock: this process's own epoch seconds, so that a wrong clock can be shown.
         is_draining: whether it finishes what runs and takes nothing new.
+        registration: as given to ``register_worker``.
     """
     params = {
         "worker_id": worker_id,
@@ -66,6 +70,7 @@ def beat_worker(
         "concurrency": concurrency,
         "wall_clock": wall_clock,
         "is_draining": is_draining,
+        "registration": registration,
     }
     rows = gateway.fetch("beat_worker", params)
     if not rows:
@@ -79,14 +84,21 @@ def _read_gates(found: Mapping[str, list[int]]) -> Gates:
     return Gates(*(frozenset(found[name]) for name in names))
 
 
-def end_worker(gateway: Gateway, worker_id: int, reason: str) -> None:
+def is_registered(gateway: Gateway, worker_id: int, registration: str | None) -> bool:
+    """Return whether the worker's row exists and was created with ``registration``."""
+    return bool(gateway.fetch_one("is_registered", {"worker_id": worker_id, "registration": registration})[0])
+
+
+def end_worker(gateway: Gateway, worker_id: int, reason: str, registration: str | None = None) -> None:
     """Say that the worker has ended, and why."""
-    gateway.execute("end_worker", {"worker_id": worker_id, "reason": reason})
+    gateway.execute("end_worker", {"worker_id": worker_id, "reason": reason, "registration": registration})
 
 
 def end_backend(gateway: Gateway, process_id: int) -> None:
     """End the server process of a lost connection that had the same ``application_name``, and wait for its end."""
-    gateway.execute("end_backend", {"process_id": process_id})
+    with gateway.transaction():
+        gateway.execute("use_login_role")
+        gateway.execute("end_backend", {"process_id": process_id})
 
 
 def find_left_types(gateway: Gateway, queue_id: int) -> list[str]:
@@ -94,7 +106,11 @@ def find_left_types(gateway: Gateway, queue_id: int) -> list[str]:
     return sorted(name for (name,) in gateway.fetch("find_left_types", {"queue_id": queue_id}))
 
 
-def has_unfinished_work(gateway: Gateway, queue_id: int, job_type_ids: Iterable[int]) -> bool:
-    """Whether a queue holds pending, scheduled or running jobs of these types."""
-    params = {"queue_id": queue_id, "job_type_ids": array_of_integers(job_type_ids)}
+def has_unfinished_work(gateway: Gateway, queue_id: int, versions: Mapping[int, int]) -> bool:
+    """Whether a queue holds pending, scheduled or running jobs up to these versions, by job type ID."""
+    params = {
+        "queue_id": queue_id,
+        "job_type_ids": array_of_integers(versions),
+        "versions": array_of_integers(versions.values()),
+    }
     return bool(gateway.fetch_one("find_unfinished_work", params)[0])

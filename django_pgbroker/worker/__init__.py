@@ -15,6 +15,8 @@ When something intervenes:
 - ``control`` receives cancellations and operators' commands.
 - ``timeouts`` interrupts a handler that was cancelled or has timed out.
 - ``recovery`` handles a lost database connection.
+- ``suspects`` keeps jobs that may have crashed a worker apart.
+- ``watchdog`` acts when leases cannot be renewed or the main loop is stuck.
 - ``shutdown`` drains and recycles the worker.
 
 Around the worker are ``options``, the connection ``budget``, the ``health`` endpoints, the ``supervisor`` of several

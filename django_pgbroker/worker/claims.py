@@ -72,6 +72,11 @@ class InFlightJobs:
     def verdicts(self) -> list[Verdict]:
         return self._waiting
 
+    @property
+    def unrecorded(self) -> list[Verdict]:
+        """The outcomes that are waiting or in the current poll cycle. Safe to read from any thread."""
+        return [*self._waiting, *self._in_cycle]
+
     def add(self, claims: Iterable[ClaimedJob]) -> None:
         """Hold new claims. A new claim of a job replaces its lost claim."""
         for claim in claims:

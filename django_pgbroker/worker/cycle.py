@@ -106,6 +106,9 @@ def run_cycle(  # noqa: PLR0917
                 lease_seconds=session.options.settings.lease_seconds,
                 worker_id=session.worker_id,
                 floor=poll.floor,
+                registration=session.registration,
+                versions=poll.poller.versions,
+                takes_suspect=poll.takes_suspect,
             )
             sent.append((poll, claim, promotion))
     told = read_released(released) if released else Released([], [])

@@ -27,41 +27,46 @@ class HealthState:
     name: str
     is_draining: Callable[[], bool]
     is_database_away: Callable[[], bool]
+    has_unsaved_results: Callable[[], bool] = bool
+    #: Returns why this process's maintenance tasks are not running, or ``None``.
+    maintenance_failure: Callable[[], str | None] = lambda: None
     loop_limit_seconds: float = LOOP_LIMIT_SECONDS
     worker_id: int | None = None
     _keeper: LeaseKeeper | None = None
     _running_ids: Callable[[], set[int]] = set
-    _iterated_at: float = field(default_factory=time.monotonic)
+    iterated_at: float = field(default_factory=time.monotonic)
     _cycle_at: float | None = None
 
     def attach(self, worker_id: int, keeper: LeaseKeeper, running_ids: Callable[[], set[int]]) -> None:
         self._keeper, self._running_ids, self.worker_id = keeper, running_ids, worker_id
 
     def note_iteration(self) -> None:
-        self._iterated_at = time.monotonic()
+        self.iterated_at = time.monotonic()
 
     def note_cycle(self) -> None:
         self._cycle_at = time.monotonic()
 
     def liveness_failure(self) -> str | None:
         """Return why the process should be restarted, or ``None``."""
-        silence = time.monotonic() - self._iterated_at
+        # A restart would lose these results, and would not bring the database back.
+        if self.is_database_away() and self.has_unsaved_results():
+            return None
+        silence = time.monotonic() - self.iterated_at
         if silence > self.loop_limit_seconds:
             return f"the main loop has been stalled for {silence:.0f}s"
-        # Restarting an idle worker that is waiting for the database would not help.
         if self._keeper and self._keeper.is_renewal_overdue and self._running_ids():
             return "the leases of running jobs cannot be renewed"
         return None
 
     def readiness_failure(self) -> str | None:
-        """Return why the worker is not taking jobs, or ``None``."""
+        """Return why the worker is not taking jobs or running maintenance, or ``None``."""
         if self._keeper is None:
             return "not registered yet"
         if self.is_draining():
             return "draining"
         if self.is_database_away() or self._keeper.is_renewal_overdue:
             return "the database is unavailable"
-        return self.liveness_failure()
+        return self.liveness_failure() or self.maintenance_failure()
 
     def describe(self) -> dict[str, Any]:
         now = time.monotonic()

@@ -1,15 +1,17 @@
 """Renew the leases of in-flight jobs, and stop the worker when they cannot be renewed (decision 12)."""
 
+import math
 import random
 import threading
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from typing import Protocol
 
 import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.records import Orders
+from django_pgbroker.runtime.awake_clock import AwakeClock
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
@@ -62,6 +64,9 @@ class LeaseKeeper:
         self._heartbeat_seconds = heartbeat = session.options.settings.heartbeat_seconds
         self._overdue_seconds = min(_MOST_MISSED * heartbeat, lease - heartbeat / 2)
         self._backoff = BackoffTimer(cap_seconds=heartbeat / 2)
+        #: How often the watchdog checks on this keeper, which also advances ``awake_clock``.
+        self.check_seconds = min(heartbeat / 8, 1.0)
+        self.awake_clock = AwakeClock(longest_step=2 * self.check_seconds)
         self._stopped = threading.Event()
         self._called = threading.Event()
         self._gateway: Gateway | None = None
@@ -69,6 +74,7 @@ class LeaseKeeper:
         self._renewed_at = time.monotonic()
         self._tried_since: float | None = None
         self._refused_since: float | None = None
+        self._outage_at = -math.inf
         self.is_given_up = False
 
     @property
@@ -84,7 +90,7 @@ class LeaseKeeper:
     def has_failed_for_too_long(self) -> bool:
         """Whether renewal is overdue because attempts failed, and not because the process was suspended."""
         since = self._tried_since
-        is_tried = since is not None and time.monotonic() - since > self._overdue_seconds - self._heartbeat_seconds
+        is_tried = since is not None and self.awake_clock() - since > self._overdue_seconds - self._heartbeat_seconds
         return self.is_renewal_overdue and is_tried
 
     @property
@@ -99,15 +105,18 @@ class LeaseKeeper:
         return self._renewed_at + self._lease_seconds - self._heartbeat_seconds / 8
 
     def should_give_up(self, *, is_running: bool) -> bool:
-        """Return ``True``, once, when the worker must exit because renewals keep failing. Main thread only.
+        """Return ``True``, once, when the worker must exit because only its renewals keep failing. Main thread only.
 
-        An idle worker waits out an outage instead: its ping raises ``psycopg.Error``.
+        A worker waits out an outage instead: its ping raises ``psycopg.Error``.
         """
         if not self.is_renewal_overdue:
             self._refused_since = None
         if self.is_given_up or not self.has_failed_for_too_long:
             return False
-        if not is_running and not self._is_refused():
+        self._session.ping()
+        # Just after an outage, the renewal may simply not have been retried yet.
+        is_urgent = is_running and self._outage_at < self._renewed_at
+        if not (is_urgent or self._is_refused()):
             return False
         self.is_given_up = True
         telemetry.error("worker.gave_up", "Could not renew leases. Stopping all jobs and exiting.")
@@ -115,12 +124,16 @@ class LeaseKeeper:
 
     def _is_refused(self) -> bool:
         """Return whether renewals have kept failing for a heartbeat interval although the database responds."""
-        since, self._refused_since = self._refused_since, None
-        self._session.ping()
         self.beat_now()
         now = time.monotonic()
-        self._refused_since = now if since is None else since
+        if self._refused_since is None:
+            self._refused_since = now
         return now - self._refused_since > self._heartbeat_seconds
+
+    def note_outage(self) -> None:
+        """Record that the poll cycle's connection has failed too."""
+        self._outage_at = time.monotonic()
+        self._refused_since = None
 
     def start(self, owner: LeaseOwner) -> None:
         self._thread = threading.Thread(target=self._run, args=(owner,), name="pgbroker-lease-keeper", daemon=True)
@@ -146,7 +159,7 @@ class LeaseKeeper:
             if self._stopped.is_set():
                 break
             started = time.monotonic()
-            self._tried_since = started if self._tried_since is None else self._tried_since
+            self._tried_since = self.awake_clock() if self._tried_since is None else self._tried_since
             try:
                 self._beat(owner)
             except Exception as error:
@@ -174,11 +187,17 @@ class LeaseKeeper:
             concurrency=owner.capacity,
             wall_clock=time.time(),
             is_draining=is_draining,
+            registration=self._session.registration,
         )
         self._on_beat(running, is_draining)
         if orders is not None:
             self._session.clock.learn(orders.epoch_seconds)
             owner.receive(orders)
+        elif not (is_draining or self._session.ensure_registered(self._gateway)):
+            message = "The database was restored or replaced, and the IDs of queues or job types have changed. Exiting."
+            telemetry.error("worker.database_replaced", message)
+            self.is_given_up = True
+            self._state.stopping.request_drain()
 
     def _renew(self, gateway: Gateway, owner: LeaseOwner) -> None:
         claims = self._state.heartbeats.leave_out_stalled(self._state.in_flight.claims)
@@ -212,32 +231,3 @@ class LeaseKeeper:
         if self._gateway is not None:
             self._gateway.connection.close()
             self._gateway = None
-
-
-class LeaseWatchdog(threading.Thread):
-    """Call ``on_expiry`` to end the process if leases expire under running handlers while the main thread hangs."""
-
-    def __init__(
-        self, keeper: LeaseKeeper, running_ids: Callable[[], Collection[int]], on_expiry: Callable[[], object]
-    ) -> None:
-        super().__init__(name="pgbroker-lease-watchdog", daemon=True)
-        self._keeper = keeper
-        self._running_ids = running_ids
-        self._on_expiry = on_expiry
-        self._stopped = threading.Event()
-
-    def stop(self) -> None:
-        self._stopped.set()
-
-    def _seconds_to_next_check(self) -> float:
-        return max(self._keeper.expires_at - time.monotonic(), 0.05)
-
-    def run(self) -> None:
-        while not self._stopped.wait(self._seconds_to_next_check()):
-            is_over = time.monotonic() >= self._keeper.expires_at and self._keeper.has_failed_for_too_long
-            if is_over and self._running_ids():
-                telemetry.error(
-                    "worker.cut_off", "Leases are expiring while handlers are still running. Exiting immediately."
-                )
-                self._on_expiry()
-                return

@@ -106,7 +106,7 @@ class LateCommitRecovery:
 
 def _release_orphans(session: Session, claims: Sequence[ClaimedJob]) -> int:
     held = {(claim.id, claim.lease_token) for claim in claims}
-    orphans = find_claims_of_worker(session.gateway, session.worker_id) - held
+    orphans = find_claims_of_worker(session.gateway, session.worker_id, session.registration) - held
     if orphans:
         released = [Verdict(job_id, token, Outcome.RELEASED, JobState.PENDING) for job_id, token in orphans]
         run_cycle(session, released, ())

@@ -2,8 +2,10 @@
 
 import os
 import socket
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import partial
+from uuid import uuid4
 
 from django.db import connections
 
@@ -21,7 +23,15 @@ from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.failures.breakers import declare_breakers
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids, find_tenant_name
-from django_pgbroker.store.workers import end_backend, end_worker, find_left_types, has_unfinished_work, register_worker
+from django_pgbroker.store.unknown_types import wake_known_jobs
+from django_pgbroker.store.workers import (
+    end_backend,
+    end_worker,
+    find_left_types,
+    has_unfinished_work,
+    is_registered,
+    register_worker,
+)
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import WorkerOptions
@@ -36,6 +46,9 @@ _TRANSACTION_TIMEOUT = "20s"
 
 _HURRIED_SECONDS = 3.0
 
+#: A new worker requeues this many jobs that were parked for lack of their type. Maintenance requeues the rest.
+_WAKE_BATCH = 1000
+
 
 @dataclass
 class Session:
@@ -48,6 +61,9 @@ class Session:
     pollers: list[QueuePoller]
     clock: DatabaseClock
     breakers: list[StoredBreaker] = field(default_factory=list)
+    #: Identifies the worker's row, because a restore or a failover can give ``worker_id`` to another worker.
+    registration: str | None = None
+    register: Callable[[Gateway], tuple[int, float]] | None = None
 
     def __post_init__(self) -> None:
         self.process_id = self.gateway.process_id
@@ -65,6 +81,24 @@ class Session:
         if lost_process_id is not None:
             end_backend(self.gateway, lost_process_id)
 
+    def ensure_registered(self, gateway: Gateway) -> bool:
+        """Register again if the worker's row is gone. Until then, the worker's claims return no jobs.
+
+        Return ``False`` if that is unsafe, because an ID that the worker remembers may now mean something else.
+        """
+        if self.register is None or is_registered(gateway, self.worker_id, self.registration):
+            return True
+        queues = {name: queue_id for queue_id, name in self.directory.queues.items()}
+        job_types = {job_type.name: type_id for type_id, job_type in self.directory.job_types.items()}
+        if find_queue_ids(gateway, queues) != queues or find_job_type_ids(gateway, job_types) != job_types:
+            return False
+        if [each.id for each in _declare_breakers(gateway)] != [each.id for each in self.breakers]:
+            return False
+        self.worker_id, _ = self.register(gateway)
+        message = "The worker's row was missing, for example after a restore or a failover. Registered again."
+        telemetry.warning("worker.registered_again", message, worker=self.worker_id)
+        return True
+
     def ping(self) -> None:
         self.gateway.connection.execute("select 1", prepare=False)
 
@@ -79,29 +113,35 @@ class Session:
                 poller.expect(due_at)
 
     def load_tenant_names(self, claims: Iterable[ClaimedJob]) -> None:
-        for tenant_id in {claim.tenant_id for claim in claims} - self.directory.tenants.keys():
-            self.directory.tenants[tenant_id] = find_tenant_name(self.gateway, tenant_id)
+        for claim in claims:
+            if claim.tenant_name is not None:
+                self.directory.tenants[claim.tenant_id] = claim.tenant_name
+            elif claim.tenant_id not in self.directory.tenants:
+                self.directory.tenants[claim.tenant_id] = find_tenant_name(self.gateway, claim.tenant_id)
 
     def has_unknown_tenants(self, claims: Iterable[ClaimedJob]) -> bool:
-        return not {claim.tenant_id for claim in claims} <= self.directory.tenants.keys()
+        known = self.directory.tenants
+        return any(
+            claim.tenant_id not in known or claim.tenant_name not in (None, known[claim.tenant_id]) for claim in claims
+        )
 
     def has_unfinished_work(self) -> bool:
         """Return whether a queue has jobs that this worker could run, now or later."""
-        types = self.directory.job_types
-        return any(has_unfinished_work(self.gateway, queue_id, types) for queue_id in self.directory.queues)
+        versions = {type_id: job_type.version for type_id, job_type in self.directory.job_types.items()}
+        return any(has_unfinished_work(self.gateway, queue_id, versions) for queue_id in self.directory.queues)
 
     def log_remaining_jobs(self) -> None:
         for queue_id, name in self.directory.queues.items():
             if job_types := find_left_types(self.gateway, queue_id):
                 message = (
                     "Jobs remain in the queue. It is paused, its circuit breaker is open, or this worker doesn't "
-                    "run their job types."
+                    "run their job types or versions."
                 )
                 telemetry.warning("worker.left_jobs", message, queue=name, job_types=", ".join(job_types))
 
     def end(self, reason: str) -> None:
         """Mark the worker's row as ended, and disconnect."""
-        end_worker(self.gateway, self.worker_id, reason)
+        end_worker(self.gateway, self.worker_id, reason, self.registration)
         self.close()
 
     def close(self) -> None:
@@ -128,11 +168,12 @@ def open_session(options: WorkerOptions) -> Session:
         database=options.database,
     )
     pollers = _make_pollers(options, directory, queue_ids)
-    declared = list_declared_breakers()
-    breakers = declare_breakers(gateway, declared) if declared else []
+    breakers = _declare_breakers(gateway)
     clock = DatabaseClock()
-    worker_id, epoch_seconds = register_worker(
-        gateway,
+    registration = str(uuid4())
+    register = partial(
+        register_worker,
+        registration=registration,
         name=options.name,
         hostname=socket.gethostname(),
         process_id=os.getpid(),
@@ -142,12 +183,19 @@ def open_session(options: WorkerOptions) -> Session:
         concurrency=sum(options.capacity_of(kind) for kind in {poller.kind for poller in pollers}),
         heartbeat_seconds=options.settings.heartbeat_seconds,
     )
+    worker_id, epoch_seconds = register(gateway)
     clock.learn(epoch_seconds)
+    wake_known_jobs(gateway, _WAKE_BATCH)
     if not type_ids:
         message = "No job types are registered. Check that each app with a jobs.py is in INSTALLED_APPS."
         telemetry.warning("worker.no_job_types", message, worker=worker_id)
     telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=len(type_ids))
-    return Session(options, gateway, worker_id, directory, pollers, clock, breakers)
+    return Session(options, gateway, worker_id, directory, pollers, clock, breakers, registration, register)
+
+
+def _declare_breakers(gateway: Gateway) -> list[StoredBreaker]:
+    declared = list_declared_breakers()
+    return declare_breakers(gateway, declared) if declared else []
 
 
 def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mapping[str, int]) -> list[QueuePoller]:
@@ -166,6 +214,7 @@ def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mappi
         QueuePoller(
             name, options.queues[shares[name]].weight, queue_ids[name], settings.poll_min_seconds,
             settings.poll_max_seconds, kind=kind, job_type_ids=array_of_integers(type_ids),
+            versions=array_of_integers(directory.job_types[type_id].version for type_id in type_ids),
             retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(chunked, 1),
         )
         for (name, kind, chunked), type_ids in sorted(

@@ -1,11 +1,11 @@
 """Shut a worker down: decide when to recycle the process, and drain its jobs."""
 
 import os
-import resource
 import sys
 import threading
 import time
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 
 from django_pgbroker import telemetry
@@ -16,6 +16,9 @@ from django_pgbroker.worker.leases import LeaseKeeper
 from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.session import Session
 from django_pgbroker.worker.state import WorkerState
+
+with suppress(ImportError):  # Windows has no such module, and runs no worker.
+    import resource
 
 #: How long to wait for a row or the database after the drain ends. Then jobs are left to their leases.
 _LAST_SECONDS = 2.0

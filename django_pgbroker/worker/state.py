@@ -5,6 +5,7 @@ from queue import Empty, SimpleQueue
 from typing import NamedTuple
 
 from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.breakers import BreakerState
 from django_pgbroker.worker.claims import InFlightJobs
@@ -13,6 +14,8 @@ from django_pgbroker.worker.handlers.progress import ProgressBuffer
 
 #: The most outcomes that one poll cycle acknowledges.
 CYCLE_LIMIT = 2000
+
+_UNFINISHED = (Outcome.RELEASED, Outcome.INTERRUPTED)
 
 
 class Wake(NamedTuple):
@@ -54,6 +57,14 @@ class Inbox:
             pass
         return verdicts, wakes
 
+    def peek(self) -> list[Verdict]:
+        """Return the waiting outcomes and leave them in the inbox."""
+        verdicts, wakes = self.read(0)
+        items: list[Verdict | Wake] = [*verdicts, *dict.fromkeys(wakes)]
+        for item in items:
+            self.put(item)
+        return verdicts
+
 
 @dataclass(frozen=True)
 class WorkerState:
@@ -66,3 +77,8 @@ class WorkerState:
     stops: StopRequests = field(default_factory=StopRequests)
     progress: ProgressBuffer = field(default_factory=ProgressBuffer)
     breakers: BreakerState = field(default_factory=BreakerState)
+
+    def has_unsaved_results(self) -> bool:
+        """Return whether a handler has finished and its outcome is not recorded yet. Any thread can call this."""
+        verdicts = [*self.inbox.peek(), *self.in_flight.unrecorded]
+        return any(each.outcome not in _UNFINISHED and not each.is_recorded for each in verdicts)

@@ -14,6 +14,7 @@ from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.listener import make_listener
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.runtime.stopping import Stopping
+from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.worker.breakers import BreakerMonitor
 from django_pgbroker.worker.claims import release_waiting
 from django_pgbroker.worker.control import Controller, WorkerLink
@@ -25,7 +26,7 @@ from django_pgbroker.worker.handlers.executor import AsyncExecutor
 from django_pgbroker.worker.handlers.hygiene import protect_forks
 from django_pgbroker.worker.handlers.middleware import require_middleware
 from django_pgbroker.worker.health import HealthState
-from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper, LeaseWatchdog
+from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper
 from django_pgbroker.worker.options import WorkerOptions
 from django_pgbroker.worker.pools.factory import make_pools
 from django_pgbroker.worker.recovery import LateCommitRecovery, Outage, recover_commit
@@ -33,7 +34,9 @@ from django_pgbroker.worker.run_groups import RunGroupUpdater
 from django_pgbroker.worker.session import Session, open_session
 from django_pgbroker.worker.shutdown import RECYCLED, Drain, Recycler
 from django_pgbroker.worker.state import CYCLE_LIMIT, Wake, WorkerState
+from django_pgbroker.worker.suspects import Suspects
 from django_pgbroker.worker.timeouts import TimeoutMonitor
+from django_pgbroker.worker.watchdog import Watchdog
 
 _FIRST_BUSY_SECONDS = 0.005
 _LONGEST_BUSY_SECONDS = 0.5
@@ -44,7 +47,12 @@ _CHECK_SECONDS = 1.0
 #: Finished atomic jobs are counted within this time.
 _COUNT_SECONDS = 0.05
 
-_CONNECTION_ERRORS = (psycopg.OperationalError, psycopg.InterfaceError)
+_CONNECTION_ERRORS = (
+    psycopg.OperationalError,
+    psycopg.InterfaceError,
+    django.db.OperationalError,
+    django.db.InterfaceError,
+)
 
 
 class BusyRowBackoff:
@@ -68,7 +76,8 @@ class Worker:
     """Claim, run and acknowledge jobs until asked to stop.
 
     After each heartbeat, ``on_beat`` receives the number of running handlers and whether the worker is draining.
-    ``on_expiry`` must end the process: leases are expiring under running handlers. Both run in other threads.
+    ``on_expiry`` must end the process: it is stuck, or leases are expiring under running handlers. Both run in other
+    threads.
     """
 
     def __init__(
@@ -92,7 +101,9 @@ class Worker:
         self._recycler = Recycler(
             options.max_jobs, options.max_memory_mb, options.max_hung or max(1, options.concurrency // 2)
         )
-        self.health = HealthState(options.name, self.stopping.drain.is_set, lambda: self._outage.is_on)
+        self.health = HealthState(
+            options.name, self.stopping.drain.is_set, lambda: self._outage.is_on, self._state.has_unsaved_results
+        )
         self._session: Session | None = None
         #: The number of handlers still running when ``run`` returned. Their jobs were released.
         self.left_running = 0
@@ -132,7 +143,9 @@ class Worker:
         while not self.stopping.drain.is_set():
             try:
                 return open_session(self.options)
-            except (*_CONNECTION_ERRORS, django.db.OperationalError, django.db.InterfaceError) as error:
+            except (psycopg.Error, django.db.Error) as error:
+                if not (isinstance(error, _CONNECTION_ERRORS) or is_read_only(error)):
+                    raise
                 self._wait_for_database(error)
         return None
 
@@ -147,6 +160,7 @@ class Worker:
         )
         self._pools = pools = make_pools(session, state, link, executor, self._may_begin)
         self._dispatcher = Dispatcher(session, pools, state.in_flight)
+        self._suspects = Suspects(session, state.in_flight)
         self._timeouts = TimeoutMonitor(
             pools,
             state.stops,
@@ -159,7 +173,7 @@ class Worker:
             session, state, keeper, pools=pools, dispatcher=self._dispatcher, timeouts=self._timeouts
         )
         self._breaker_monitor = BreakerMonitor(session, state.breakers, pools, state.in_flight, keeper.beat_now)
-        self._watchdog = LeaseWatchdog(keeper, pools.running_ids, self._on_expiry)
+        self._watchdog = Watchdog(keeper, pools, state, self.health, self._on_expiry)
         self._drain = Drain(session, state, pools, keeper)
         self._listener = make_listener(settings, options.database, options.name, self._controller.note_notification)
         self.health.attach(session.worker_id, keeper, pools.running_ids)
@@ -215,9 +229,7 @@ class Worker:
 
     def _work_once(self, session: Session) -> None:
         self.health.note_iteration()
-        verdicts, wakes = self._state.inbox.read(self._wait_seconds())
-        verdicts = self._state.breakers.divert(verdicts)
-        self._state.in_flight.accept(verdicts)
+        verdicts, wakes = self._read_inbox(self._wait_seconds())
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
@@ -228,9 +240,11 @@ class Worker:
                 self.stopping.request_drain()
             if self.stopping.drain.is_set():
                 self._take_in(session)
+                self._suspects.release_waiting()
                 self._drain.step(is_busy=self._busy_backoff.is_busy)
             self._sync_breakers(self._found)
             self._run_cycle(session)
+            self._advance_suspect(session)
             self._settle_groups(session)
             self._check_recycling()
             if self._late_commits.is_due:
@@ -238,6 +252,12 @@ class Worker:
                 self._late_commits.settle(session, self._state.in_flight.claims)
         except psycopg.Error as error:
             self._recover(session, error)
+
+    def _read_inbox(self, wait_seconds: float) -> tuple[list[Verdict], list[Wake]]:
+        verdicts, wakes = self._state.inbox.read(wait_seconds)
+        verdicts = self._state.breakers.divert(verdicts)
+        self._state.in_flight.accept(verdicts)
+        return verdicts, wakes
 
     def _wait_seconds(self) -> float:
         if self._found or self._state.breakers.has_news:
@@ -295,10 +315,20 @@ class Worker:
     def _plan_polls(self) -> list[Poll]:
         if not self._may_claim():
             return []
-        return self._dispatcher.plan(self._found, time.monotonic())
+        polls = self._dispatcher.plan(self._found, time.monotonic())
+        return polls if self._suspects.has_room else [poll._replace(takes_suspect=False) for poll in polls]
 
     def _may_claim(self) -> bool:
-        return not (self.stopping.drain.is_set() or self._keeper.is_renewal_overdue or self._recycler.is_exhausted)
+        is_leaving = self.stopping.drain.is_set() or self._recycler.is_exhausted
+        return not (is_leaving or self._keeper.is_renewal_overdue or self._suspects.is_exclusive)
+
+    def _advance_suspect(self, session: Session) -> None:
+        """Start the suspect when its turn has come. Poll again when it starts or ends: the last poll skipped jobs."""
+        if self._suspects.forget_finished():
+            self._wake(session, Wake())
+        elif claim := self._suspects.take_startable(undispatched=sum(map(len, self._found))):
+            self._dispatcher.give([claim])
+            self._wake(session, Wake())
 
     def _note_cycle(
         self, session: Session, report: CycleReport, recorded: Sequence[tuple[Verdict, ClaimedJob]]
@@ -349,7 +379,7 @@ class Worker:
                 continue
             found.poll.poller.learn(found.poll, found.claims, found.promotion, now)
             self._state.in_flight.add(found.claims)
-            self._dispatcher.give(found.poll.poller, found.claims)
+            self._dispatcher.give(self._suspects.hold(found.claims))
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Return whether a job may start. Called by the pools, from their threads, just before each handler."""
@@ -389,6 +419,7 @@ class Worker:
 
     def _recover(self, session: Session, error: Exception) -> None:
         self._found = []  # recover_commit() releases these claims.
+        self._keeper.note_outage()
         self._wait_for_database(error)
         self._wake(session, Wake())  # Notifications were discarded during the wait.
         if self._drain.is_long_over:
@@ -411,5 +442,4 @@ class Worker:
         """Back off, but keep accepting outcomes and wake on a signal."""
         self._outage.note(error)
         self.health.note_iteration()
-        verdicts, _ = self._state.inbox.read(self._outage.next_wait_seconds())
-        self._state.in_flight.accept(verdicts)
+        self._read_inbox(self._outage.next_wait_seconds())

@@ -30,6 +30,7 @@ create or replace function pgbroker.clock() returns timestamptz language sql sta
 _EMPTY = """
 delete from pgbroker.job; delete from pgbroker.job_payload; delete from pgbroker.archived_job;
 delete from pgbroker.execution; delete from pgbroker.stat_minute; delete from pgbroker.audit_entry;
+update pgbroker.worker set reclaimed_at = null;
 update pgbroker.queue set paused_at = null, paused_by = null, pause_reason = null
 """
 _VACUUM = "vacuum pgbroker.job, pgbroker.job_payload, pgbroker.archived_job, pgbroker.execution, pgbroker.stat_minute"
@@ -37,7 +38,8 @@ _LIVE = """
 select id, queue_id, job_type_id, state, priority, attempt, max_attempts, deaths, interruptions,
     (extract(epoch from available_at) * 1000000)::bigint, (extract(epoch from claim_order) * 1000000)::bigint,
     (extract(epoch from nullif(expires_at, 'infinity')) * 1000000)::bigint, lease_token,
-    (extract(epoch from lease_expires_at) * 1000000)::bigint, worker_id, lapses, started_at is not null
+    (extract(epoch from lease_expires_at) * 1000000)::bigint, worker_id, lapses, started_at is not null,
+    suspicion
 from pgbroker.job order by id
 """
 _ARCHIVED = """

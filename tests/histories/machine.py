@@ -14,6 +14,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.verdicts import (
     LOST_WAITING,
+    LOST_WITH_OTHERS,
     WORKER_LOST,
     Cancel,
     Retry,
@@ -264,17 +265,21 @@ class Histories(RuleBasedStateMachine):
         lapsed = self.model.lapsed(batch)
         reclaimed = reclaim_jobs(self.broker.gateway, batch)
         assert [job.id for job in reclaimed] == [row.id for row in lapsed]
+        shared = [row for row in lapsed if self.model.is_shared(row)]
+        self.model.reclaimed_at |= {row.worker: self.model.now for row in shared}
         for row, job in zip(lapsed, reclaimed, strict=True):
             assert row.token is not None
-            is_spent = row.has_begun and row.attempt >= row.max_attempts
-            delay = 0 if is_spent else self.broker.read_start(row.id) - self.model.now
-            assert 0 <= delay <= (_LONGEST_BACKOFF if row.has_begun else 0)
-            expected = JobState.DEAD if is_spent else JobState.SCHEDULED if row.has_begun else JobState.PENDING
+            is_spared = row.has_begun and row in shared
+            is_charged = row.has_begun and not is_spared
+            is_spent = is_charged and row.attempt >= row.max_attempts
+            delay = 0 if is_spent or is_spared else self.broker.read_start(row.id) - self.model.now
+            assert 0 <= delay <= (_LONGEST_BACKOFF if is_charged else 0)
+            expected = JobState.DEAD if is_spent else JobState.SCHEDULED if is_charged else JobState.PENDING
             assert job.next_state is expected
-            reason = "worker lost" if row.has_begun else LOST_WAITING
-            error = record_absence(WORKER_LOST, "of any type", reason) if row.has_begun else None
+            reason = "worker lost" if is_charged else LOST_WITH_OTHERS if is_spared else LOST_WAITING
+            error = record_absence(WORKER_LOST, "of any type", reason) if is_charged else None
             lost = Verdict(row.id, row.token, Outcome.LOST, expected, delay / SECOND, error=error, reason=reason)
-            assert self.model.acknowledge(lost)
+            assert self.model.acknowledge(lost, is_reclaim=True, is_spared=is_spared)
 
     def _compare_promotion(self, promotion: Any, expected: tuple[int, int | None]) -> None:
         moved, due_in = expected

@@ -36,6 +36,7 @@ class LiveRow(NamedTuple):
     worker: int | None
     lapses: int
     has_begun: bool
+    suspicion: int = 0
 
 
 class ArchivedRow(NamedTuple):
@@ -104,6 +105,8 @@ class Model:
     former: dict[int, LiveRow] = field(default_factory=dict)
     executions: list[ExecutionRow] = field(default_factory=list)
     paused: set[int] = field(default_factory=set)
+    #: When jobs that were lost together were last reclaimed, by worker.
+    reclaimed_at: dict[int, int] = field(default_factory=dict)
 
     # ------------------------------------------------------------------------------------------------ verbs
 
@@ -149,11 +152,14 @@ class Model:
             if job.row.queue == queue and job.row.job_type in types and not self._is_overdue(job)
         ]
         seen = sorted(found, key=lambda row: (row.claim_order, row.id))[:batch]
-        ranked = sorted(seen, key=lambda row: not row.lapses)
-        begun, rest = ranked[:begin], ranked[begin:]
-        waiting = [row for row in rest if not row.lapses]
-        begun.sort(key=lambda row: (row.claim_order, row.id))
-        return Claimable([row.id for row in begun], [row.id for row in waiting], len(rest) - len(waiting))
+        ranked = sorted(seen, key=lambda row: (not row.suspicion, not row.lapses))
+        first, rest = ranked[:begin], ranked[begin:]
+        unlapsed = [row for row in rest if not row.lapses]
+        # One suspect is taken, and its start is recorded later.
+        waiting = [*unlapsed, *(row for row in first[:1] if row.suspicion)]
+        begun = [row for row in first if not row.suspicion]
+        begun_ids, waiting_ids = ([row.id for row in seen if row in rows] for rows in (begun, waiting))
+        return Claimable(begun_ids, waiting_ids, len(rest) - len(unlapsed))
 
     def claim(self, job_id: int, token: int, worker: int, *, has_begun: bool) -> None:
         job = self.live[job_id]
@@ -174,7 +180,7 @@ class Model:
                 stale.add(job_id)
         return stale
 
-    def acknowledge(self, verdict: Verdict) -> bool:
+    def acknowledge(self, verdict: Verdict, *, is_reclaim: bool = False, is_spared: bool = False) -> bool:
         """Take a verdict in; False when the claim is no longer the one that runs."""
         job = self.live.get(verdict.job_id)
         if job is None or not job.is_held(verdict.lease_token):
@@ -187,19 +193,20 @@ class Model:
                     row.id, verdict.lease_token, row.worker, outcome, row.attempt, job.leased_at, self.now
                 )
             )  # fmt: skip
-        has_died = outcome is Outcome.LOST and row.has_begun
-        is_uncounted = outcome in _UNCOUNTED or (outcome is Outcome.LOST and not row.has_begun)
+        has_died = outcome is Outcome.LOST and row.has_begun and not is_spared
+        is_uncounted = outcome in _UNCOUNTED or (outcome is Outcome.LOST and not has_died)
         job.change(
             attempt=row.attempt - (is_uncounted and not verdict.next_state.is_finished),
             lapses=row.lapses + (outcome is Outcome.LOST),
             deaths=row.deaths + has_died,
+            suspicion=row.suspicion + row.has_begun if is_reclaim else row.suspicion * (outcome in _KEEPS_ITS_PLACE),
             interruptions=row.interruptions + (outcome is Outcome.INTERRUPTED),
         )
         if verdict.next_state.is_finished:
             error_class = verdict.error.error_class if verdict.error else None
             self._archive(job, verdict.next_state, verdict.reason, verdict.result, error_class)
             return True
-        if outcome not in _KEEPS_ITS_PLACE:
+        if outcome not in _KEEPS_ITS_PLACE and not is_spared:
             available_at = self.now + round(verdict.delay_seconds * SECOND)
             job.change(
                 available_at=available_at, claim_order=self._order(row.queue, row.priority, available_at)
@@ -213,6 +220,11 @@ class Model:
         return sorted(row for row in rows if row.lease_expires_at is not None and row.lease_expires_at < self.now)[
             :batch
         ]
+
+    def is_shared(self, row: LiveRow) -> bool:
+        """Whether the worker of a lapsed job lost others too. These workers always appear to be silent."""
+        held = [job for job in self._in_state(JobState.RUNNING) if job.row.worker == row.worker]
+        return len(held) > 1 or self.reclaimed_at.get(row.worker, -1) >= self.live[row.id].leased_at
 
     def expire(self, batch: int) -> set[int]:
         overdue = sorted(
@@ -266,7 +278,7 @@ class Model:
             return False
         del self.archive[job_id]
         row = self.former.pop(job_id)._replace(
-            state=JobState.PENDING, attempt=0, deaths=0, interruptions=0, lapses=0, expires_at=None, token=None,
+            state=JobState.PENDING, attempt=0, deaths=0, interruptions=0, lapses=0, suspicion=0, expires_at=None, token=None,
             lease_expires_at=None, worker=None, has_begun=False,
         )  # fmt: skip
         if verb == "redrive with its attempts":

@@ -59,7 +59,7 @@ MUTANTS = [
     ("acknowledge_jobs", "where outcome > 0\n)", "where outcome > 0 and next_state >= 10\n)"),
     ("acknowledge_jobs", "secs => (priority) *", "secs => 0 *"),
     ("claim_jobs", "and expires_at > pgbroker.clock()", ""),
-    ("claim_jobs", "where lapses = 0 or rank <=", "where lapses >= 0 or rank <="),
+    ("claim_jobs", "(lapses = 0 or rank <=", "(lapses >= 0 or rank <="),
     ("expire_jobs", "state <> 1 and", ""),
     ("redrive_jobs", "then deaths else 0 end", "then deaths else deaths end"),
     ("postpone_jobs", "and expires_at > %(run_at)s::timestamptz", ""),

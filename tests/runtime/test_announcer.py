@@ -200,19 +200,17 @@ def test_it_begins_again_after_it_has_ended(ear):
         assert close_announcer(60)
 
 
-def test_a_killed_connection_costs_at_most_an_announcement(ear):
+def test_a_killed_connection_costs_no_announcement(ear):
     announce("default", "first")
     assert ear.hear() == "first"
+    assert flush_announcements(60)
     ear.own.execute(
-        "select pg_terminate_backend(pid) from pg_stat_activity where application_name = 'pgbroker announcer'"
+        "select pg_terminate_backend(pid, 60000) from pg_stat_activity where application_name = 'pgbroker announcer'"
     )
 
-    announce("default", "lost, perhaps")
-    flush_announcements(60)
     announce("default", "second")
 
-    heard = ear.hear()
-    assert (heard if heard == "second" else ear.hear()) == "second"
+    assert ear.hear() == "second"
 
 
 def test_an_alias_that_cannot_be_reached_never_harms_the_caller(ear):

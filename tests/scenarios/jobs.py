@@ -4,6 +4,7 @@ import asyncio
 import os
 import signal
 import time
+from pathlib import Path
 
 from asgiref.sync import sync_to_async
 from django.db import connection, transaction
@@ -75,6 +76,24 @@ async def stubborn_async():
 def suicide():
     tell("begun")
     os.kill(os.getpid(), signal.SIGKILL)
+
+
+@job("scenario.crash_in_company", retry=Constant(0), max_attempts=1)
+def crash_in_company(jobs):
+    """Wait until so many jobs have begun, then kill the process."""
+    tell("begun")
+    while execute("select count(distinct job_id) from effect")[0][0] < jobs:
+        time.sleep(0.02)
+    os.kill(os.getpid(), signal.SIGKILL)
+
+
+@job("scenario.wait_for_file", max_attempts=1)
+def wait_for_file(path):
+    """Needs no database after it has begun."""
+    tell("begun")
+    while not Path(path).exists():
+        time.sleep(0.02)
+    Path(f"{path}.{current_job().id}").touch()
 
 
 @job("scenario.kill_the_first_time", retry=Constant(0))

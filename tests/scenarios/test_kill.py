@@ -103,6 +103,23 @@ def test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead(s
     assert beside.status() is JobState.COMPLETED, "other jobs keep flowing"
 
 
+def test_jobs_that_crash_their_worker_become_dead_letters_and_their_neighbours_do_not(start, story, rows, gateway):
+    crashing = [story.enqueue(jobs.crash_in_company, jobs=6) for _ in range(2)]
+    healthy = [story.enqueue(jobs.gated.using(max_attempts=1), gate="open") for _ in range(4)]
+    statuses = []
+    while 0 not in statuses:
+        statuses.append(start("--until-empty", "--no-maintenance", wait=False).wait())
+        story.open("open")
+        rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s' where state = 1")
+        reclaim_jobs(gateway, batch=10)
+
+    assert statuses == [-signal.SIGKILL] * 3 + [0]
+    assert [outcomes(handle) for handle in healthy] == [[Outcome.LOST, Outcome.COMPLETED]] * 4
+    archived = {job.id: (job.state, job.attempt, job.deaths) for job in ArchivedJob.objects.all()}
+    assert [archived[handle.id] for handle in crashing] == [(JobState.DEAD, 1, 1)] * 2
+    assert [archived[handle.id] for handle in healthy] == [(JobState.COMPLETED, 1, 0)] * 4
+
+
 @pytest.mark.drill
 def test_under_a_supervisor_such_a_job_is_dead_after_max_attempts_and_the_processes_are_as_many_as_before(
     start, story, rows

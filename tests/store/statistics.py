@@ -163,6 +163,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
         "claim_jobs": {
             "queue_id": fields.shop.queue, "job_type_ids": array_of_integers([fields.shop.job_type]),
             "floor": float("-inf"), "batch": BATCH, "begin": BATCH // 2, "lease_seconds": 60.0, "worker_id": 1,
+            "registration": None, "versions": "{2}", "takes_suspect": True,
         },
         "acknowledge_jobs": {
             "ids": ids, "tokens": tokens, "outcomes": array_of_integers(2 if n % 4 == 3 else 1 for n in each),
@@ -170,7 +171,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "delays": array_of_numbers(5.0 for _ in each),
             "run_microseconds": array_of_integers(n * 1000 for n in each),
             "results": array_of_texts(None for _ in each), "errors": array_of_texts(None for _ in each),
-            "reasons": array_of_texts(None for _ in each), "lapsed": False,
+            "reasons": array_of_texts(None for _ in each), "lapsed": False, "spared": "{}",
         },
         "release_dependants": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {

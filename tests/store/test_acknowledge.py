@@ -104,6 +104,7 @@ def test_a_released_job_is_where_it_was_in_the_queue(gateway, shop):
 def test_a_loss_of_what_never_began_costs_no_attempt_and_is_no_death(gateway, shop):
     shop.fill(2)
     begun, waiting = shop.claim(gateway, begin=1)
+    shop.rows.run("update pgbroker.job set worker_id = id")  # Each was lost alone.
     shop.lapse(begun, waiting)
     assert {job.id: job.next_state for job in reclaim_jobs(gateway, 10)} == {
         begun.id: JobState.SCHEDULED, waiting.id: JobState.PENDING,
@@ -120,7 +121,7 @@ def test_a_claim_that_waited_and_was_seen_running_by_a_renewal_has_begun(gateway
     renew_leases(gateway, [ran, waited], {ran.id}, 60)
     shop.lapse(ran, waited)
     reclaim_jobs(gateway, 10)
-    assert [shop.live(each.id)["attempt"] for each in (ran, waited)] == [1, 0]
+    assert [shop.live(each.id)["suspicion"] for each in (ran, waited)] == [1, 0]
 
 
 def test_what_has_begun_stays_begun_though_a_renewal_finds_it_running_no_more(gateway, shop):

@@ -46,7 +46,7 @@ STATEMENTS = [
     ("find_existing_jobs", {"ids": MIXED_IDS}, BATCH),
     ("find_job_standing", {"id": 7}, 2),
     ("find_job_standing", {"id": ARCHIVED + 7}, 2),
-    ("find_claims_of_worker", {"worker_id": 1}, 500),
+    ("find_claims_of_worker", {"worker_id": 1, "registration": None}, 500),
     ("find_untaken_types", {"batch": BATCH, "lost_after": 5.0}, 2 * BATCH),
     ("find_live_members", {"group_id": 7, "after": 0, "batch": 5}, 5),
     ("find_first_members", {"group_id": 7, "most": 5}, 10),

@@ -145,6 +145,7 @@ def test_a_failed_job_counts_as_a_retry_and_a_snoozed_one_does_not(gateway, shop
 def test_jobs_of_a_host_that_died_come_back_over_time_the_longer_the_more_there_are(gateway, shop):
     shop.fill(400)
     claims = shop.claim(gateway, 400)
+    shop.rows.run("update pgbroker.job set worker_id = id")  # Each was lost alone.
     shop.lapse(*claims)
     assert len(reclaim_jobs(gateway, 400)) == 400
 

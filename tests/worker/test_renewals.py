@@ -11,8 +11,6 @@ from django_pgbroker.models import ArchivedJob, Job
 from django_pgbroker.store.reclaim import reclaim_jobs
 from django_pgbroker.worker.handlers.link import HandlerHeartbeats
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
-from django_pgbroker.worker.options import WorkerOptions, parse_queues
-from django_pgbroker.worker.worker import Worker
 from tests.maintenance.waiting import wait_until
 from tests.messages import numbers_in
 from tests.worker.test_leases import HEARTBEAT, QUICK_LEASES, events, outcomes
@@ -112,44 +110,6 @@ def test_a_worker_without_jobs_ends_too_when_only_its_renewals_fail(start, rows,
     worker = start(concurrency=1)
     break_renewals()
     assert worker.join() == LEASES_NOT_KEPT
-
-
-def test_a_worker_that_hangs_in_a_turn_is_ended_from_outside_before_others_run_what_it_runs(  # noqa: PLR0917
-    declare, broker_database, gate, rows, rival, break_renewals, monkeypatch
-):
-    # The watchdog would otherwise sleep through the backdating.
-    monkeypatch.setattr("django_pgbroker.worker.leases.LeaseWatchdog._seconds_to_next_check", lambda _self: 0.05)
-    ended = threading.Event()
-
-    @declare()
-    def quick():
-        gate.wait_until_arrived()
-
-    @declare()
-    def slow():
-        gate.wait()
-
-    slow.enqueue()
-    quick.enqueue()
-    worker = Worker(WorkerOptions(parse_queues("default"), 2), on_expiry=ended.set)
-    thread = threading.Thread(target=worker.run, daemon=True)
-    try:
-        with rival.transaction():
-            # the acknowledge of the quick one waits for its counter, and the main thread with it
-            rival.connection.execute("lock table pgbroker.stat_minute in exclusive mode")
-            thread.start()
-            hanging = "select count(*) from pg_stat_activity where application_name like 'pgbroker worker%%' "
-            wait_until(lambda: rows.one(f"{hanging} and wait_event_type = 'Lock'"), "the turn hangs")
-            break_renewals()
-            assert not ended.is_set()
-            backdate_failure(worker, LEASE_SECONDS - 100)  # more is left of the lease than this test waits
-            assert ended.wait(60), "nobody ended it"
-            assert not worker.stopping.drain.is_set(), "the main thread has noticed nothing"
-    finally:
-        gate.open()
-        worker.stopping.request_drain()
-        thread.join(60)
-    assert not thread.is_alive()
 
 
 def test_renewals_that_fail_twice_end_nothing(declare, start, gate, break_renewals, monkeypatch, caplog):  # noqa: PLR0917

@@ -27,7 +27,9 @@ class WorkerThread:
 
     def __init__(self, queues: str, concurrency: int, *, until_empty: bool, **more: Any) -> None:
         options = WorkerOptions(parse_queues(queues), concurrency, until_empty=until_empty, **more)
-        self.worker = Worker(options)
+        #: Set when the watchdog would end the process.
+        self.is_killed = threading.Event()
+        self.worker = Worker(options, on_expiry=self.is_killed.set)
         self.status: int | None = None
         self.error: BaseException | None = None
         self._thread = threading.Thread(target=self._run, daemon=True)

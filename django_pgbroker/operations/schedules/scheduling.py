@@ -8,7 +8,8 @@ import itertools
 import math
 import time
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 
 from django.db import DatabaseError
@@ -19,7 +20,9 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.tick_report import ScheduleTick
 from django_pgbroker.operations.schedules.tick_work import TickWork
 from django_pgbroker.store.errors import is_locked_out
+from django_pgbroker.store.frozen_sessions import limit_scheduler_transaction
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.schedules.failed_schedules import wake_failed_schedules
 from django_pgbroker.store.schedules.occurrences import (
     DueSchedules,
     find_due_schedules,
@@ -59,6 +62,14 @@ def make_due_occurrences(alias: str, batch: int) -> ScheduleTick | None:
     return tick.done
 
 
+def retry_failed_schedules(alias: str, ids: Iterable[int]) -> ScheduleTick:
+    """Try each schedule without waiting for its retry delay. Another failure changes nothing and is not counted."""
+    tick = _Tick(open_caller_gateway(alias), ends_delays=True)
+    for schedule_id in ids:
+        tick.make_in_lots([[schedule_id]])
+    return tick.done
+
+
 class _Left(NamedTuple):
     """What the first transaction of a tick leaves to others, as lots of ids.
 
@@ -76,10 +87,12 @@ class _Tick:
 
     Args:
         gateway: the caller's.
+        ends_delays: whether failed schedules are due before their retry delay is over.
     """
 
-    def __init__(self, gateway: CallerGateway) -> None:
+    def __init__(self, gateway: CallerGateway, *, ends_delays: bool = False) -> None:
         self._gateway = gateway
+        self._ends_delays = ends_delays
         self._patience_milliseconds = PATIENCE_MILLISECONDS
         self.done = ScheduleTick()
 
@@ -90,7 +103,7 @@ class _Tick:
         plain: list[list[int]] = []
         work = TickWork(self._gateway)
         try:
-            with self._gateway.all_or_nothing(self._patience_milliseconds):
+            with self._transaction():
                 if not try_scheduler_lock(self._gateway):
                     return None
                 due = find_due_schedules(self._gateway, batch)
@@ -127,7 +140,9 @@ class _Tick:
         held: list[DueSchedule] = []
         work = TickWork(self._gateway)
         try:
-            with self._gateway.all_or_nothing(self._patience_milliseconds):
+            with self._transaction():
+                if self._ends_delays:
+                    wake_failed_schedules(self._gateway, lot)
                 held = hold_due_schedules(self._gateway, lot)
                 if len(lot) == 1:
                     work.add_alone(held)
@@ -147,10 +162,19 @@ class _Tick:
     def _note_failure(self, schedule: DueSchedule, error: Exception) -> TickWork:
         """In another transaction; where the database is away, that raises too."""
         work = TickWork(self._gateway)
-        with self._gateway.all_or_nothing(self._patience_milliseconds):
+        with self._transaction():
             work.fail(schedule, error)
             work.store()
         return work
+
+    @contextmanager
+    def _transaction(self) -> Iterator[None]:
+        """A transaction whose locks are released if this process freezes."""
+        is_own = not self._gateway.is_in_transaction
+        with self._gateway.all_or_nothing(self._patience_milliseconds):
+            if is_own:
+                limit_scheduler_transaction(self._gateway)
+            yield
 
     def _hurry_after(self, error: Exception) -> None:
         if is_locked_out(error):

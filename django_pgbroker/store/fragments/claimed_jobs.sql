@@ -16,7 +16,8 @@ select
         (date_part('epoch', created_at) * 1000000)::bigint
             # coalesce((select key_salt from pgbroker.installation where id = 1), 0)
     end as key_suffix,
-    case when tenant_id <> 1 then (select name from pgbroker.tenant where tenant.id = claimed.tenant_id) end as tenant_name
+    case when tenant_id <> 1 then (select name from pgbroker.tenant where tenant.id = claimed.tenant_id) end as tenant_name,
+    suspicion
 from claimed
 left join lateral (
     select version, arguments::text, headers::text, correlation_id

@@ -11,4 +11,4 @@ set state = {{ job.running }},
     worker_id = %(worker_id)s::bigint
 where id = any (array($1))
 returning id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
-    snoozes, deaths, run_group_id, claim_order, deadline_at, started_at, created_at
+    snoozes, deaths, run_group_id, claim_order, deadline_at, started_at, created_at, suspicion

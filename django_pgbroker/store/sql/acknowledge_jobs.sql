@@ -1,7 +1,8 @@
 -- purpose: record what became of claimed jobs: history, archive or back to the queue, counters; each behind its token
 -- params:  ids bigint[] (sorted, unique), and by the same position: tokens bigint[], outcomes smallint[],
 --          next_states smallint[], delays float8[] (seconds), run_microseconds bigint[], results text[] (JSON),
---          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[]; lapsed boolean (the lease must be over)
+--          errors text[] (JSON: class, message, traceback, fingerprint), reasons text[]; lapsed boolean (the lease must be over),
+--          spared bigint[] (lost jobs that keep their attempt and their place in the queue)
 -- returns: only the exceptions: id and 'busy' (still ours, locked by another) or 'stale' (the claim is no longer ours)
 -- moves:   running -> pending | scheduled | parked | completed | cancelled | dead
 -- locks:   job rows by id, skipping rows that others hold; then nothing but rows of this worker's counters
@@ -13,7 +14,7 @@
 with locked as materialized (
     select
         {{ kept_job_columns }}, worker_id, lease_token, leased_at,
-        started_at is not null or (not %(lapsed)s::boolean) as has_begun,
+        (started_at is not null or not %(lapsed)s::boolean) and id <> all (%(spared)s::bigint[]) as is_charged,
         case when cancel_requested_at is not null then
             concat_ws(': ', concat('cancelled', ' by ' || cancel_requested_by), cancel_reason)
         end as cancel_reason,
@@ -96,7 +97,7 @@ archive as (
             {{ kept_job_columns }}, {{ kept_payload_columns }}, next_state as state,
             coalesce(cancel_reason, (%(reasons)s::text[])[position]) as reason,
             attempt - (outcome = {{ outcome.released }})::int as attempt,
-            deaths + (outcome = {{ outcome.lost }} and has_begun)::int as deaths,
+            deaths + (outcome = {{ outcome.lost }} and is_charged)::int as deaths,
             interruptions + (outcome = {{ outcome.interrupted }})::int as interruptions,
             {{ archived_progress(next_state) }} as progress,
             (%(results)s::text[])[position]::jsonb as result,
@@ -116,7 +117,7 @@ returned as (
         attempt = attempt - (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])]
             = any (
-                case when started_at is null and %(lapsed)s::boolean then
+                case when %(lapsed)s::boolean and (started_at is null or id = any (%(spared)s::bigint[])) then
                     array[{{ outcome.released }}, {{ outcome.snoozed }}, {{ outcome.lost }}, {{ outcome.interrupted }}]::smallint[]
                 else array[{{ outcome.released }}, {{ outcome.snoozed }}, {{ outcome.interrupted }}]::smallint[]
                 end
@@ -127,7 +128,13 @@ returned as (
             + (
                 (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.lost }}
                 and (started_at is not null or not %(lapsed)s::boolean)
+                and id <> all (%(spared)s::bigint[])
             )::int,
+        suspicion = case
+            when %(lapsed)s::boolean then suspicion + (started_at is not null)::int
+            when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then suspicion
+            else 0
+        end,
         interruptions = interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.interrupted }})::int,
         snoozes = snoozes + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }})::int,
         parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then {{ parked.quarantine }} end,
@@ -136,10 +143,12 @@ returned as (
         end,
         available_at = case
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then available_at
+            when id = any (%(spared)s::bigint[]) then available_at
             else pgbroker.clock() + (%(delays)s::float8[])[width_bucket(id, %(ids)s::bigint[])] * interval '1 second'
         end,
         claim_order = case
             when (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] in ({{ outcome.released }}, {{ outcome.interrupted }}) then claim_order
+            when id = any (%(spared)s::bigint[]) then claim_order
             else {{ claim_order(
                 pgbroker.clock() + (%(delays)s::float8[])[width_bucket(id, %(ids)s::bigint[])] * interval '1 second',
                 priority,

@@ -1,5 +1,5 @@
 -- purpose: the heartbeat of one worker; it brings back what operators ask of it
--- params:  worker_id bigint, running_count int, concurrency int, wall_clock float8 (the worker's own epoch, to show its
+-- params:  worker_id bigint, registration text, running_count int, concurrency int, wall_clock float8 (the worker's own epoch, to show its
 --          skew), is_draining bool (for a signal or an order; the first time stays)
 -- returns: whether to drain, whether to stop, the time as epoch float8, how many handlers are to run at once (null: as at
 --          its start), the names of queues to leave as a JSON array, what is barred as a JSON object of arrays (types,
@@ -18,6 +18,7 @@ set heartbeat_at = pgbroker.clock(),
     stopped_at = null,
     stop_reason = null
 where id = (select id from pgbroker.worker where id = %(worker_id)s::bigint for no key update skip locked)
+  and {{ is_registered }}
 returning drain_requested_at is not null, stop_requested_at is not null, extract(epoch from pgbroker.clock())::float8,
     ordered_concurrency, paused_queues,
     jsonb_build_object(

@@ -1,7 +1,8 @@
 -- purpose: take up to a limit of pending jobs of one queue, each with a lease and a fencing token of its own
 -- params:  queue_id bigint, job_type_ids bigint[] (types this worker knows), floor float8 (epoch of the lowest claim_order
 --          to look at), batch bigint, begin bigint (how many begin at once; a job whose lease has lapsed before is taken
---          only as one of these), lease_seconds float8, worker_id bigint
+--          only as one of these), lease_seconds float8, worker_id bigint, registration text, versions bigint[] (see
+--          is_known_version), takes_suspect boolean (whether to take one job with suspicion; the worker records its start later)
 -- returns: a ClaimedJob a row, in no order
 -- moves:   pending -> running
 -- locks:   job rows in claim order, skipping rows that others hold; nothing is waited for
@@ -24,11 +25,12 @@ with gate as materialized (
             select id
             from unnest(%(job_type_ids)s::bigint[]) as id
             where id not in (select job_type.id from pgbroker.job_type where quarantined_at is not null)
+              and {{ is_registered }}
         ) as known
     ) as unquarantined
 ),
 candidate as materialized (
-    select id, claim_order, lapses
+    select id, claim_order, lapses, suspicion
     from pgbroker.job
     where queue_id = %(queue_id)s::bigint
       and state = {{ job.pending }}
@@ -39,12 +41,14 @@ candidate as materialized (
       and sequence_id is null
       and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
       and (select cardinality(open_types) > 0 from gate)
+      and (suspicion = 0 or %(takes_suspect)s::boolean)
+      and {{ is_known_version }}
     order by claim_order, id
     limit %(batch)s::bigint
     for no key update skip locked
 ),
 probe as materialized (
-    select id, claim_order, lapses
+    select id, claim_order, lapses, suspicion
     from pgbroker.job
     where id = any ((select probes from gate)::bigint[])
       and job_type_id = any ((select probed_types from gate)::bigint[])
@@ -72,16 +76,18 @@ probe as materialized (
                 ) > 0
             )
       ) = 0
+      and (suspicion = 0 or %(takes_suspect)s::boolean)
+      and {{ is_known_version }}
     for no key update skip locked
 ),
 ranked as materialized (
-    select id, lapses, row_number() over (order by lapses > 0 desc, claim_order, id) as rank
+    select id, lapses, suspicion, row_number() over (order by suspicion > 0 desc, lapses > 0 desc, claim_order, id) as rank
     from (select * from candidate union all select * from probe) as found
 ),
 claimed as (
     {{ lease_jobs(
-        select id from ranked where lapses = 0 or rank <= %(begin)s::bigint,
-        case when id = any (array(select id from ranked where rank <= %(begin)s::bigint)) then pgbroker.clock() end
+        select id from ranked where (lapses = 0 or rank <= %(begin)s::bigint) and (suspicion = 0 or rank = 1),
+        case when suspicion = 0 and id = any (array(select id from ranked where rank <= %(begin)s::bigint)) then pgbroker.clock() end
     ) }}
 )
 {{ claimed_jobs((select count(*) from ranked where lapses > 0 and rank > %(begin)s::bigint)) }}

@@ -1,10 +1,10 @@
 -- purpose: what one worker holds according to the database, after its commit was in doubt
--- params:  worker_id bigint
+-- params:  worker_id bigint, registration text
 -- returns: id, lease_token
 -- moves:
 -- locks:   none
 -- index:   job_running
 select id, lease_token
 from pgbroker.job
-where state = {{ job.running }} and worker_id = %(worker_id)s::bigint
+where state = {{ job.running }} and worker_id = %(worker_id)s::bigint and {{ is_registered }}
 order by id

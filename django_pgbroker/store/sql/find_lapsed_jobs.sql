@@ -1,15 +1,38 @@
 -- purpose: running jobs whose lease has lapsed, for the reclaimer; whether it still has is asked again under the lock
--- params:  batch bigint
--- returns: id, lease_token, attempt, max_attempts, whether it had begun, worker_id, queue name, job type name, deaths, headers (JSON)
+-- params:  batch bigint, grace float8 (seconds)
+-- returns: a LapsedJob a row
 -- moves:
 -- locks:   none
--- index:   job_running
-select id, lease_token, attempt, max_attempts, started_at is not null, worker_id,
-    (select name from pgbroker.queue where queue.id = job.queue_id),
-    (select name from pgbroker.job_type where job_type.id = job.job_type_id),
+-- index:   job_running, worker_pkey
+-- A job was not lost alone if its worker has lost other jobs too, or is silent and holds others. A worker that still sends
+-- heartbeats has let this one lease expire, because of heartbeat_timeout.
+with lapsed as materialized (
+    select id, lease_token, attempt, max_attempts, started_at, worker_id, queue_id, job_type_id, deaths, leased_at,
+        lease_expires_at
+    from pgbroker.job
+    where state = {{ job.running }} and lease_expires_at < pgbroker.clock()
+    order by id
+    limit %(batch)s::bigint
+),
+shared as materialized (
+    select worker_id, count(*) filter (where lease_expires_at < pgbroker.clock()) as expired
+    from pgbroker.job
+    where state = {{ job.running }} and exists (select from lapsed)
+    group by worker_id
+    having count(*) > 1
+)
+select lapsed.id, lease_token, attempt, max_attempts, lapsed.started_at is not null, lapsed.worker_id,
+    (select name from pgbroker.queue where queue.id = lapsed.queue_id),
+    (select name from pgbroker.job_type where job_type.id = lapsed.job_type_id),
     deaths,
-    (select headers::text from pgbroker.job_payload where job_payload.job_id = job.id)
-from pgbroker.job
-where state = {{ job.running }} and lease_expires_at < pgbroker.clock()
-order by id
-limit %(batch)s::bigint
+    (select headers::text from pgbroker.job_payload where job_payload.job_id = lapsed.id),
+    coalesce(worker.reclaimed_at >= leased_at, false) or exists (
+        select from shared
+        where shared.worker_id = lapsed.worker_id
+          and (expired > 1 or worker.heartbeat_at < lease_expires_at - 1.5 * heartbeat_seconds * interval '1 second')
+    ),
+    worker.id is null or coalesce(
+        worker.stop_reason <> 'lost' or worker.stopped_at < pgbroker.clock() - %(grace)s::float8 * interval '1 second', false
+    )
+from lapsed
+left join lateral (select * from pgbroker.worker where id = lapsed.worker_id offset 0) as worker on true

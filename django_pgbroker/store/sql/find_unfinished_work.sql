@@ -1,6 +1,6 @@
 -- purpose: whether a queue still holds jobs that this worker could run now or later (for --until-empty); the pending
 --          ones of a paused queue are none
--- params:  queue_id bigint, job_type_ids bigint[]
+-- params:  queue_id bigint, job_type_ids bigint[], versions bigint[]
 -- returns: one boolean
 -- moves:
 -- locks:   none
@@ -9,13 +9,16 @@ select
     exists (
         select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.pending }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and {{ is_known_version }}
           and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
     )
     or exists (
         select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and {{ is_known_version }}
     )
     or exists (
         select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.running }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and {{ is_known_version }}
     )

@@ -5,8 +5,9 @@
 -- moves:
 -- locks:   job rows by id, skipping rows that others hold (one locked row must not stall all leases)
 -- index:   job_pkey
+-- A lease that is already longer is not written, because its atomic job may have a snapshot open.
 with held as materialized (
-    select id, cancel_requested_at
+    select id, cancel_requested_at, started_at, lease_expires_at
     from pgbroker.job
     where id = any (%(ids)s::bigint[])
       and state = {{ job.running }}
@@ -21,7 +22,10 @@ renewed as (
             started_at,
             case when (%(begun)s::boolean[])[width_bucket(id, %(ids)s::bigint[])] then pgbroker.clock() end
         )
-    where id = any (array(select id from held))
+    where id = any (array(
+        select id from held
+        where started_at is null or lease_expires_at < pgbroker.clock() + %(lease_seconds)s::float8 * interval '1 second'
+    ))
 )
 select
     claim.id,

@@ -221,8 +221,10 @@ class Dispatcher:
     def _kind_of(self, claim: ClaimedJob) -> ExecutorKind:
         return self._kinds[claim.queue_id, claim.job_type_id]
 
-    def give(self, poller: QueuePoller, claims: Sequence[ClaimedJob]) -> None:
-        self._feeders[poller.kind].pool.give(claims)
+    def give(self, claims: Sequence[ClaimedJob]) -> None:
+        """Hand over the claims of one poll, which all run in the same pool."""
+        if claims:
+            self._feeders[self._kind_of(claims[0])].pool.give(claims)
 
     def measure(self, verdicts: Sequence[Verdict]) -> None:
         if self._only:

@@ -57,6 +57,7 @@ class Poll(NamedTuple):
     floor: float
     promote_floor: float | None
     is_woken: bool
+    takes_suspect: bool = True
 
     @property
     def covers_queue(self) -> bool:
@@ -67,8 +68,8 @@ class Poll(NamedTuple):
 class QueuePoller:
     """The polling state of one queue, for the job types of one pool. Times are monotonic seconds.
 
-    ``job_type_ids`` is a PostgreSQL array literal. ``retry_share`` limits the share of retries in a promotion while new
-    jobs wait. ``chunk`` is the number of jobs per handler call.
+    ``job_type_ids`` and their ``versions`` are PostgreSQL array literals. ``retry_share`` limits the share of retries
+    in a promotion while new jobs wait. ``chunk`` is the number of jobs per handler call.
     """
 
     def __init__(
@@ -81,6 +82,7 @@ class QueuePoller:
         *,
         kind: ExecutorKind = ExecutorKind.THREAD,
         job_type_ids: str = "{}",
+        versions: str = "{}",
         retry_share: float = NO_BUDGET,
         chunk: int = 1,
     ) -> None:
@@ -89,6 +91,7 @@ class QueuePoller:
         self.queue_id = queue_id
         self.kind = kind
         self.job_type_ids = job_type_ids
+        self.versions = versions
         self.retry_share = retry_share
         self.chunk = chunk
         self.is_empty = False

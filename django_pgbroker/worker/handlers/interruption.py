@@ -4,8 +4,10 @@ CPython delivers the exception between bytecodes, so it does not interrupt a cal
 """
 
 import ctypes
+import logging
 import threading
 from collections.abc import Callable
+from contextlib import suppress
 from typing import Any, Protocol
 from weakref import WeakSet
 
@@ -14,6 +16,8 @@ from django.db.backends.signals import connection_created
 
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.worker.handlers.hygiene import cancel_statement
+
+_REENTRANT_LOCK = type(threading.RLock())
 
 
 class Region(Protocol):
@@ -48,6 +52,7 @@ class Interruptible:
                 with self._lock:
                     if self._is_thrown:
                         _set_exception(threading.get_ident(), None)
+                        release_logging_locks()
                     self._thread_id, self._is_thrown = None, False
             except JobStopped:
                 continue
@@ -70,6 +75,15 @@ class Interruptible:
         with self._lock:
             if self._thread_id is not None and is_due():
                 action(self._thread_id)
+
+
+def release_logging_locks() -> None:
+    """Release the logging locks that this thread holds. Before Python 3.13, an interrupt can leave them locked."""
+    handlers = [reference() for reference in logging._handlerList]  # type: ignore[attr-defined]
+    for lock in (logging._lock, *(getattr(handler, "lock", None) for handler in handlers)):  # type: ignore[attr-defined]
+        with suppress(RuntimeError):  # This thread does not hold it, or has released it completely.
+            while isinstance(lock, _REENTRANT_LOCK):
+                lock.release()
 
 
 def _make_thrown(stop: Stop) -> type[JobStopped]:

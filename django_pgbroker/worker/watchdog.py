@@ -1,0 +1,72 @@
+"""Protect jobs when the worker's main thread cannot: stop handlers before their leases expire, or end the process."""
+
+import threading
+import time
+from collections.abc import Callable
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.stops import CUT_OFF
+from django_pgbroker.worker.health import HealthState
+from django_pgbroker.worker.leases import LeaseKeeper
+from django_pgbroker.worker.pools.base import Pools
+from django_pgbroker.worker.state import WorkerState
+
+#: How long the last log message may take. The logging lock may be the reason that the worker is stuck.
+_LOG_SECONDS = 1.0
+
+
+class Watchdog(threading.Thread):
+    """Watch the leases (decision 12) and the main loop. ``end_process`` must exit at once."""
+
+    def __init__(
+        self,
+        keeper: LeaseKeeper,
+        pools: Pools,
+        state: WorkerState,
+        health: HealthState,
+        end_process: Callable[[], object],
+    ) -> None:
+        super().__init__(name="pgbroker-watchdog", daemon=True)
+        self._keeper = keeper
+        self._pools = pools
+        self._state = state
+        self._health = health
+        self._end_process = end_process
+        self._stopped = threading.Event()
+        #: The main loop's last iteration, and when this thread first saw it.
+        self._iteration = (health.iterated_at, keeper.awake_clock())
+
+    def stop(self) -> None:
+        self._stopped.set()
+
+    def run(self) -> None:
+        while not self._stopped.wait(self._keeper.check_seconds):
+            if self._is_loop_stuck():
+                return self._exit("worker.stuck", "The main loop is stuck. Exiting immediately.")
+            if not self._keeper.has_failed_for_too_long:
+                continue
+            if time.monotonic() >= self._keeper.stop_deadline:
+                self._interrupt_handlers()
+            is_expiring = time.monotonic() >= self._keeper.expires_at - self._keeper.check_seconds
+            if is_expiring and self._pools.running_ids() and not self._state.has_unsaved_results():
+                message = "Leases are expiring while handlers are still running. Exiting immediately."
+                return self._exit("worker.cut_off", message)
+        return None
+
+    def _is_loop_stuck(self) -> bool:
+        """During an outage, the length of one iteration depends on the project's ``connect_timeout``."""
+        now = self._keeper.awake_clock()
+        if self._health.iterated_at != self._iteration[0] or self._health.is_database_away():
+            self._iteration = (self._health.iterated_at, now)
+        return now - self._iteration[1] > self._health.loop_limit_seconds
+
+    def _interrupt_handlers(self) -> None:
+        for claim, _ in self._pools.running():
+            if self._state.stops.add(claim.lease_token, CUT_OFF):
+                self._pools.interrupt(claim.lease_token, CUT_OFF, is_last_call=True)
+
+    def _exit(self, event: str, message: str) -> None:
+        logger = threading.Thread(target=telemetry.error, args=(event, message), daemon=True)
+        logger.start()
+        logger.join(min(_LOG_SECONDS, self._keeper.check_seconds))
+        self._end_process()

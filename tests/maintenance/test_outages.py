@@ -1,0 +1,181 @@
+"""Maintenance after an outage, on a standby, and beside a frozen process."""
+
+import threading
+
+import psycopg
+import pytest
+from django.db import DatabaseError, connection
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance import grace_period
+from django_pgbroker.maintenance.frozen_sessions import FrozenSessions
+from django_pgbroker.maintenance.overdue import Overdue
+from django_pgbroker.maintenance.reclaimer import Reclaimer
+from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.scheduler import Scheduler
+from django_pgbroker.operations.schedules import scheduling
+from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.store import frozen_sessions
+from tests.fixtures.schedules import NOON
+from tests.maintenance.test_runner import BACKEND, Counter, run_once, running
+from tests.maintenance.waiting import wait_until
+from tests.worker.test_outage import altered
+from tests.worker.timing import ManualClock
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    """The time that grace periods see."""
+    clock = ManualClock()
+    monkeypatch.setattr(grace_period, "time", type("Time", (), {"monotonic": clock}))
+    return clock
+
+
+def lapsed_job(rows, **worker):
+    return rows.job(rows.queue(), JobState.RUNNING, lease_in=-70, attempt=1, worker_id=rows.worker(**worker))
+
+
+@pytest.mark.parametrize("task", [Reclaimer, Overdue])
+def test_a_worker_gets_two_heartbeats_to_report_before_its_job_is_taken(gateway, rows, clock, task):
+    lapsed_job(rows, silent_for=120)
+    rows.run("update pgbroker.job set timeout_seconds = 1, started_at = now() - interval '120 s'")
+    duty = task()
+    duty.grace.restart()
+    clock.now += 19
+    assert duty.tick(gateway, 10).moved == 0
+    clock.now += 2
+    assert duty.tick(gateway, 10).moved == 1
+
+
+@pytest.mark.parametrize(("reason", "stopped_for", "moved"), [("stopped", 0, 1), ("lost", 21, 1), ("lost", 0, 0)])
+def test_a_new_process_does_not_wait_for_a_worker_that_is_known_to_be_gone(gateway, rows, reason, stopped_for, moved):
+    lapsed_job(rows, stopped_for=stopped_for)
+    rows.run("update pgbroker.worker set stop_reason = %s", reason)
+    duty = Reclaimer()
+    duty.grace.restart()
+    assert duty.tick(gateway, 10).moved == moved
+
+
+@pytest.mark.parametrize(("late", "left"), [(9, 0), (11, 20)])
+def test_a_stall_of_the_server_or_of_the_process_starts_a_grace_period(clock, late, left):
+    grace = grace_period.GracePeriod()
+    grace.expect(5)
+    clock.now += 5 + late
+    assert grace.seconds_left == left
+
+
+def test_a_lost_connection_starts_a_grace_period(rows, clock):
+    with running(Counter) as runner:
+        wait_until(lambda: Counter.ticks, "it runs")
+        clock.now += 100
+        wait_until(lambda: runner._grace.seconds_left, "the stall is noticed")
+        runner._grace._ends_at = 0.0
+        rows.run(f"select pg_terminate_backend(pid) from ({BACKEND}) as victim")
+        wait_until(lambda: runner._grace.seconds_left == 20, "a new grace period starts")
+
+
+@pytest.mark.slow
+def test_a_single_run_waits_for_the_grace_period(rows, settings):
+    settings.PGBROKER = {"HEARTBEAT_SECONDS": 0.5}
+    job = lapsed_job(rows)
+    assert [report.moved for report in run_once(Reclaimer)] == [1]
+    assert rows.state_of(job) is JobState.SCHEDULED
+
+
+class QuickReclaimer(Reclaimer):
+    def __init__(self):
+        self.interval_seconds = 0.02
+
+
+def test_maintenance_leaves_a_standby_and_reports_it_meanwhile(rows):
+    job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
+    stopping = threading.Event()
+    runner = MaintenanceRunner("default", [QuickReclaimer], stopping)
+    try:
+        with altered(rows, "default_transaction_read_only = on"):
+            runner.start()
+            wait_until(runner.describe_failure, "the failure is reported")
+        wait_until(lambda: rows.state_of(job) is not JobState.RUNNING, "the job is reclaimed")
+        wait_until(lambda: runner.describe_failure() is None, "the failure is over")
+    finally:
+        stopping.set()
+        assert runner.join(30)
+
+
+def test_the_schedulers_persistent_connection_leaves_a_standby(schedules, gateway, monkeypatch):
+    schedules.set_clock(NOON)
+    schedule = schedules.add(cron="* * * * *")
+    scheduler = Scheduler()
+    scheduler.tick(gateway, 1000)
+    with connection.cursor() as cursor:
+        cursor.execute("set default_transaction_read_only = on")
+    monkeypatch.setattr(connection, "close_at", None)
+    with pytest.raises(DatabaseError, match="read-only"):
+        scheduler.tick(gateway, 1000)
+    scheduler.tick(gateway, 1000)
+    assert schedules.made(schedule) == [NOON]
+
+
+@pytest.mark.parametrize("ended_by", ["server", "maintenance"])
+def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, ended_by):
+    schedules.set_clock(NOON)
+    schedule = schedules.add(cron="* * * * *")
+    frozen, thawed = threading.Event(), threading.Event()
+    find = scheduling.find_due_schedules
+
+    def find_and_freeze(caller, batch):
+        found = find(caller, batch)
+        if ended_by == "server":
+            assert caller.connection.connection.execute(
+                "select current_setting('idle_in_transaction_session_timeout') = '15s',"
+                " set_config('idle_in_transaction_session_timeout', '1', true)"
+            ).fetchone()[0]
+        frozen.set()
+        thawed.wait(60)
+        return found
+
+    def tick():
+        try:
+            scheduling.make_due_occurrences("default", 10)
+        except DatabaseError:
+            pass  # Its transaction is gone.
+        finally:
+            connection.close()
+
+    thread = threading.Thread(target=tick)
+    with monkeypatch.context() as patch:
+        patch.setattr(scheduling, "find_due_schedules", find_and_freeze)
+        thread.start()
+        assert frozen.wait(60)
+    try:
+        if ended_by == "maintenance":
+            assert scheduling.make_due_occurrences("default", 10) is None
+            with monkeypatch.context() as patch:
+                patch.setattr(frozen_sessions, "FROZEN_SECONDS", 0.0)
+                assert FrozenSessions().tick(gateway, 10).moved == 1
+        wait_until(lambda: scheduling.make_due_occurrences("default", 10) and schedules.made(schedule), "it takes over")
+    finally:
+        thawed.set()
+        thread.join(60)
+    assert schedules.made(schedule) == [NOON]
+
+
+def test_only_the_brokers_sessions_that_wait_for_their_client_in_a_transaction_are_ended(gateway, rows, monkeypatch):
+    pipelined, idle, foreign = (open_gateway("default", role).connection for role in ("worker a", "worker b", "shop"))
+    try:
+        foreign.execute("begin")
+        pipelined.pgconn.enter_pipeline_mode()
+        pipelined.pgconn.send_query_params(b"select pg_advisory_xact_lock(7)", [])
+        pipelined.pgconn.send_flush_request()
+        pipelined.pgconn.flush()
+        waiting = "select wait_event = 'ClientRead' and xact_start is not null from pg_stat_activity where pid = %s"
+        wait_until(lambda: rows.one(waiting, pipelined.info.backend_pid), "it freezes in a pipeline")
+        monkeypatch.setattr(frozen_sessions, "FROZEN_SECONDS", 3600.0)
+        assert frozen_sessions.end_frozen_sessions(gateway, 10) == []
+        monkeypatch.setattr(frozen_sessions, "FROZEN_SECONDS", 0.0)
+        assert frozen_sessions.end_frozen_sessions(gateway, 10) == ["pgbroker worker a"]
+        wait_until(lambda: rows.one("select pg_try_advisory_xact_lock(7)"), "its lock is released")
+        assert foreign.info.transaction_status == psycopg.pq.TransactionStatus.INTRANS
+    finally:
+        for each in (pipelined, idle, foreign):
+            each.close()

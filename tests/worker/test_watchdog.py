@@ -1,0 +1,133 @@
+"""What a worker does when its leases are about to expire in an outage, and when it is stuck."""
+
+import asyncio
+import logging
+import threading
+from contextlib import contextmanager
+
+import pytest
+
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.stops import CUT_OFF, JobStopped
+from django_pgbroker.runtime import awake_clock
+from django_pgbroker.worker.handlers.interruption import Interruptible
+from tests.maintenance.waiting import wait_until
+from tests.worker.test_leases import outcomes
+from tests.worker.test_outage import altered
+from tests.worker.test_renewals import HEARTBEAT_SECONDS, LEASE_SECONDS, backdate_failure, long_leases
+from tests.worker.timing import ManualClock
+
+__all__ = ["long_leases"]
+
+
+@contextmanager
+def outage(rows, worker):
+    """The worker's connections are cut, and new ones cannot write."""
+    wait_until(lambda: worker.worker._keeper._gateway, "the heartbeat is connected")
+    with altered(rows, "default_transaction_read_only = on"):
+        rows.run(
+            "select pg_terminate_backend(pid, 5000) from pg_stat_activity"
+            " where datname = current_database() and application_name ~ '^pgbroker (worker|heartbeat) '"
+        )
+        wait_until(worker.worker.health.is_database_away, "the worker notices")
+        yield
+
+
+@pytest.mark.slow
+def test_a_worker_keeps_finished_results_through_an_outage_and_stops_only_what_still_runs(declare, start, gate, rows):
+    let_go, runs = threading.Event(), []
+
+    @declare(max_attempts=1)
+    def short():
+        gate.wait()
+        runs.append("short")
+        return "kept"
+
+    @declare(max_attempts=1)
+    def blocked_in_c():
+        gate.arrived.release()
+        let_go.wait(60)
+        runs.append("blocked")
+
+    @declare(max_attempts=1)
+    async def waiting():
+        gate.arrived.release()
+        try:
+            await asyncio.sleep(0 if let_go.is_set() else 60)
+        finally:
+            runs.append("waiting")
+
+    kept, *stopped = short.enqueue(), blocked_in_c.enqueue(), waiting.enqueue()
+    worker = start(concurrency=2)
+    gate.wait_until_arrived(3)
+    with outage(rows, worker):
+        gate.open()
+        wait_until(worker.worker._state.has_unsaved_results, "the short job finishes")
+        backdate_failure(worker.worker, 2 * LEASE_SECONDS)
+        wait_until(lambda: "waiting" in runs, "the async handler is cancelled")
+        assert worker.worker.health.liveness_failure() is None
+        let_go.set()
+    worker.worker._keeper.beat_now()
+
+    wait_until(lambda: all(each.status() is JobState.COMPLETED for each in (kept, *stopped)), "all complete")
+    assert not worker.is_killed.is_set()
+    assert (kept.result(), outcomes(kept)) == ("kept", [Outcome.COMPLETED])
+    assert [outcomes(each) for each in stopped] == [[Outcome.INTERRUPTED, Outcome.COMPLETED]] * 2
+    assert (runs.count("short"), runs.count("blocked")) == (1, 1)
+    assert worker.drain() == 0
+
+
+@pytest.mark.slow
+def test_a_worker_without_results_exits_before_the_lease_of_a_handler_that_cannot_be_stopped(
+    declare, start, gate, rows
+):
+    @declare()
+    def blocked_in_c():
+        gate.wait()
+
+    blocked_in_c.enqueue()
+    worker = start(concurrency=2)
+    gate.wait_until_arrived()
+    with outage(rows, worker):
+        backdate_failure(worker.worker, LEASE_SECONDS - HEARTBEAT_SECONDS / 8)
+        assert worker.is_killed.wait(60)
+
+
+@pytest.mark.slow
+def test_a_worker_whose_main_loop_is_stuck_on_the_logging_lock_exits(start, caplog):
+    worker = start(concurrency=1)
+    wait_until(lambda: worker.worker.health.readiness_failure() is None, "it is ready")
+    worker.worker.health.loop_limit_seconds = 1.0
+    with caplog.at_level(logging.INFO, "django_pgbroker"), caplog.handler.lock:
+        worker.worker.stopping.request_drain()
+        assert worker.is_killed.wait(60)
+
+
+def test_an_interrupted_handler_leaves_no_logging_lock_held():
+    handler, region = logging.NullHandler(), Interruptible()
+    handler.lock = threading.RLock()
+
+    def log_like_python_3_12():
+        region.enter()
+        try:
+            handler.acquire()
+            region.throw(CUT_OFF, lambda: True)
+            wait_until(lambda: False, "the interrupt arrives")
+        finally:
+            region.leave()
+
+    with pytest.raises(JobStopped):
+        log_like_python_3_12()
+
+    with pytest.raises(RuntimeError, match="un-acquired"):
+        handler.release()
+
+
+def test_time_in_which_the_process_could_not_run_is_not_counted(monkeypatch):
+    time = ManualClock()
+    monkeypatch.setattr(awake_clock, "time", type("Time", (), {"monotonic": time}))
+    clock = awake_clock.AwakeClock(longest_step=2.0)
+    time.now += 1.5
+    assert clock() == 1.5
+    time.now += 300
+    assert clock() == 3.5
