@@ -69,6 +69,7 @@ nav:
           - how-to/monitoring.md
           - how-to/logging.md
           - how-to/retention.md
+          - how-to/backup.md
       - Operate:
           - how-to/admin.md
           - how-to/operate.md
@@ -78,6 +79,7 @@ nav:
   - Reference:
       - reference/jobs.md
       - reference/settings.md
+      - reference/databases.md
       - reference/commands.md
       - reference/api.md
       - reference/schedules.md

@@ -278,8 +278,8 @@ class Model:
             return False
         del self.archive[job_id]
         row = self.former.pop(job_id)._replace(
-            state=JobState.PENDING, attempt=0, deaths=0, interruptions=0, lapses=0, suspicion=0, expires_at=None, token=None,
-            lease_expires_at=None, worker=None, has_begun=False,
+            state=JobState.PENDING, attempt=0, deaths=0, interruptions=0, lapses=0, suspicion=0, expires_at=None,
+            token=None, lease_expires_at=None, worker=None, has_begun=False,
         )  # fmt: skip
         if verb == "redrive with its attempts":
             row = row._replace(
