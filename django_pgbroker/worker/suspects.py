@@ -4,8 +4,8 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.verdicts import release
 from django_pgbroker.store.renew import renew_leases
-from django_pgbroker.worker.claims import InFlightJobs
 from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.state import WorkerState
 
 #: After this many crashes, a suspect does not share its worker with any job.
 _ALONE_AFTER = 2
@@ -14,9 +14,10 @@ _ALONE_AFTER = 2
 class Suspects:
     """Hold at most one suspect, and decide when it starts. Main thread only."""
 
-    def __init__(self, session: Session, in_flight: InFlightJobs) -> None:
+    def __init__(self, session: Session, state: WorkerState) -> None:
         self._session = session
-        self._in_flight = in_flight
+        self._in_flight = state.in_flight
+        self._stops = state.stops
         self._held: ClaimedJob | None = None
         self._is_started = False
 
@@ -45,7 +46,11 @@ class Suspects:
     def take_startable(self, undispatched: int) -> ClaimedJob | None:
         """Return the suspect once it can start, after recording the start so that a crash is attributed to it."""
         claim = self._held
-        if claim is None or self._is_started or (self.is_exclusive and len(self._in_flight) + undispatched > 1):
+        if claim is None or self._is_started:
+            return None
+        if self.is_exclusive and len(self._in_flight) + undispatched > 1:
+            if self._stops.find(claim.lease_token) or self._in_flight.is_lost(claim.lease_token):
+                self.release_waiting()
             return None
         report = renew_leases(self._session.gateway, [claim], {claim.id}, self._session.options.settings.lease_seconds)
         if any(report):

@@ -160,7 +160,7 @@ class Worker:
         )
         self._pools = pools = make_pools(session, state, link, executor, self._may_begin)
         self._dispatcher = Dispatcher(session, pools, state.in_flight)
-        self._suspects = Suspects(session, state.in_flight)
+        self._suspects = Suspects(session, state)
         self._timeouts = TimeoutMonitor(
             pools,
             state.stops,

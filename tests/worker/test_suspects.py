@@ -142,11 +142,12 @@ def test_a_waiting_suspect_is_released_when_its_worker_drains(isolated):
 
 
 def test_a_waiting_suspect_can_be_cancelled(isolated):
-    _, handle, ordinary, company = isolated
+    worker, handle, ordinary, company = isolated
     cancel_jobs([handle.id], actor="alice")
+    worker.worker._keeper.beat_now()
     wait_until(lambda: handle.status() is JobState.CANCELLED, "it is cancelled")
-    later = ordinary.enqueue()
-    wait_until(lambda: later.status() is JobState.RUNNING, "the worker claims again")
+    ordinary.enqueue()
+    wait_until(lambda: Job.objects.filter(state=JobState.RUNNING).count() == 2, "the worker claims again")
     assert company == []
 
 
