@@ -88,6 +88,8 @@ def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> Bou
     """Let the alias's backend connect, because it may supply the credentials, and take over the connection."""
     options = {**_KEEPALIVES, **wrapper.settings_dict["OPTIONS"], "application_name": f"pgbroker {role}"[:_NAME_LIMIT]}
     pool = options.pop("pool", None)
+    # The names of statements that the backend prepares would clash with ours.
+    options.pop("prepare_threshold", None)
     if is_pooled:
         # A pooler refuses startup options. The empty string also overrides PGOPTIONS.
         options["options"] = ""

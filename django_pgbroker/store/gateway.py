@@ -173,7 +173,8 @@ class CallerGateway:
         if raw.pgconn.pipeline_status != PipelineStatus.OFF:
             with raw.pipeline() as pipeline:
                 return self._fetch_in_three(name, params, pipeline.sync)
-        if self._binds_on_server:
+        # Another encoding can reject the whole string, before the savepoint exists.
+        if self._binds_on_server or raw.pgconn.parameter_status(b"server_encoding") != b"UTF8":
             return self._fetch_in_three(name, params, lambda: None)
         with self._open_cursor(name) as cursor:
             try:
@@ -274,7 +275,7 @@ def _guard(name: str) -> str:
 
 def _use_read_committed(connection: BaseDatabaseWrapper) -> None:
     with connection.wrap_database_errors:
-        connection.connection.execute("set transaction isolation level read committed")
+        connection.connection.execute("set local transaction_isolation = 'read committed'")
 
 
 @contextmanager

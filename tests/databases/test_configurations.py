@@ -96,7 +96,7 @@ def test_jobs_and_commands_work(run_project, names):
         assert each["result"][1] is False or each["type"] == "async" or "pool" in names, each
     assert all(effects == [each["id"] for each in worked] for effects in report["effects"])
     assert {each["progress"]["stage"] for each in jobs["plain"]} == {text}
-    assert [each["result"] for each in follow_ups] == ["é"] * 3
+    assert sorted(each["result"] for each in follow_ups) == ["é"] * 3 + ([] if "latin1" in names else ["é…"])
     assert (special["outcomes"][-1], special["result"]) == (Outcome.COMPLETED, None if "latin1" in names else "é…")
     assert failed["error_message"].lstrip(".") == text
     assert timed_out["outcomes"] == [Outcome.TIMED_OUT]

@@ -1,6 +1,8 @@
 """Django's connections from one job to the next, and configurations that are refused."""
 
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from types import SimpleNamespace
 
 import psycopg
@@ -13,6 +15,7 @@ from django_pgbroker.checks import check_settings
 from django_pgbroker.models import ArchivedJob, Tenant
 from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.runtime.connections import open_connection
+from tests.maintenance.waiting import wait_until
 from tests.migrations.conftest import as_alias
 
 pytestmark = pytest.mark.oldest
@@ -76,6 +79,23 @@ def test_without_autocommit_a_job_that_does_not_commit_its_writes_fails(declare,
     monkeypatch.setitem(connections.settings, "default", {**connection.settings_dict, "AUTOCOMMIT": False})
     run_until_empty()
     assert ArchivedJob.objects.get().error_class.endswith("OpenTransaction")
+
+
+def test_an_action_that_waits_for_a_lock_sees_the_change_under_repeatable_read(declare, rival, rows, monkeypatch):
+    handle = declare("tests.idle")(lambda: None).enqueue()
+    monkeypatch.setitem(connection.settings_dict["OPTIONS"], "isolation_level", psycopg.IsolationLevel.REPEATABLE_READ)
+
+    def cancel():
+        with closing(connections["default"]):
+            handle.cancel(actor="ada")
+
+    with ThreadPoolExecutor(1) as thread:
+        with rival.transaction():
+            rival.connection.execute("update pgbroker.job set priority = 1")
+            cancelled = thread.submit(cancel)
+            wait_until(lambda: rows.one("select count(*) from pg_locks where not granted"), "the cancel waits")
+        cancelled.result()
+    assert handle.status() is JobState.CANCELLED
 
 
 def test_a_backend_that_cannot_get_its_credentials_is_an_outage(broker_database, monkeypatch):

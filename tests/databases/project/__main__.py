@@ -10,7 +10,7 @@ from django.db import connections, transaction
 
 django.setup()
 
-from django_pgbroker import enqueue  # noqa: E402
+from django_pgbroker import BrokerDatabaseError, enqueue  # noqa: E402
 from django_pgbroker.models import ArchivedJob, Execution, Queue  # noqa: E402
 from django_pgbroker.runtime.announcer import close_announcer  # noqa: E402
 from tests.databases.project import jobs  # noqa: E402
@@ -45,6 +45,8 @@ with transaction.atomic(ALIAS):
         enqueue(name)
     for name in ("process", "special_result", "fails", "slow_query"):
         enqueue(name)
+    with suppress(BrokerDatabaseError):
+        jobs.follow_up.enqueue(text=jobs.TEXT)
 jobs.fails.using(queue="new").enqueue()
 finish_request()
 
