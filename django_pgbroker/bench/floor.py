@@ -34,7 +34,7 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
         "lease_seconds": 60.0,
         "registration": None,
         "versions": "{}",
-        "takes_suspect": True,
+        "most_suspicion": 1,
         "worker_id": 0,
     }
     while rows := gateway.fetch("claim_jobs", claim):

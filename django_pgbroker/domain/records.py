@@ -99,13 +99,16 @@ class LapsedJob(NamedTuple):
     headers: str | None = None
     #: Whether its worker held other jobs too, so that any of them may have caused the crash.
     is_shared: bool = False
-    #: Whether its worker has exited, or stayed silent for the grace period after it was marked as lost.
+    #: Whether its worker has exited, or stayed silent for the grace period while the database was available.
     is_worker_gone: bool = True
+    expired_seconds_ago: float = 0.0
+    #: Whether the lease expired during an outage, which makes a worker with a blocked handler exit.
+    is_lost_in_outage: bool = False
 
     @property
     def is_charged(self) -> bool:
         """Whether the loss counts as an attempt and as a crash."""
-        return self.has_begun and not self.is_shared
+        return self.has_begun and not (self.is_shared or self.is_lost_in_outage)
 
 
 class OverdueJob(NamedTuple):

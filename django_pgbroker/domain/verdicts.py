@@ -30,8 +30,9 @@ _NO_TRACEBACK = "<the traceback of this error raised"
 #: The reason of a loss that cost no attempt: the job only waited in the worker that died.
 LOST_WAITING = "worker lost before the job started"
 
-#: The reason of a loss that cost no attempt, because any of the worker's jobs may have caused it.
+#: The reasons of a loss that cost no attempt, because something else may have caused it.
 LOST_WITH_OTHERS = "worker lost while it held several jobs"
+LOST_IN_OUTAGE = "worker lost during a database outage"
 
 #: Classes of failures that left no exception: of a job whose worker, or child process, died under it, and of one that
 #: did not end in time.
@@ -177,8 +178,10 @@ def judge_loss(job: LapsedJob, delay_seconds: float, quarantine_after: int | Non
         quarantine_after: so many deaths have it wait in quarantine instead; ``None`` never.
     """
     lost = Verdict(job.id, job.lease_token, Outcome.LOST, JobState.PENDING, reason="worker lost")
+    if not job.has_begun:
+        return lost._replace(reason=LOST_WAITING)
     if not job.is_charged:
-        return lost._replace(reason=LOST_WITH_OTHERS if job.has_begun else LOST_WAITING)
+        return lost._replace(reason=LOST_WITH_OTHERS if job.is_shared else LOST_IN_OUTAGE)
     lost = lost._replace(error=record_absence(WORKER_LOST, job.job_type, "worker lost"))
     if job.attempt >= job.max_attempts:
         return lost._replace(next_state=JobState.DEAD)

@@ -13,10 +13,17 @@ class GracePeriod:
         self._heartbeat_seconds = get_settings().heartbeat_seconds
         self.seconds = 2 * self._heartbeat_seconds
         self._ends_at = -math.inf
+        self._outage_grace_ends_at = -math.inf
         self._stalls_at = math.inf
 
-    def restart(self) -> None:
+    def restart(self, *, is_after_outage: bool = False) -> None:
         self._ends_at = time.monotonic() + self.seconds
+        if is_after_outage:
+            self._outage_grace_ends_at = self._ends_at
+
+    def was_outage(self, seconds_ago: float) -> bool:
+        """Return whether that time was before the end of the grace period of the last outage that this process saw."""
+        return time.monotonic() - seconds_ago < self._outage_grace_ends_at
 
     def expect(self, wait_seconds: float) -> None:
         """Announce a wait and the task after it. Taking a heartbeat interval longer than the wait is a stall."""

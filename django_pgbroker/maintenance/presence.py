@@ -16,7 +16,7 @@ class Presence(Duty):
 
     def tick(self, gateway: Gateway, batch: int) -> Swept:
         """Mark up to ``batch`` silent workers and delete up to ``batch`` old rows."""
-        lost = mark_lost_workers(gateway, batch)
+        lost = [] if self.grace.was_outage(seconds_ago=0) else mark_lost_workers(gateway, batch)
         pruned = prune_workers(gateway, batch)
         reports = tuple(
             partial(

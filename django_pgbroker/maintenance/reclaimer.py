@@ -31,7 +31,7 @@ class Reclaimer(Duty):
             expire_extended_leases(gateway, get_settings().lease_seconds)
         self._has_left_jobs = False
         reclaimed = reclaim_jobs(
-            gateway, batch, deaths_before_quarantine, grace_seconds=self.grace.seconds, is_due=self._is_due
+            gateway, batch, deaths_before_quarantine, grace_seconds=self.grace.seconds, review=self._review
         )
         deadly = self._count_deaths(gateway, reclaimed)
         return Swept(
@@ -46,10 +46,11 @@ class Reclaimer(Duty):
             ),
         )
 
-    def _is_due(self, job: LapsedJob) -> bool:
-        is_due = job.is_worker_gone or not self.grace.seconds_left
-        self._has_left_jobs |= not is_due
-        return is_due
+    def _review(self, job: LapsedJob) -> LapsedJob | None:
+        if self.grace.seconds_left and not job.is_worker_gone:
+            self._has_left_jobs = True
+            return None
+        return job._replace(is_lost_in_outage=self.grace.was_outage(job.expired_seconds_ago))
 
     def _count_deaths(self, gateway: Gateway, reclaimed: list[ReclaimedJob]) -> tuple[DeadlyType, ...]:
         """Each job type once a tick: a host that dies with fifty workers says as much about a type as with one.

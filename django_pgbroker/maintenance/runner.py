@@ -1,6 +1,7 @@
 """Runs duties, each in one process at a time. Started by workers, ``pgbroker_reaper`` and ``pgbroker_scheduler``."""
 
 import logging
+import math
 import threading
 import time
 from collections.abc import Sequence
@@ -15,7 +16,7 @@ from django_pgbroker.maintenance.grace_period import GracePeriod
 from django_pgbroker.maintenance.pace import Pace
 from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
-from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.runtime.connections import open_gateway, require_primary
 from django_pgbroker.runtime.gates_news import announce_gates
 from django_pgbroker.store.duty_lock import try_duty_lock
 from django_pgbroker.store.errors import is_read_only
@@ -67,6 +68,7 @@ class MaintenanceRunner:
         self._role = f"maintenance {label}".strip()
         self._gateway: Gateway | None = None
         self._is_away = False
+        self._succeeded_at = -math.inf
         self._reconnect = BackoffTimer()
         self._thread = threading.Thread(target=self._run, name="pgbroker-maintenance", daemon=True)
 
@@ -214,7 +216,9 @@ class MaintenanceRunner:
     def _connect(self) -> Gateway:
         if self._gateway is None or self._gateway.connection.closed:
             self._gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
-            self._grace.restart()
+            require_primary(self._gateway.connection)
+            away_seconds = time.monotonic() - self._succeeded_at
+            self._grace.restart(is_after_outage=self._is_away and away_seconds > self._grace.seconds)
         return self._gateway
 
     def _disconnect(self) -> None:
@@ -237,6 +241,7 @@ class MaintenanceRunner:
         if self._is_away:
             telemetry.info("maintenance.database_back", "Database connection restored. Resuming maintenance.")
         self._is_away = False
+        self._succeeded_at = time.monotonic()
         self._reconnect.reset()
 
 

@@ -84,6 +84,12 @@ def open_gateway(alias: str, role: str, **session_settings: str) -> Gateway:
     return PooledGateway(connection, settings, alias)
 
 
+def require_primary(connection: psycopg.Connection[tuple[Any, ...]]) -> None:
+    """Raise the error that a write would raise on a read-only server, for a connection that may not write for long."""
+    if connection.execute("show transaction_read_only", prepare=False).fetchone() == ("on",):
+        raise psycopg.errors.ReadOnlySqlTransaction("The server is read-only.")
+
+
 def _connect(wrapper: BaseDatabaseWrapper, role: str, *, is_pooled: bool) -> BoundedConnection:
     """Let the alias's backend connect, because it may supply the credentials, and take over the connection."""
     options = {**_KEEPALIVES, **wrapper.settings_dict["OPTIONS"], "application_name": f"pgbroker {role}"[:_NAME_LIMIT]}

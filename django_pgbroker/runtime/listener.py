@@ -4,14 +4,11 @@ import os
 import select
 import threading
 from collections.abc import Callable
-from typing import Any
-
-import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import Settings
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
-from django_pgbroker.runtime.connections import open_connection
+from django_pgbroker.runtime.connections import open_connection, require_primary
 
 #: The channel that producers, duties and operators notify; the payload is the name of a queue, or names a cancel.
 CHANNEL = "pgbroker_wake"
@@ -89,7 +86,7 @@ class Listener(threading.Thread):
 
     def _listen(self) -> None:
         with open_connection(self._alias, self._label, statement_timeout=_PROBE_TIMEOUT) as connection:
-            _require_primary(connection)
+            require_primary(connection)
             connection.execute(f"listen {CHANNEL}", prepare=False)
             self._backoff.reset()
             if self._is_lost:
@@ -101,7 +98,7 @@ class Listener(threading.Thread):
                 for notify in connection.notifies(timeout=0):
                     self._wake(notify.payload)
                 if not is_readable and not self._stopped.is_set():
-                    _require_primary(connection)
+                    require_primary(connection)
 
     def _wait(self, connection_fileno: int) -> bool:
         """Wait for news from the server or a stop; False after a time without either."""
@@ -109,12 +106,6 @@ class Listener(threading.Thread):
         poll.register(connection_fileno, select.POLLIN)
         poll.register(self._stop_reader, select.POLLIN)
         return bool(poll.poll(_PROBE_SECONDS * 1000))
-
-
-def _require_primary(connection: psycopg.Connection[tuple[Any, ...]]) -> None:
-    """A server that was demoted to read-only still accepts LISTEN, but the notifications go to the new primary."""
-    if connection.execute("show transaction_read_only", prepare=False).fetchone() == ("on",):
-        raise psycopg.errors.ReadOnlySqlTransaction("The server is read-only.")
 
 
 def make_listener(settings: Settings, alias: str, name: str, wake: Callable[[str | None], None]) -> Listener | None:

@@ -11,6 +11,9 @@ from django_pgbroker.store.gateway import Gateway
 #: Looks at the whole claim index.
 NO_FLOOR = float("-inf")
 
+#: The highest value of ``job.suspicion``.
+ANY_SUSPICION = 32_767
+
 
 def _in_starting_order(claim: ClaimedJob) -> tuple[bool, float, int]:
     return not claim.has_begun, claim.claim_order, claim.id
@@ -28,7 +31,7 @@ def send_claim_jobs(
     floor: float = NO_FLOOR,
     registration: str | None = None,
     versions: str = "{}",
-    takes_suspect: bool = True,
+    most_suspicion: int = ANY_SUSPICION,
 ) -> psycopg.Cursor[Any]:
     """Send the claim; in a pipeline its answer arrives with the transaction's end. See ``claim_jobs``."""
     return gateway.send(
@@ -43,7 +46,7 @@ def send_claim_jobs(
             "worker_id": worker_id,
             "registration": registration,
             "versions": versions,
-            "takes_suspect": takes_suspect,
+            "most_suspicion": most_suspicion,
         },
     )
 

@@ -24,7 +24,7 @@ _CLAIM_TYPES = {
     "worker_id": "bigint",
     "registration": "text",
     "versions": "bigint[]",
-    "takes_suspect": "boolean",
+    "most_suspicion": "bigint",
 }
 
 
@@ -179,6 +179,11 @@ def find_quarantined_jobs(gateway: Gateway, batch: int) -> list[int]:
     return [job_id for (job_id,) in gateway.fetch("find_quarantined_jobs", {"batch": batch})]
 
 
+def count_pending_versions(gateway: Gateway, batch: int) -> list[tuple[str, int, int]]:
+    """Return the job type, version and count of the jobs above version 1 among the first ``batch`` of each queue."""
+    return sorted(gateway.fetch("count_pending_versions", {"batch": batch}))
+
+
 def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNode]:
     """The nodes that read tables in the plan of a claim; nothing is claimed.
 
@@ -192,7 +197,7 @@ def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNod
     """
     values = {"queue_id": queue_id, "job_type_ids": "{0}", "floor": "-Infinity", "batch": 100, "begin": 100,
               "lease_seconds": 60, "worker_id": 0, "registration": UUID(int=0), "versions": "{1}",
-              "takes_suspect": True}  # fmt: skip
+              "most_suspicion": 1}  # fmt: skip
     numbered = {name: f"${number}" for number, name in enumerate(_CLAIM_TYPES, 1)}
     text = statement("claim_jobs").text % numbered
     connection = gateway.connection

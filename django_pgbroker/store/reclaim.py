@@ -22,7 +22,7 @@ def reclaim_jobs(
     quarantine_after: Callable[[str], int | None] = lambda _: None,
     *,
     grace_seconds: float = 0.0,
-    is_due: Callable[[LapsedJob], bool] = lambda _: True,
+    review: Callable[[LapsedJob], LapsedJob | None] = lambda job: job,
 ) -> list[ReclaimedJob]:
     """Move up to ``batch`` lapsed jobs back to their queue, or to the dead letters when their attempts are spent.
 
@@ -37,7 +37,7 @@ def reclaim_jobs(
         batch: the most jobs to move.
         quarantine_after: asked with a job type's name after how many deaths a job of it waits in quarantine.
         grace_seconds: decides ``LapsedJob.is_worker_gone``.
-        is_due: called after the query. Jobs for which it returns ``False`` stay with their workers.
+        review: called after the query, to add what only the caller knows. ``None`` leaves a job with its worker.
 
     Returns:
         What was moved.
@@ -46,7 +46,7 @@ def reclaim_jobs(
         psycopg.OperationalError: the database is away; nothing has moved.
     """
     rows = gateway.fetch("find_lapsed_jobs", {"batch": batch, "grace": float(grace_seconds)})
-    lapsed = [job for job in map(LapsedJob._make, rows) if is_due(job)]
+    lapsed = [job for row in rows if (job := review(LapsedJob(*row)))]
     if not lapsed:
         return []
     spread = _SPREAD_SECONDS * (len(lapsed) - 1)
@@ -54,7 +54,7 @@ def reclaim_jobs(
     verdicts = {verdict.job_id: verdict for verdict in divert_quarantined(gateway, judged)}
     if workers := {job.worker_id for job in lapsed if job.is_shared and job.worker_id is not None}:
         gateway.execute("note_reclaimed_workers", {"ids": array_of_integers(workers)})
-    spared = [job.id for job in lapsed if job.has_begun and job.is_shared]
+    spared = [job.id for job in lapsed if job.has_begun and not job.is_charged]
     report = acknowledge_jobs(gateway, list(verdicts.values()), lapsed=True, spared=spared)
     return [
         ReclaimedJob(

@@ -108,7 +108,7 @@ def run_cycle(  # noqa: PLR0917
                 floor=poll.floor,
                 registration=session.registration,
                 versions=poll.poller.versions,
-                takes_suspect=poll.takes_suspect,
+                most_suspicion=poll.most_suspicion,
             )
             sent.append((poll, claim, promotion))
     told = read_released(released) if released else Released([], [])

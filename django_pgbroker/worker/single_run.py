@@ -118,6 +118,11 @@ class SingleRun:
             if self._ignores_due_time:
                 promote_one_job(gateway, self._job_id)
             claim = claim_one_job(gateway, self._job_id, session.worker_id, self._options.settings.lease_seconds)
+            if claim and (claim.version or 1) > (known := session.directory.job_types[claim.job_type_id].version):
+                raise CannotClaim(
+                    f"Job {self._job_id} has version {claim.version}, but this code has version {known}. Run it with "
+                    "newer code."
+                )
         if claim is None:
             standing = find_job_standing(gateway, self._job_id)
             raise CannotClaim(_explain(self._job_id, standing) if standing else f"Job {self._job_id} was just deleted.")

@@ -316,7 +316,7 @@ class Worker:
         if not self._may_claim():
             return []
         polls = self._dispatcher.plan(self._found, time.monotonic())
-        return polls if self._suspects.has_room else [poll._replace(takes_suspect=False) for poll in polls]
+        return [poll._replace(most_suspicion=self._suspects.most_suspicion) for poll in polls]
 
     def _may_claim(self) -> bool:
         is_leaving = self.stopping.drain.is_set() or self._recycler.is_exhausted
@@ -324,9 +324,9 @@ class Worker:
 
     def _advance_suspect(self, session: Session) -> None:
         """Start the suspect when its turn has come. Poll again when it starts or ends: the last poll skipped jobs."""
-        if self._suspects.forget_finished():
+        if self._suspects.make_room():
             self._wake(session, Wake())
-        elif claim := self._suspects.take_startable(undispatched=sum(map(len, self._found))):
+        if claim := self._suspects.take_startable(undispatched=sum(map(len, self._found))):
             self._dispatcher.give([claim])
             self._wake(session, Wake())
 

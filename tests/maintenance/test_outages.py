@@ -10,6 +10,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance import grace_period
 from django_pgbroker.maintenance.frozen_sessions import FrozenSessions
 from django_pgbroker.maintenance.overdue import Overdue
+from django_pgbroker.maintenance.presence import Presence
 from django_pgbroker.maintenance.reclaimer import Reclaimer
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.maintenance.scheduler import Scheduler
@@ -56,6 +57,36 @@ def test_a_new_process_does_not_wait_for_a_worker_that_is_known_to_be_gone(gatew
     assert duty.tick(gateway, 10).moved == moved
 
 
+@pytest.mark.parametrize(("started_ago", "moved"), [(5, 0), (25, 1), (45, 0)])
+def test_a_worker_is_gone_if_it_stayed_silent_while_another_could_start(gateway, rows, started_ago, moved):
+    lapsed_job(rows, silent_for=55)
+    rows.run("update pgbroker.worker set started_at = now() - interval '1 hour'")
+    other = rows.worker()
+    rows.run("update pgbroker.worker set started_at = now() - %s * interval '1 s' where id = %s", started_ago, other)
+    duty = Reclaimer()
+    duty.grace.restart()
+    assert duty.tick(gateway, 10).moved == moved
+
+
+def test_a_job_whose_worker_exited_during_an_outage_keeps_its_attempt(gateway, rows, clock):
+    queue = rows.queue()
+    jobs = [rows.job(queue, JobState.RUNNING, lease_in=-ago, attempt=1, max_attempts=1) for ago in (3600, 1)]
+    duty = Reclaimer()
+    duty.grace.restart(is_after_outage=True)
+    clock.now += 600
+    duty.tick(gateway, 10)
+    assert [rows.state_of(job) for job in jobs] == [JobState.PENDING, JobState.DEAD]
+
+
+def test_workers_are_not_marked_as_lost_just_after_an_outage(gateway, rows, clock):
+    rows.worker(silent_for=120)
+    duty = Presence()
+    duty.grace.restart(is_after_outage=True)
+    assert duty.tick(gateway, 10).moved == 0
+    clock.now += 21
+    assert duty.tick(gateway, 10).moved == 1
+
+
 @pytest.mark.parametrize(("late", "left"), [(9, 0), (11, 20)])
 def test_a_stall_of_the_server_or_of_the_process_starts_a_grace_period(clock, late, left):
     grace = grace_period.GracePeriod()
@@ -97,9 +128,22 @@ def test_maintenance_leaves_a_standby_and_reports_it_meanwhile(rows):
             wait_until(runner.describe_failure, "the failure is reported")
         wait_until(lambda: rows.state_of(job) is not JobState.RUNNING, "the job is reclaimed")
         wait_until(lambda: runner.describe_failure() is None, "the failure is over")
+        assert rows.one("select attempt from pgbroker.job") == 0, "its lease expired during the outage"
     finally:
         stopping.set()
         assert runner.join(30)
+
+
+def test_maintenance_reconnects_when_its_server_becomes_read_only(rows):
+    job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
+    runner = MaintenanceRunner("default", [Reclaimer], threading.Event())
+    [pace] = runner._paces
+    runner._connect().connection.execute("set default_transaction_read_only = on")
+    runner._take_turn(pace)
+    assert rows.state_of(job) is JobState.RUNNING
+    runner._take_turn(pace)
+    runner._disconnect()
+    assert rows.state_of(job) is not JobState.RUNNING
 
 
 def test_the_schedulers_persistent_connection_leaves_a_standby(schedules, gateway, monkeypatch):

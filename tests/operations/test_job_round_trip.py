@@ -6,6 +6,7 @@ The columns are read from the database, so a new column fails these tests until 
 from uuid import uuid4
 
 import pytest
+from django.db import connection, transaction
 from psycopg.rows import dict_row
 
 import django_pgbroker as broker
@@ -18,6 +19,7 @@ from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.complete import complete_job
 from django_pgbroker.store.expire import expire_jobs
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.job_transaction import JobTransaction
 from django_pgbroker.store.one_job import claim_one_job
 from operations.jobs import note
 
@@ -41,6 +43,7 @@ LIVE = "pgbroker.job join pgbroker.job_payload on job_id = id"
 LIVE_ONLY = {
     "job_id", "claim_order", "expires_at", "deadline_at", "lease_token", "leased_at", "lease_expires_at", "started_at",
     "worker_id", "sequence_id", "parked_on", "parked_reason", "fair_tenant_id", "limit_ids", "unmet", "lapses",
+    "suspicion",
     "snoozes", "is_tracked", "cancel_requested_at", "cancel_requested_by", "cancel_reason",
 }  # fmt: skip
 
@@ -141,7 +144,10 @@ def completed(gateway, job_id):
 def atomic_completed(gateway, job_id):
     token = claim(gateway, job_id)
     verdict = Verdict(job_id, token, Outcome.COMPLETED, JobState.COMPLETED, result='{"ok": 1}', reason="done")
-    complete_job(CallerGateway(), verdict)
+    with transaction.atomic():
+        marked = JobTransaction(connection, token)
+        marked.begin()
+        complete_job(CallerGateway(), verdict, marked.marker)
     return COMPLETED
 
 

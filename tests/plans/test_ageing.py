@@ -30,13 +30,14 @@ class Stream:
         query = "select pgbroker.enqueue('shop.send_receipt', priority => %s)"
         return self._gateway.connection.execute(query, [priority]).fetchone()[0]
 
-    def seconds_until_claimed(self, move_clock: Callable[[str], None], limit_seconds: int) -> int | None:
+    def seconds_until_claimed(self, move_clock: Callable[..., None], limit_seconds: int) -> int | None:
         """How long the job of priority 0 waits while every claim could be filled by urgent ones; None: too long."""
+        move_clock("0 s", stands_still=True)
         low = self.enqueue(0)
         for waited in count(0, STEP_SECONDS):
             if waited > limit_seconds:
                 return None
-            move_clock(f"{waited} s")
+            move_clock(f"{waited} s", stands_still=True)
             for _ in range(A_STEP):
                 self.enqueue(100)
             claimed = [claim.id for claim in self._shop.claim(self._gateway, A_STEP)]

@@ -34,14 +34,17 @@ def gate(rows: Rows) -> Iterator[Gate]:
 
 
 @pytest.fixture
-def move_clock(rows: Rows) -> Iterator[Callable[[str], None]]:
+def move_clock(rows: Rows) -> Iterator[Callable[..., None]]:
     """Moves the broker's clock by an interval."""
     original = rows.one("select pg_get_functiondef('pgbroker.clock()'::regprocedure)")
 
-    def move(interval: str) -> None:
+    started_at = rows.one("select now()")
+
+    def move(interval: str, *, stands_still: bool = False) -> None:
+        base = f"timestamptz '{started_at}'" if stands_still else "statement_timestamp()"
         rows.run(
             "create or replace function pgbroker.clock() returns timestamptz language sql stable parallel safe "
-            f"as $$ select statement_timestamp() + interval '{interval}' $$"
+            f"as $$ select {base} + interval '{interval}' $$"
         )
 
     yield move

@@ -17,7 +17,7 @@ from tests.store.jobs import completed, verdict
 
 def find_lapsed(gateway):
     return [
-        judge_loss(LapsedJob._make(row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})
+        judge_loss(LapsedJob(*row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})
     ]
 
 

@@ -1,14 +1,16 @@
 """How many jobs to claim, and how queues share the room."""
 
 from collections import Counter
+from unittest.mock import Mock
 
 from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.records import Promotion
-from django_pgbroker.worker.fetching.fetcher import Fetcher, share_by_weight
+from django_pgbroker.worker.fetching.fetcher import Fetcher, PoolFeeder, share_by_weight
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from tests.worker.claims import make_claim
+from tests.worker.timing import ManualClock
 
 weights = st.lists(st.integers(1, 1000), min_size=1, max_size=8)
 
@@ -210,3 +212,17 @@ def test_in_strict_order_nothing_is_asked_while_nothing_is_due():
     assert [asked(made, jobs)[0][0] for _ in range(2)] == ["first", "second"]
     assert asked(made, jobs) == []
     assert made.seconds_to_next_poll(0.0) > 0
+
+
+def test_a_backlog_stalls_from_when_it_was_last_empty_and_not_from_the_last_finished_job(monkeypatch):
+    clock, pool = ManualClock(), Mock(backlog_size=0, take_back=Mock(return_value=[]))
+    monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
+    feeder = PoolFeeder(pool, fetcher())
+    clock.now += 60
+    feeder.measure([], Mock())
+    pool.backlog_size = 1
+    feeder.measure([], Mock())
+    pool.take_back.assert_not_called()
+    clock.now += 2
+    feeder.measure([], Mock())
+    pool.take_back.assert_called_once()

@@ -9,13 +9,23 @@ import pytest
 from django_pgbroker import JobState, cancel_jobs
 from django_pgbroker.models import Job
 from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.worker.suspects import Suspects
 from tests.maintenance.waiting import wait_until
 from tests.store.jobs import Shop
+from tests.worker.timing import ManualClock
 
 
 @pytest.fixture
 def shop(broker_database, rows):
     return Shop(rows)
+
+
+@pytest.fixture(autouse=True)
+def clock(monkeypatch):
+    """The time that suspects wait and run for."""
+    clock = ManualClock()
+    monkeypatch.setattr(Suspects.__init__, "__defaults__", (clock,))
+    return clock
 
 
 def suspect(rows, *handles, crashes=1):
@@ -132,6 +142,31 @@ def test_after_two_crashes_a_suspect_runs_alone(isolated, gate):
     gate.open()
     wait_until(lambda: not Job.objects.exists(), "all complete")
     assert company == [(True, 1)]
+
+
+def test_a_worker_with_a_long_job_leaves_the_suspect_for_later_and_works_on(isolated, gate, clock):
+    _, handle, ordinary, company = isolated
+    clock.now += 11
+    wait_until(lambda: handle.status() is JobState.PENDING, "it is released")
+    ordinary.enqueue()
+    gate.wait_until_arrived()
+    assert handle.status() is JobState.PENDING
+    gate.open()
+    wait_until(lambda: not Job.objects.exists(), "all complete")
+    assert company == [(True, 1)]
+
+
+def test_a_suspect_that_has_run_for_a_while_no_longer_holds_up_the_next(declare, start, gate, rows, clock):
+    @declare()
+    def long():
+        gate.wait()
+
+    suspect(rows, *(long.enqueue() for _ in range(3)))
+    start(concurrency=3)
+    gate.wait_until_arrived()
+    clock.now += 31
+    gate.wait_until_arrived()
+    assert Job.objects.filter(state=JobState.RUNNING).count() == 2
 
 
 def test_a_waiting_suspect_is_released_when_its_worker_drains(isolated):

@@ -3,10 +3,13 @@
 from datetime import timedelta
 
 import pytest
+from django.core.management import CommandError, call_command
 
 from django_pgbroker import JobState
 from django_pgbroker.maintenance.scheduler import ScheduleRetrier
 from django_pgbroker.models import Execution, Job
+from django_pgbroker.operations.doctor.finding import Level, Subject
+from django_pgbroker.operations.doctor.workers import examine_versions
 from django_pgbroker.registry import JobType, registry
 from tests.fixtures.schedules import NOON
 
@@ -40,6 +43,20 @@ def test_a_job_with_a_newer_version_waits_at_no_cost_for_a_worker_that_knows_it(
     run_until_empty()
     forget(name)
     assert newer.result() == "USD"
+
+
+def test_the_doctor_reports_a_newer_version_and_the_run_command_refuses_it(declare, gateway, rows):
+    handle = declare("tests.charge", version=2)(lambda: 1).enqueue()
+    assert examine_versions(Subject("default", gateway)).level is Level.OK
+    rows.run("update pgbroker.job_payload set version = 3")
+
+    found = examine_versions(Subject("default", gateway))
+    with pytest.raises(CommandError):
+        call_command("pgbroker_run", str(handle.id))
+
+    assert found.level is Level.WARNING
+    assert found.figures == {"newer": [{"job_type": "tests.charge", "version": 3, "waiting": 1}]}
+    assert (handle.status(), Job.objects.get().attempt) == (JobState.PENDING, 0)
 
 
 def test_a_new_worker_takes_parked_jobs_of_its_types_without_waiting_for_maintenance(declare, run_until_empty, rows):

@@ -36,6 +36,7 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "duties": workers.examine_duties,
     "unknown_types": workers.examine_unknown_types,
     "untaken_types": workers.examine_untaken_types,
+    "versions": workers.examine_versions,
     "held_jobs": waiting.examine_held_jobs,
     "quarantine": waiting.examine_quarantine,
     "schedules": schedules.examine_schedules,

@@ -7,6 +7,8 @@ from django_pgbroker.models import Worker
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject, judge
 from django_pgbroker.operations.overview import UNKNOWN_TYPES_BATCH, QueueOverview, read_overview
+from django_pgbroker.registry import registry
+from django_pgbroker.store.doctor import count_pending_versions
 from django_pgbroker.store.overview import find_untaken_types
 
 #: A clock that is off by less is off by the way to the database.
@@ -116,6 +118,24 @@ def examine_untaken_types(subject: Subject) -> Finding:
         ),
         "Start a worker that serves this queue and doesn't exclude the job type with --types or --exclude-types.",
         figures,
+    )
+
+
+def examine_versions(subject: Subject) -> Finding:
+    """Whether pending jobs have a newer version than this code, which is assumed to be that of the workers."""
+    newer = [
+        {"job_type": name, "version": version, "waiting": count}
+        for name, version, count in count_pending_versions(subject.gateway, UNKNOWN_TYPES_BATCH)
+        if (known := registry.find(name)) and version > known.version
+    ]
+    if not newer:
+        return Finding(Level.OK, "No pending jobs have a newer version than this code.", figures={"newer": newer})
+    listed = ", ".join(f"{each['job_type']} version {each['version']}" for each in newer)
+    return Finding(
+        Level.WARNING,
+        f"Pending jobs have a newer version than this code: {listed}.",
+        "Deploy workers with that version, or cancel the jobs.",
+        {"newer": newer},
     )
 
 

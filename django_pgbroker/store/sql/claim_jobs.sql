@@ -2,7 +2,7 @@
 -- params:  queue_id bigint, job_type_ids bigint[] (types this worker knows), floor float8 (epoch of the lowest claim_order
 --          to look at), batch bigint, begin bigint (how many begin at once; a job whose lease has lapsed before is taken
 --          only as one of these), lease_seconds float8, worker_id bigint, registration text, versions bigint[] (see
---          is_known_version), takes_suspect boolean (whether to take one job with suspicion; the worker records its start later)
+--          is_known_version), most_suspicion bigint (one suspect up to it is taken; the worker records its start later)
 -- returns: a ClaimedJob a row, in no order
 -- moves:   pending -> running
 -- locks:   job rows in claim order, skipping rows that others hold; nothing is waited for
@@ -41,7 +41,7 @@ candidate as materialized (
       and sequence_id is null
       and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
       and (select cardinality(open_types) > 0 from gate)
-      and (suspicion = 0 or %(takes_suspect)s::boolean)
+      and suspicion <= %(most_suspicion)s::bigint
       and {{ is_known_version }}
     order by claim_order, id
     limit %(batch)s::bigint
@@ -76,7 +76,7 @@ probe as materialized (
                 ) > 0
             )
       ) = 0
-      and (suspicion = 0 or %(takes_suspect)s::boolean)
+      and suspicion <= %(most_suspicion)s::bigint
       and {{ is_known_version }}
     for no key update skip locked
 ),

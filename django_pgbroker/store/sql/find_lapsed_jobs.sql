@@ -6,7 +6,12 @@
 -- index:   job_running, worker_pkey
 -- A job was not lost alone if its worker has lost other jobs too, or is silent and holds others. A worker that still sends
 -- heartbeats has let this one lease expire, because of heartbeat_timeout.
-with lapsed as materialized (
+-- A worker is gone if it has exited, or if it has been silent for a grace period since the database was last known to be
+-- available without it: when it was marked as lost, or when another worker started.
+with grace as materialized (
+    select pgbroker.clock() - %(grace)s::float8 * interval '1 second' as at
+),
+lapsed as materialized (
     select id, lease_token, attempt, max_attempts, started_at, worker_id, queue_id, job_type_id, deaths, leased_at,
         lease_expires_at
     from pgbroker.job
@@ -31,8 +36,13 @@ select lapsed.id, lease_token, attempt, max_attempts, lapsed.started_at is not n
         where shared.worker_id = lapsed.worker_id
           and (expired > 1 or worker.heartbeat_at < lease_expires_at - 1.5 * heartbeat_seconds * interval '1 second')
     ),
-    worker.id is null or coalesce(
-        worker.stop_reason <> 'lost' or worker.stopped_at < pgbroker.clock() - %(grace)s::float8 * interval '1 second', false
-    )
+    worker.id is null or (
+        worker.stop_reason <> 'lost'
+        or worker.stopped_at < (select at from grace)
+        or worker.heartbeat_at + %(grace)s::float8 * interval '1 second' < (
+            select started_at from pgbroker.worker where started_at < (select at from grace) order by id desc limit 1
+        )
+    ) is true,
+    extract(epoch from pgbroker.clock() - lease_expires_at)::float8
 from lapsed
 left join lateral (select * from pgbroker.worker where id = lapsed.worker_id offset 0) as worker on true

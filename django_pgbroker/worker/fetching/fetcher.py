@@ -146,7 +146,8 @@ class PoolFeeder:
     def __init__(self, pool: Pool, fetcher: Fetcher) -> None:
         self.pool = pool
         self.fetcher = fetcher
-        self._measured_at = time.monotonic()
+        #: When a handler last finished, or the backlog was last empty.
+        self._moved_at = time.monotonic()
 
     def measure(self, verdicts: Iterable[Verdict], in_flight: InFlightJobs) -> None:
         run_microseconds = [verdict.run_microseconds for verdict in verdicts if verdict.outcome]
@@ -155,10 +156,11 @@ class PoolFeeder:
     def measure_calls(self, calls: float, run_microseconds: float, in_flight: InFlightJobs) -> None:
         now = time.monotonic()
         if calls:
-            self._measured_at = now
             self.fetcher.measure(calls, run_microseconds / 1_000_000)
         waiting = self.pool.backlog_size
-        has_stalled = waiting and now - self._measured_at > _STALL_SECONDS
+        if calls or not waiting:
+            self._moved_at = now
+        has_stalled = waiting and now - self._moved_at > _STALL_SECONDS
         if has_stalled:
             self.fetcher.forget_rate()
         if has_stalled or self.fetcher.is_too_long(waiting):

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Promotion
-from django_pgbroker.store.claim import NO_FLOOR
+from django_pgbroker.store.claim import ANY_SUSPICION, NO_FLOOR
 from django_pgbroker.store.promote import NO_BUDGET
 
 #: Scheduled jobs are promoted at least this often.
@@ -57,7 +57,7 @@ class Poll(NamedTuple):
     floor: float
     promote_floor: float | None
     is_woken: bool
-    takes_suspect: bool = True
+    most_suspicion: int = ANY_SUSPICION
 
     @property
     def covers_queue(self) -> bool:
