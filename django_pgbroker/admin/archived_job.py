@@ -5,7 +5,6 @@ from typing import Any, ClassVar
 
 from django.contrib import admin
 from django.contrib.admin import SimpleListFilter
-from django.db.models.functions import Left
 from django.http import HttpRequest
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext_lazy
@@ -23,6 +22,7 @@ from django_pgbroker.admin.job import BaseJobScreen
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models import ArchivedJob
+from django_pgbroker.models.left import Left
 
 
 @admin.register(ArchivedJob)

@@ -4,7 +4,6 @@ from datetime import timedelta
 from typing import Any
 
 from django.contrib import admin
-from django.db.models.functions import Left
 from django.http import HttpRequest
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
@@ -25,6 +24,7 @@ from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import Execution
+from django_pgbroker.models.left import Left
 from django_pgbroker.presenters.jobs import error_group_link, run_time
 from django_pgbroker.presenters.values import Section, job_link, named_link
 

@@ -13,6 +13,7 @@ from psycopg.types.numeric import Int8Dumper
 from django_pgbroker.conf import get_settings
 from django_pgbroker.runtime.bounded_connection import BoundedConnection
 from django_pgbroker.runtime.pooled_gateway import PooledGateway
+from django_pgbroker.store.frozen_sessions import FROZEN_SECONDS
 from django_pgbroker.store.gateway import Gateway
 
 #: PostgreSQL keeps 63 bytes of an application name.
@@ -42,7 +43,7 @@ _SESSION_SETTINGS = {
     "intervalstyle": "postgres",
     "statement_timeout": "30s",
     "lock_timeout": "5s",
-    "idle_in_transaction_session_timeout": "15s",
+    "idle_in_transaction_session_timeout": f"{FROZEN_SECONDS:g}s",
     "enable_seqscan": "off",
     "enable_bitmapscan": "off",
     "enable_sort": "off",

@@ -62,8 +62,13 @@ def discard_connection(wrapper: BaseDatabaseWrapper) -> None:
         # Closed first, so that a pool replaces it.
         wrapper.connection.close()
         wrapper.close()
-        if drain := getattr(getattr(wrapper, "pool", None), "drain", None):  # Added in psycopg_pool 3.3.
-            drain()
+        drain_pool(getattr(wrapper, "pool", None))
+
+
+def drain_pool(pool: object) -> None:
+    """Replace all connections of a pool. Before psycopg_pool 3.3, only the broken ones can be replaced."""
+    if replace := getattr(pool, "drain", None) or getattr(pool, "check", None):
+        replace()
 
 
 def leave_standby(error: BaseException | None) -> None:

@@ -13,8 +13,10 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.directives import Discard
+from django_pgbroker.store.frozen_sessions import FROZEN_SECONDS
 
 _SETTING = "pgbroker.atomic_job"
+_IDLE = "idle_in_transaction_session_timeout"
 
 
 class TransactionEnded(Discard):
@@ -28,9 +30,13 @@ class TransactionEnded(Discard):
 
 
 class JobTransaction:
-    """The transaction of one attempt, inside ``atomic()``. Its own statements bypass Django's query log."""
+    """The transaction of one attempt, inside ``atomic()``. Its own statements bypass Django's query log.
 
-    def __init__(self, wrapper: BaseDatabaseWrapper, lease_token: int) -> None:
+    The server ends it after ``idle_seconds`` without a query, so that a frozen process does not keep its locks.
+    """
+
+    def __init__(self, wrapper: BaseDatabaseWrapper, lease_token: int, idle_seconds: float | None = None) -> None:
+        self._idle_seconds = idle_seconds
         self._wrapper = wrapper
         self._raw: Any = None
         #: The setting's value while the transaction is open.
@@ -40,18 +46,22 @@ class JobTransaction:
     def begin(self) -> bool:
         """Mark the transaction. Return whether it keeps one snapshot, unlike ``READ COMMITTED``."""
         self._raw = self._wrapper.connection
-        level = self._run(
-            f"show transaction_isolation; set {_SETTING} = '{self._committed}'; set local {_SETTING} = '{self.marker}'"
-        )
+        marks = f"set {_SETTING} = '{self._committed}'; set local {_SETTING} = '{self.marker}'"
+        limit = f"; set local {_IDLE} = {int(self._idle_seconds * 1000)}" if self._idle_seconds else ""
+        with self._wrapper.wrap_database_errors:
+            cursor = self._raw.execute(f"show transaction_isolation; show {_IDLE}; {marks}{limit}", prepare=False)
+            [level] = cursor.fetchone()
+            cursor.nextset()
+            [own_limit] = cursor.fetchone()
+        if limit and own_limit != "0":
+            self._run(f"set local {_IDLE} = '{own_limit}'")  # The project's own limit takes precedence.
         return level in ("repeatable read", "serializable")
 
     @contextmanager
     def restart_after(self) -> Iterator[None]:
         """Run and commit the block under ``READ COMMITTED``, then begin again. Use it before the handler starts."""
         # The timeout frees the block's locks if the process freezes.
-        self._run(
-            "rollback; begin isolation level read committed; set local idle_in_transaction_session_timeout = '15s'"
-        )
+        self._run(f"rollback; begin isolation level read committed; set local {_IDLE} = {int(FROZEN_SECONDS * 1000)}")
         try:
             yield
             self._run("commit")
@@ -118,8 +128,6 @@ class JobTransaction:
                 return bool(self._raw.execute(show, prepare=False).fetchone()[0] == self._committed)
         return False
 
-    def _run(self, statements: str) -> Any:
-        """Return the first value of the first statement, if it has one."""
+    def _run(self, statements: str) -> None:
         with self._wrapper.wrap_database_errors:
-            cursor = self._raw.execute(statements, prepare=False)
-            return cursor.fetchone()[0] if cursor.description else None
+            self._raw.execute(statements, prepare=False)

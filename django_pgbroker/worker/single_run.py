@@ -141,7 +141,9 @@ class SingleRun:
         keeper.start(self)
         try:
             with self._on_signals():
-                verdict = executor.execute(claim, self._region)
+                # Without a timeout, the transaction of an atomic job survives a pause in a debugger.
+                is_atomic = session.directory.job_types[claim.job_type_id].is_atomic
+                verdict = executor.execute(claim._replace(timeout_seconds=None) if is_atomic else claim, self._region)
             is_recorded = self._record(session, claim, verdict)
         finally:
             keeper.stop()

@@ -23,7 +23,7 @@ from django_pgbroker.worker.fetching.fetcher import Dispatcher
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from django_pgbroker.worker.handlers.events import call_lost_hooks, send_outcome_signals
 from django_pgbroker.worker.handlers.executor import AsyncExecutor
-from django_pgbroker.worker.handlers.hygiene import protect_forks
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks
 from django_pgbroker.worker.handlers.middleware import require_middleware
 from django_pgbroker.worker.health import HealthState
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT, LeaseKeeper
@@ -179,6 +179,7 @@ class Worker:
         self.health.attach(session.worker_id, keeper, pools.running_ids)
 
         protect_forks()
+        check_pooled_connections()
         pools.start()
         self._timeouts.start()
         keeper.start(self._controller)

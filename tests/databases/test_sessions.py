@@ -36,6 +36,29 @@ def pool(broker_database, monkeypatch):
     connections.create_connection("default").close_pool()
 
 
+def test_a_job_does_not_get_a_pooled_connection_that_the_server_has_closed(pool, declare, start, rows):
+    backend = declare("tests.backend", max_attempts=1)(lambda: ask("select pg_backend_pid()"))
+    first = backend.enqueue()
+    start(concurrency=1)
+    wait_until(lambda: first.status().is_finished, "the first job finishes")
+    rows.run("select pg_terminate_backend(%s::int, 60000)", first.result())
+
+    second = backend.enqueue()
+
+    wait_until(lambda: second.status().is_finished, "the second job finishes")
+    assert second.result() != first.result()
+
+
+@pytest.mark.parametrize(("own_limit", "limit"), [("0", "17s"), ("5min", "5min")])
+def test_the_server_ends_the_transaction_of_a_frozen_atomic_job(declare, run_until_empty, own_limit, limit):
+    show = "show idle_in_transaction_session_timeout"
+    setting = declare("tests.set")(lambda: ask(f"select set_config('{show[5:]}', '{own_limit}', false)"))
+    atomic, plain = (declare(f"tests.{n}", atomic=n == "a", timeout=7)(lambda: ask(show)) for n in "ab")
+    handles = [each.enqueue() for each in (setting, atomic, plain)]
+    run_until_empty(concurrency=1)
+    assert [each.result() for each in handles] == [own_limit, limit, own_limit]
+
+
 @pytest.mark.parametrize("atomic", [False, True])
 def test_sql_timeouts_do_not_reach_the_next_job(pool, declare, run_until_empty, atomic):
     @declare(statement_timeout=41, atomic=atomic)

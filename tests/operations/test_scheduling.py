@@ -254,7 +254,7 @@ def test_a_thousand_due_schedules_are_made_in_one_tick_by_a_few_statements(sched
         schedules.add(f"s{number}", cron="* * * * *")
     schedules.tick()
     schedules.set_clock(NOON + MINUTE)
-    with django_assert_max_num_queries(13):
+    with django_assert_max_num_queries(14):
         tick = schedules.tick()
     assert (tick.made, tick.has_more) == (1000, True)
     assert schedules.tick().has_more is False

@@ -16,9 +16,7 @@ from tests.store.jobs import completed, verdict
 
 
 def find_lapsed(gateway):
-    return [
-        judge_loss(LapsedJob(*row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})
-    ]
+    return [judge_loss(LapsedJob(*row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})]
 
 
 def test_a_job_that_is_completed_between_the_sweep_and_its_update_stays_completed(gateway, rival, shop):

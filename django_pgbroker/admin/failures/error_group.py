@@ -6,7 +6,6 @@ from typing import Any
 
 from django.contrib import admin, messages
 from django.db.models import Q
-from django.db.models.functions import Left
 from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
@@ -35,6 +34,7 @@ from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
 from django_pgbroker.models import ErrorGroup
+from django_pgbroker.models.left import Left
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.failures.error_groups import find_error
 from django_pgbroker.presenters.error_groups import error_group_sections

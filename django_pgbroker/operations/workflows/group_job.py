@@ -13,7 +13,7 @@ from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.bulk_job import name_bulk_queue, read_stored_actor, write_actor
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.operations.enqueue import store_job
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.job_types import job
@@ -47,24 +47,25 @@ def change_group_in_background(
     ctx: Any,
 ) -> dict[str, int]:
     """Do what ``leave_group_to_job`` was asked for; another attempt finds only what is left."""
-    change = JobChange(
-        get_action(verb),
-        options,
-        read_stored_actor(actor),
-        open_caller_gateway(using),
-        origin={**origin, "bulk": ctx.id},
-        noted_as=MEMBER_VERBS[verb],
-    )
-    if not is_allowed(change.actor, change.verb):
-        raise Cancel(f"{change.actor.name} no longer has permission for this action")
-    within = find_nested_groups(change.gateway, run_group, MOST_NESTED)
-    total, _ = estimate_members(change, within)
+    with committing(using):
+        change = JobChange(
+            get_action(verb),
+            options,
+            read_stored_actor(actor),
+            open_caller_gateway(using),
+            origin={**origin, "bulk": ctx.id},
+            noted_as=MEMBER_VERBS[verb],
+        )
+        if not is_allowed(change.actor, change.verb):
+            raise Cancel(f"{change.actor.name} no longer has permission for this action")
+        within = find_nested_groups(change.gateway, run_group, MOST_NESTED)
+        total, _ = estimate_members(change, within)
 
-    def show(report: VerbReport) -> None:
-        ctx.raise_if_stopped()
-        ctx.progress(report.changed, max(total, report.changed) or None, change.verb.done)
+        def show(report: VerbReport) -> None:
+            ctx.raise_if_stopped()
+            ctx.progress(report.changed, max(total, report.changed) or None, change.verb.done)
 
-    report = change_members(change, within, finished_before=datetime.fromisoformat(asked_at), on_step=show)
+        report = change_members(change, within, finished_before=datetime.fromisoformat(asked_at), on_step=show)
     show(report)
     return {"changed": report.changed, "refused": report.refused}
 

@@ -79,7 +79,8 @@ class _AtomicRun:
     def __init__(self, claim: ClaimedJob, gateway: CallerGateway) -> None:
         self._claim = claim
         self._gateway = gateway
-        self._transaction = JobTransaction(gateway.connection, claim.lease_token)
+        idle_seconds = claim.timeout_seconds and claim.timeout_seconds + get_settings().stop_grace_seconds
+        self._transaction = JobTransaction(gateway.connection, claim.lease_token, idle_seconds)
         self._type = (gateway.alias, claim.job_type_id)
         self._is_extended = False
         self._has_progress = False

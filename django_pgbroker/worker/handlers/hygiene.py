@@ -10,9 +10,10 @@ import sys
 from collections.abc import Callable
 from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
-from functools import cache
+from functools import cache, partial
 from typing import Any
 
+import psycopg
 from asgiref.sync import SyncToAsync, ThreadSensitiveContext
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
@@ -20,6 +21,7 @@ from psycopg.pq import TransactionStatus
 
 from django_pgbroker.domain.failures.tracebacks import summarize_traceback
 from django_pgbroker.runtime.django_connections import (
+    drain_pool,
     end_reads,
     has_open_transaction,
     leave_standby,
@@ -67,15 +69,36 @@ def settle_connections(*, closes_all: bool = False) -> list[str]:
 
 
 def _is_dead(wrapper: BaseDatabaseWrapper) -> bool:
-    """An idle connection to PostgreSQL is only readable if the server has closed it. Other vendors are pinged."""
+    """Connections of other vendors are pinged."""
     try:
-        if transaction_status(wrapper) is None:
-            return not wrapper.is_usable()
-        poll = select.poll()
-        poll.register(wrapper.connection.fileno(), select.POLLIN)
+        return not wrapper.is_usable() if transaction_status(wrapper) is None else _is_readable(wrapper.connection)
     except Exception:
         return True
+
+
+def _is_readable(connection: psycopg.Connection[Any]) -> bool:
+    """An idle connection to PostgreSQL is only readable if the server has closed it."""
+    poll = select.poll()
+    poll.register(connection.fileno(), select.POLLIN)
     return bool(poll.poll(0))
+
+
+def check_pooled_connections() -> None:
+    """Keep Django's pools from handing out connections that a restart or a failover has closed.
+
+    ``CONN_HEALTH_CHECKS`` does this with a query, but is off by default. psycopg_pool has no public way to add a check.
+    """
+    for wrapper in connections.all():
+        pool: Any = wrapper.vendor == "postgresql" and getattr(wrapper, "pool", None)
+        if pool and getattr(pool, "_check", True) is None:
+            pool._check = partial(_check_pooled, pool)
+
+
+def _check_pooled(pool: Any, connection: psycopg.Connection[Any]) -> None:
+    if _is_readable(connection):
+        connection.close()
+        drain_pool(pool)  # The pool would wait longer after each further dead connection.
+        raise psycopg.OperationalError("The server has closed this connection.")
 
 
 def cancel_statement(wrapper: BaseDatabaseWrapper) -> None:

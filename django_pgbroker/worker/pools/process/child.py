@@ -31,7 +31,7 @@ from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.domain.verdicts import judge_error
 from django_pgbroker.registry import discover, registry
 from django_pgbroker.worker.handlers.executor import Executor
-from django_pgbroker.worker.handlers.hygiene import protect_forks
+from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks
 from django_pgbroker.worker.handlers.interruption import StatementCanceller, release_logging_locks
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, find_deadline
 from django_pgbroker.worker.pools.base import pop_all
@@ -187,6 +187,7 @@ class Child:
         for alias, places in config.databases.items():
             if alias in connections.settings:
                 connections.settings[alias].update(places)
+        check_pooled_connections()
         discover()
         self._statements.start()
         self._directory.queues = config.queues
