@@ -27,13 +27,13 @@ from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
 #: What ``pgbroker_scheduler`` runs: everything that makes jobs due.
 SCHEDULER_DUTIES: tuple[type[Duty], ...] = (
     Scheduler,
-    ScheduleRetrier,
     Promoter,
     Resumer,
     GroupFolder,
     Settler,
     DeferredResolver,
     SignalSweeper,
+    ScheduleRetrier,
     FrozenSessions,
 )
 

@@ -115,10 +115,11 @@ class TrappedGateway(Gateway):
 class TrappedCallerGateway(CallerGateway):
     """The same on the connection of a handler, for the statement that closes a transactional job."""
 
-    def send_closing(self, name: str, params: Any) -> None:
-        super().send_closing(name, params)
+    def send_closing(self, name: str, params: Any) -> int:
+        rows = super().send_closing(name, params)
         reach(CLOSING)
         transaction.on_commit(lambda: reach(CLOSED), using=self.alias)
+        return rows
 
 
 def install() -> None:

@@ -6,7 +6,7 @@ from typing import Any
 
 import psycopg
 
-from django_pgbroker.domain.verdicts import LOST_WAITING
+from django_pgbroker.domain.verdicts import LOST_IN_OUTAGE, LOST_WAITING, LOST_WITH_OTHERS
 from tests.scenarios.processes import ManageProcess
 
 #: What is wrong, by the statement that finds it; each answers the ids of jobs. Numbers are the states and outcomes of
@@ -59,8 +59,9 @@ FAULTS = {
             where effect.job_id = run.job_id and effect.lease_token = run.lease_token and effect.what = 'done')""",
     "counts attempts, deaths or interruptions that its executions do not show": """
         select id from pgbroker.archived_job where (attempt, deaths, interruptions) <> (
-            select count(*) filter (where outcome not in (4, 7) and reason is distinct from %(waited)s),
-                count(*) filter (where outcome = 6 and reason <> %(waited)s), count(*) filter (where outcome = 7)
+            select count(*) filter (where outcome not in (4, 7) and coalesce(reason, '') <> all (%(spared)s)),
+                count(*) filter (where outcome = 6 and reason <> all (%(spared)s)),
+                count(*) filter (where outcome = 7)
             from pgbroker.execution where job_id = id)""",
     "is of an outcome that the counters of the minutes do not agree with": """
         select -outcome from (select outcome, count(*) as jobs from pgbroker.execution group by outcome) as run
@@ -88,7 +89,8 @@ def find_faults(
         confirmed: the ids of all jobs whose enqueue was confirmed.
         lease_seconds: the shortest lease of the drill.
     """
-    params = {"confirmed": list(confirmed), "lease_seconds": lease_seconds, "waited": LOST_WAITING}
+    spared = [LOST_WAITING, LOST_WITH_OTHERS, LOST_IN_OUTAGE]
+    params = {"confirmed": list(confirmed), "lease_seconds": lease_seconds, "spared": spared}
     found = {fault: [row[0] for row in connection.execute(text, params)] for fault, text in FAULTS.items()}
     return [f"job {', '.join(map(str, ids[:10]))} {fault} ({len(ids)})" for fault, ids in found.items() if ids]
 

@@ -8,7 +8,7 @@ import time
 
 from django_pgbroker import Constant, current_job, job
 from tests.drills import crash_points
-from tests.scenarios.jobs import tell, wait_for_gate
+from tests.scenarios.jobs import execute, tell, wait_for_gate
 
 #: No drill may run out of attempts.
 PLENTY = 1000
@@ -52,9 +52,9 @@ def lose_a_child():
 
 @job("drill.leave_a_child", retry=Constant(0), max_attempts=PLENTY)
 def leave_a_child():
-    """The first attempt leaves a forked child that holds copies of all open sockets, and then dies."""
+    """The first run leaves a forked child that holds copies of all open sockets, and then dies."""
     tell("begun")
-    if current_job().attempt == 1:
+    if not execute("select 1 from effect where what like 'child %%'"):
         child = os.fork()
         if not child:
             signal.alarm(60)

@@ -187,7 +187,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
         "promote_jobs": {
             "queue_id": fields.shop.queue, "batch": BATCH, "floor": float("-inf"), "retry_share": 0.25,
         },
-        "find_lapsed_jobs": {"batch": BATCH},
+        "find_lapsed_jobs": {"batch": BATCH, "grace": 20.0},
         "find_overdue_jobs": {"batch": BATCH, "margin": 0.0},
         "cancel_jobs": {"ids": array_of_integers([held[0].id]), "actor": "ada", "reason": None},
         "request_cancels": {"ids": array_of_integers([held[0].id]), "actor": "ada", "reason": None},
@@ -239,7 +239,7 @@ NAMES = [
 def most_rows(name: str, running: int) -> int:
     """A small multiple of the batch; the sweeps of lapsed leases and overdue jobs read the running jobs."""
     few = {
-        "find_job": 2, "insert_job": 0, "insert_jobs": 0, "find_lapsed_jobs": running,
+        "find_job": 2, "insert_job": 0, "insert_jobs": 0, "find_lapsed_jobs": 2 * running,
         "find_overdue_jobs": running, "cancel_jobs": 2, "request_cancels": 4, "record_step": 1, "find_steps": 0,
     }  # fmt: skip
     return few.get(name, 4 * BATCH)
