@@ -66,7 +66,7 @@ def test_b060_a_minute_without_a_listener_is_a_minute_of_calm_polling(story, row
     worker = ManageProcess(("pgbroker_worker", "--concurrency", "1", "--no-maintenance"), CALM, database)
     try:
         worker.wait_until_ready()
-        wait_until(lambda: backend(rows, "heartbeat"), "all its connections are open")
+        wait_until(lambda: backend(rows, "heartbeat") and backend(rows, "listener"), "all its connections are open")
         rows.run("alter role pgbroker_minute connection limit 0")
         cut(rows, "listener")
         wait_until(lambda: worker.says("listener.lost"), "it cannot listen")
