@@ -1,5 +1,6 @@
 """Two-stage stopping: the first signal drains, the second aborts. Used by every long-running command."""
 
+import os
 import signal
 import threading
 from collections.abc import Callable, Iterator
@@ -13,6 +14,13 @@ def ignore_signals() -> None:
     """Let SIGTERM and SIGINT change nothing any more: this process is at its end. Only in a main thread."""
     for number in _SIGNALS:
         signal.signal(number, signal.SIG_IGN)
+
+
+def exit_after(seconds: float, status: int) -> None:
+    """End the process if it still runs after ``seconds``. A handler's threads and locks could keep it alive forever."""
+    timer = threading.Timer(seconds, os._exit, [status])
+    timer.daemon = True
+    timer.start()
 
 
 class Stopping:

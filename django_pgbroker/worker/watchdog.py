@@ -2,7 +2,8 @@
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.stops import CUT_OFF
@@ -16,7 +17,7 @@ _LOG_SECONDS = 1.0
 
 
 class Watchdog(threading.Thread):
-    """Watch the leases (decision 12) and the main loop. ``end_process`` must exit at once."""
+    """Watch the leases (decision 12) and the main loop inside a ``with`` block. ``end_process`` must exit at once."""
 
     def __init__(
         self,
@@ -33,11 +34,24 @@ class Watchdog(threading.Thread):
         self._health = health
         self._end_process = end_process
         self._stopped = threading.Event()
+        self._is_loop_ignored = False
         #: The main loop's last iteration, and when this thread first saw it.
         self._iteration = (health.iterated_at, keeper.awake_clock())
 
-    def stop(self) -> None:
+    def __enter__(self) -> None:
+        self.start()
+
+    def __exit__(self, *_: object) -> None:
         self._stopped.set()
+
+    @contextmanager
+    def ignoring_loop(self) -> Iterator[None]:
+        """Let the main loop block for any time. Connecting takes as long as the project's ``connect_timeout``."""
+        self._is_loop_ignored = True
+        try:
+            yield
+        finally:
+            self._is_loop_ignored = False
 
     def run(self) -> None:
         while not self._stopped.wait(self._keeper.check_seconds):
@@ -54,10 +68,10 @@ class Watchdog(threading.Thread):
         return None
 
     def _is_loop_stuck(self) -> bool:
-        """During an outage, the length of one iteration depends on the project's ``connect_timeout``."""
         now = self._keeper.awake_clock()
-        if self._health.iterated_at != self._iteration[0] or self._health.is_database_away():
+        if self._health.iterated_at != self._iteration[0] or self._is_loop_ignored:
             self._iteration = (self._health.iterated_at, now)
+            return False
         return now - self._iteration[1] > self._health.loop_limit_seconds
 
     def _interrupt_handlers(self) -> None:

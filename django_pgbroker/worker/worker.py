@@ -126,11 +126,12 @@ class Worker:
         if session is None:
             return 0
         self._start(session)
-        try:
-            while not self._is_done(session):
-                self._work_once(session)
-        finally:
-            self._finish(session)
+        with self._watchdog:
+            try:
+                while not self._is_done(session):
+                    self._work_once(session)
+            finally:
+                self._finish(session)
         if self._keeper.is_given_up:
             return LEASES_NOT_KEPT
         if self.stopping.abort.is_set() or self._drain.has_left_something:
@@ -183,11 +184,11 @@ class Worker:
         pools.start()
         self._timeouts.start()
         keeper.start(self._controller)
-        self._watchdog.start()
         if self._listener:
             self._listener.start()
 
     def _finish(self, session: Session) -> None:
+        self.health.note_iteration()
         patience = 1.0 if self._outage.is_on else 5.0
         self._keeper.stop()
         if self._listener:
@@ -196,7 +197,6 @@ class Worker:
         self._pools.close(timeout_seconds=1.0)
         self.left_running = len(self._pools.running_ids()) + self._pools.hung_count
         self._keeper.join(patience)
-        self._watchdog.stop()
         self.is_ordered_away = self._controller.is_ordered_away
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         try:
@@ -237,12 +237,13 @@ class Worker:
             self._wake(session, wake)
         self._dispatcher.measure(verdicts)
         try:
-            if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
-                self.stopping.request_drain()
+            # The drain comes first, because the next statements keep raising during an outage.
             if self.stopping.drain.is_set():
                 self._take_in(session)
                 self._suspects.release_waiting()
                 self._drain.step(is_busy=self._busy_backoff.is_busy)
+            if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
+                self.stopping.request_drain()
             self._sync_breakers(self._found)
             self._run_cycle(session)
             self._advance_suspect(session)
@@ -427,7 +428,8 @@ class Worker:
             self._drain.leave_behind("database queries are failing")
             return
         try:
-            session.reconnect()
+            with self._watchdog.ignoring_loop():
+                session.reconnect()
             if self.stopping.drain.is_set():
                 session.hurry()
             self._state.in_flight.forget(

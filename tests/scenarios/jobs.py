@@ -1,6 +1,7 @@
 """Handlers of the scenarios. Each tells the table ``effect`` that it ran; gates are rows of the table ``gate``."""
 
 import asyncio
+import logging
 import os
 import signal
 import time
@@ -64,6 +65,13 @@ def sleepy(seconds):
 def stubborn():
     tell("begun")
     time.sleep(LIMIT_SECONDS)
+
+
+@job("scenario.stuck_in_logging")
+def stuck_in_logging():
+    log_handler = logging.StreamHandler()
+    with log_handler.lock:
+        stubborn()
 
 
 @job("scenario.stubborn_async", retry=Constant(0), executor="thread")

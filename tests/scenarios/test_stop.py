@@ -63,3 +63,13 @@ def test_a_second_signal_hands_everything_back_at_once_and_says_so_by_its_status
     left = Job.objects.filter(pk__in=[handle.id for handle in handles])
     assert set(left.values_list("state", "attempt")) == {(JobState.PENDING, 0)}
     assert Worker.objects.get().stop_reason == "aborted"
+
+
+def test_a_job_that_holds_a_logging_lock_does_not_keep_the_process_alive(start, story):
+    handle = story.enqueue(jobs.stuck_in_logging)
+    worker = start("--concurrency", "1", settings={"DRAIN_SECONDS": 0.1})
+    wait_until(lambda: story.count("begun"), "it runs")
+    worker.send(signal.SIGTERM)
+
+    assert worker.wait() == 0
+    assert handle.status() is JobState.PENDING

@@ -4,16 +4,20 @@ import asyncio
 import logging
 import threading
 from contextlib import contextmanager
+from unittest import mock
 
+import psycopg
 import pytest
 
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import CUT_OFF, JobStopped
 from django_pgbroker.runtime import awake_clock
 from django_pgbroker.worker.handlers.interruption import Interruptible
+from django_pgbroker.worker.health import LOOP_LIMIT_SECONDS
+from django_pgbroker.worker.session import Session
 from tests.maintenance.waiting import wait_until
 from tests.worker.test_leases import outcomes
-from tests.worker.test_outage import altered
+from tests.worker.test_outage import altered, cut
 from tests.worker.test_renewals import HEARTBEAT_SECONDS, LEASE_SECONDS, backdate_failure, long_leases
 from tests.worker.timing import ManualClock
 
@@ -93,14 +97,90 @@ def test_a_worker_without_results_exits_before_the_lease_of_a_handler_that_canno
         assert worker.is_killed.wait(60)
 
 
+@contextmanager
+def blocked_logging(caplog, event):
+    """Block the thread that logs ``event``, like a hung log handler. Yields a flag that is set when it blocks."""
+    is_blocked, let_go = threading.Event(), threading.Event()
+
+    def block(record):
+        if getattr(record, "event", None) == event:
+            is_blocked.set()
+            let_go.wait()
+        return True
+
+    with caplog.at_level(logging.INFO, "django_pgbroker"), caplog.filtering(block):
+        try:
+            yield is_blocked
+        finally:
+            let_go.set()
+
+
+def assert_exits_as_stuck(worker, is_blocked, caplog):
+    assert is_blocked.wait(60)
+    with caplog.handler.lock:  # The watchdog's own message cannot be logged either.
+        worker.worker.health.loop_limit_seconds = 0.0
+        assert worker.is_killed.wait(60)
+
+
 @pytest.mark.slow
-def test_a_worker_whose_main_loop_is_stuck_on_the_logging_lock_exits(start, caplog):
+@pytest.mark.parametrize("event", ["worker.draining", "worker.stopped"])
+def test_a_worker_that_is_stuck_in_logging_while_it_shuts_down_exits(declare, start, gate, caplog, event):
+    @declare()
+    def running():
+        gate.wait()
+
+    running.enqueue()
+    worker = start(concurrency=1)
+    gate.wait_until_arrived()
+    with blocked_logging(caplog, event) as is_blocked:
+        worker.worker.stopping.request_drain()
+        wait_until(lambda: is_blocked.is_set() or "worker.draining" in caplog.text, "it drains")
+        gate.open()
+        assert_exits_as_stuck(worker, is_blocked, caplog)
+
+
+@pytest.mark.slow
+def test_a_worker_that_is_stuck_in_logging_before_an_outage_has_ended_exits(start, rows, caplog):
     worker = start(concurrency=1)
     wait_until(lambda: worker.worker.health.readiness_failure() is None, "it is ready")
-    worker.worker.health.loop_limit_seconds = 1.0
-    with caplog.at_level(logging.INFO, "django_pgbroker"), caplog.handler.lock:
-        worker.worker.stopping.request_drain()
-        assert worker.is_killed.wait(60)
+    with blocked_logging(caplog, "worker.database_back") as is_blocked:
+        cut(rows)
+        assert_exits_as_stuck(worker, is_blocked, caplog)
+
+
+@pytest.mark.slow
+def test_a_worker_that_waits_for_a_connection_is_not_stuck(start, rows, gate, monkeypatch):
+    worker = start(concurrency=1)
+    health, reconnect = worker.worker.health, Session.reconnect
+    wait_until(lambda: health.readiness_failure() is None, "it is ready")
+    monkeypatch.setattr(Session, "reconnect", lambda session: (gate.wait(), reconnect(session)))
+    cut(rows)
+    gate.wait_until_arrived()
+
+    health.loop_limit_seconds = 0.0
+    watchdog = worker.worker._watchdog
+    assert [watchdog._is_loop_stuck() for _ in range(3)] == [False] * 3
+    health.loop_limit_seconds = LOOP_LIMIT_SECONDS
+
+
+@pytest.mark.slow
+def test_a_worker_that_is_asked_to_stop_late_in_an_outage_exits(declare, start, gate, rows, settings):
+    settings.PGBROKER = {**settings.PGBROKER, "DRAIN_SECONDS": 0.5}
+    refuse = mock.patch("django_pgbroker.worker.session.open_gateway", side_effect=psycopg.OperationalError)
+
+    @declare()
+    def short():
+        gate.wait()
+
+    handle = short.enqueue()
+    worker = start(concurrency=2)  # With a free slot, it polls and notices the outage.
+    gate.wait_until_arrived()
+    with refuse, outage(rows, worker):
+        gate.open()
+        wait_until(worker.worker._state.has_unsaved_results, "the job finishes")
+        backdate_failure(worker.worker, 2 * LEASE_SECONDS)
+        assert worker.drain() == 1
+    assert handle.status() is JobState.RUNNING
 
 
 def test_an_interrupted_handler_leaves_no_logging_lock_held():

@@ -27,7 +27,7 @@ from django_pgbroker.management.start import check_connections, check_database
 from django_pgbroker.management.title import set_title
 from django_pgbroker.runtime.announcer import flush_announcements
 from django_pgbroker.runtime.connections import describe_error
-from django_pgbroker.runtime.stopping import ignore_signals
+from django_pgbroker.runtime.stopping import exit_after, ignore_signals
 from django_pgbroker.worker.budget import DUTY_PROCESSES
 from django_pgbroker.worker.green_threads import refuse_green_threads
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
@@ -35,6 +35,9 @@ from django_pgbroker.worker.options import WorkerOptions, count_children, parse_
 from django_pgbroker.worker.supervisor import MOST_PROCESSES, ORDERED_AWAY, Supervisor, follow_control_pipe
 from django_pgbroker.worker.windows import refuse_windows
 from django_pgbroker.worker.worker import Worker
+
+#: How long flushing logs may take. An abandoned handler may hold a logging lock.
+_FLUSH_SECONDS = 5.0
 
 
 class Place(NamedTuple):
@@ -268,9 +271,10 @@ class Command(PrintableCommand):
     def _leave_at_once(self, status: int) -> NoReturn:
         """Handlers that were given up on may hold threads, such as an event loop's, that Python would wait for."""
         flush_announcements()
-        logging.shutdown()
+        exit_after(_FLUSH_SECONDS, status)
         self.stdout.flush()
         self.stderr.flush()
+        logging.shutdown()
         os._exit(status)
 
 

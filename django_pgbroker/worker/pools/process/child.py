@@ -30,6 +30,7 @@ from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.domain.verdicts import judge_error
 from django_pgbroker.registry import discover, registry
+from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks
 from django_pgbroker.worker.handlers.interruption import StatementCanceller, release_logging_locks
@@ -170,12 +171,12 @@ class Child:
         except BaseException as error:
             traceback.print_exc()
             self._send(pack(Frame.FAILED, "".join(traceback.format_exception_only(error)).strip().encode()))
-            _end_in_time(1)
+            exit_after(_EXIT_SECONDS, 1)
             raise SystemExit(1) from None
         self._send(pack(Frame.READY))
         self._work(config)
         connections.close_all()
-        _end_in_time(0)
+        exit_after(_EXIT_SECONDS, 0)
 
     def _prepare(self, config: ChildConfig) -> None:
         sys.path[:] = config.sys_path
@@ -282,13 +283,6 @@ class Child:
                 signal.signal(number, signal.SIG_DFL)
             signal.signal(signal.SIGINT, signal.default_int_handler)
         self._connection.close()
-
-
-def _end_in_time(status: int) -> None:
-    """Force an exit soon. Threads that a handler started could keep the process alive forever."""
-    timer = threading.Timer(_EXIT_SECONDS, os._exit, [status])
-    timer.daemon = True
-    timer.start()
 
 
 def _limit_memory(limit_mb: int) -> None:
