@@ -97,6 +97,16 @@ class Discard(Directive):
     """
 
 
+class TransactionEnded(Discard):
+    """An atomic handler committed, rolled back or closed the job's connection. A retry could repeat its writes."""
+
+    def __init__(self) -> None:
+        super().__init__(
+            "The handler of an atomic job ended its transaction, so some of its writes may be committed. Remove the "
+            "COMMIT, ROLLBACK or connection.close(), or remove atomic=True. Check the data before you redrive the job."
+        )
+
+
 def _is_wait(value: object, least_seconds: float) -> TypeGuard[float | timedelta]:
     seconds = value.total_seconds() if isinstance(value, timedelta) else value
     return isinstance(seconds, int | float) and not isinstance(seconds, bool) and seconds >= least_seconds

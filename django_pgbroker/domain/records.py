@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.states import JobState, Outcome
 
 
@@ -10,7 +11,7 @@ class ClaimedJob(NamedTuple):
 
     Times are epoch seconds of the database's clock; ``arguments`` and ``headers`` are JSON as text. ``has_begun`` is
     false for a claim that waits in the process; ``left_behind`` counts jobs that are claimed only into a free slot.
-    ``key_suffix`` is None for a job with the idempotency key of 0.1.0, and ``tenant_name`` for the first tenant.
+    ``key_suffix`` is None for a job with the idempotency key of 0.1.0.
     """
 
     id: int
@@ -36,7 +37,7 @@ class ClaimedJob(NamedTuple):
     claim_seconds: float
     left_behind: int
     key_suffix: int | None = None
-    tenant_name: str | None = None
+    tenant_name: str = DEFAULT_TENANT
     #: The number of worker crashes that the job was running in since it last ran to its end.
     suspicion: int = 0
 

@@ -2,11 +2,11 @@
 
 from collections.abc import Sequence
 
+from django_pgbroker.domain.directives import TransactionEnded
 from django_pgbroker.domain.records import Verdict
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.encoding import storable_verdicts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
-from django_pgbroker.store.job_transaction import TransactionEnded
 
 #: SQLSTATEs of the closing statement: the claim is over; somebody wants the job cancelled.
 STALE = "PB001"

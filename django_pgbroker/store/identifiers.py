@@ -14,12 +14,3 @@ def find_queue_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
 def find_job_type_ids(gateway: Gateway, names: Iterable[str]) -> dict[str, int]:
     """Job type names to ids; a name without a row is left out."""
     return dict(gateway.fetch("find_job_type_ids", {"names": array_of_texts(names)}))
-
-
-def find_tenant_name(gateway: Gateway, tenant_id: int) -> str:
-    """The name of a tenant.
-
-    Raises:
-        LookupError: no tenant has this id.
-    """
-    return str(gateway.fetch_one("find_tenant_name", {"id": tenant_id})[0])

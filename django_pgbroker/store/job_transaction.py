@@ -12,21 +12,11 @@ import psycopg
 from django.db.backends.base.base import BaseDatabaseWrapper
 from psycopg.pq import TransactionStatus
 
-from django_pgbroker.domain.directives import Discard
+from django_pgbroker.domain.directives import TransactionEnded
 from django_pgbroker.store.frozen_sessions import FROZEN_SECONDS
 
 _SETTING = "pgbroker.atomic_job"
 _IDLE = "idle_in_transaction_session_timeout"
-
-
-class TransactionEnded(Discard):
-    """An atomic handler committed, rolled back or closed the job's connection. A retry could repeat its writes."""
-
-    def __init__(self) -> None:
-        super().__init__(
-            "The handler of an atomic job ended its transaction, so some of its writes may be committed. Remove the "
-            "COMMIT, ROLLBACK or connection.close(), or remove atomic=True. Check the data before you redrive the job."
-        )
 
 
 class JobTransaction:

@@ -2,7 +2,7 @@
 
 import os
 import socket
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from uuid import uuid4
@@ -13,7 +13,6 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.breakers import StoredBreaker
-from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.database_clock import DatabaseClock
@@ -22,7 +21,7 @@ from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.failures.breakers import declare_breakers
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids, find_tenant_name
+from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
 from django_pgbroker.store.unknown_types import wake_known_jobs
 from django_pgbroker.store.workers import (
     end_backend,
@@ -112,19 +111,6 @@ class Session:
             if poller.queue_id == queue_id:
                 poller.expect(due_at)
 
-    def load_tenant_names(self, claims: Iterable[ClaimedJob]) -> None:
-        for claim in claims:
-            if claim.tenant_name is not None:
-                self.directory.tenants[claim.tenant_id] = claim.tenant_name
-            elif claim.tenant_id not in self.directory.tenants:
-                self.directory.tenants[claim.tenant_id] = find_tenant_name(self.gateway, claim.tenant_id)
-
-    def has_unknown_tenants(self, claims: Iterable[ClaimedJob]) -> bool:
-        known = self.directory.tenants
-        return any(
-            claim.tenant_id not in known or claim.tenant_name not in (None, known[claim.tenant_id]) for claim in claims
-        )
-
     def has_unfinished_work(self) -> bool:
         """Return whether a queue has jobs that this worker could run, now or later."""
         versions = {type_id: job_type.version for type_id, job_type in self.directory.job_types.items()}
@@ -164,7 +150,6 @@ def open_session(options: WorkerOptions) -> Session:
     directory = Directory(
         job_types={type_id: registry.get(name) for name, type_id in type_ids.items()},
         queues={queue_id: name for name, queue_id in queue_ids.items()},
-        tenants={},
         database=options.database,
     )
     pollers = _make_pollers(options, directory, queue_ids)

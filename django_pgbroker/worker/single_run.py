@@ -126,7 +126,6 @@ class SingleRun:
         if claim is None:
             standing = find_job_standing(gateway, self._job_id)
             raise CannotClaim(_explain(self._job_id, standing) if standing else f"Job {self._job_id} was just deleted.")
-        session.load_tenant_names([claim])
         self._state.in_flight.add([claim])
         return claim
 

@@ -239,7 +239,7 @@ class Worker:
         try:
             # The drain comes first, because the next statements keep raising during an outage.
             if self.stopping.drain.is_set():
-                self._take_in(session)
+                self._take_in()
                 self._suspects.release_waiting()
                 self._drain.step(is_busy=self._busy_backoff.is_busy)
             if self._keeper.should_give_up(is_running=bool(self._pools.running_ids())):
@@ -250,7 +250,7 @@ class Worker:
             self._settle_groups(session)
             self._check_recycling()
             if self._late_commits.is_due:
-                self._take_in(session)
+                self._take_in()
                 self._late_commits.settle(session, self._state.in_flight.claims)
         except psycopg.Error as error:
             self._recover(session, error)
@@ -284,7 +284,7 @@ class Worker:
         recorded: list[tuple[Verdict, ClaimedJob]] = []
         try:
             if not verdicts:
-                self._take_in(session)
+                self._take_in()
             polls = self._plan_polls()
             if not (verdicts or polls or reports or self._is_count_due()):
                 return
@@ -293,7 +293,7 @@ class Worker:
                 session,
                 verdicts,
                 polls,
-                lambda: self._take_in(session, is_free=False),
+                self._take_in,
                 reports,
                 [verdict for verdict, _ in recorded],
             )
@@ -305,10 +305,10 @@ class Worker:
         self._state.progress.settle(report.progressed)
         self._note_cycle(session, report, recorded)
         self._sync_breakers([*self._found, *report.found])
-        self._take_in(session)
+        self._take_in()
         self._found = report.found
         if not self._state.inbox.has_items:
-            self._take_in(session)
+            self._take_in()
 
     def _is_count_due(self) -> bool:
         """Return whether finished atomic jobs need a poll cycle of their own. Its commit competes with theirs."""
@@ -366,19 +366,11 @@ class Worker:
             if self.options.settings.listen:
                 announce(self.options.database, name)
 
-    def _take_in(self, session: Session, *, is_free: bool = True) -> None:
-        """Hold the claimed jobs and give them to their pools.
-
-        Without ``is_free`` the connection is in use, so jobs of tenants whose names are not loaded yet must wait.
-        """
+    def _take_in(self) -> None:
+        """Hold the claimed jobs and give them to their pools."""
         now = time.monotonic()
         waiting, self._found = self._found, []
         for found in waiting:
-            if is_free:
-                session.load_tenant_names(found.claims)
-            elif session.has_unknown_tenants(found.claims):
-                self._found.append(found)
-                continue
             found.poll.poller.learn(found.poll, found.claims, found.promotion, now)
             self._state.in_flight.add(found.claims)
             self._dispatcher.give(self._suspects.hold(found.claims))

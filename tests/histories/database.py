@@ -98,7 +98,7 @@ class BrokerOfHistories:
         types = {type_id: JobType(name, pack) for name, type_id in self.job_types.items()}
         gateway = open_gateway("default", "history worker", synchronous_commit="off")
         options = WorkerOptions(names, settings=replace(get_settings(), lease_seconds=LEASE_SECONDS))
-        return Session(options, gateway, rows.worker(), Directory(types, {}, {}), [], DatabaseClock())
+        return Session(options, gateway, rows.worker(), Directory(types, {}), [], DatabaseClock())
 
     def empty(self) -> None:
         with connection.cursor() as cursor:

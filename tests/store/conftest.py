@@ -66,7 +66,7 @@ def session(rows: Rows) -> Iterator[Session]:
     name = "test worker"
     options = WorkerOptions(queues=(QueueShare("default"),), name=name)
     gateway = open_gateway("default", f"worker {name}")
-    made = Session(options, gateway, rows.worker(), Directory({rows.job_type(): job_type}, {}, {}), [], DatabaseClock())
+    made = Session(options, gateway, rows.worker(), Directory({rows.job_type(): job_type}, {}), [], DatabaseClock())
     yield made
     made.close()
 

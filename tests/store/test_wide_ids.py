@@ -9,7 +9,7 @@ from django_pgbroker.domain.options import Instant
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids, find_tenant_name
+from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
 from django_pgbroker.store.lookup import find_job
 from django_pgbroker.store.promote import promote_jobs
 from django_pgbroker.store.reclaim import find_claims_of_worker, find_recorded_claims, reclaim_jobs
@@ -80,7 +80,7 @@ def test_a_job_lives_its_whole_life_beyond_32_bits(gateway, rival, wide):
     claims = wide.claim(gateway, 5, worker_id=worker_id)
     assert [claim.id for claim in claims] == ids
     assert max(claim.lease_token for claim in claims) > LAST_NARROW
-    assert find_tenant_name(gateway, claims[0].tenant_id) == "default"
+    assert claims[0].tenant_name == "default"
     assert find_claims_of_worker(gateway, worker_id) == {claim[:2] for claim in claims}
     assert not any(renew_leases(gateway, claims, set(ids), 600))
 

@@ -50,7 +50,7 @@ class Trial:
         self.heartbeats = HandlerHeartbeats(self.clock)
         self.delivered = SimpleQueue()
         directory = Directory(
-            {IDS[name.removeprefix("children.")]: registry.get(name) for name in NAMES}, {1: "default"}, {1: "acme"}
+            {IDS[name.removeprefix("children.")]: registry.get(name) for name in NAMES}, {1: "default"}
         )
         self.pool = ProcessPool(
             capacity,

@@ -10,6 +10,7 @@ EXAMPLE = ClaimedJob(
     timeout_seconds=None, interruptions=0, snoozes=0, deaths=0, run_group_id=None, claim_order=0.0,
     deadline_at=None, has_begun=True,
     version=1, arguments="{}", headers=None, correlation_id=None, claim_seconds=0.001, left_behind=0,
+    tenant_name="acme",
 )  # fmt: skip
 
 

@@ -22,7 +22,7 @@ class Trial:
 
     def __init__(self, handler, capacity=10, sync_threads=5):
         self.link = LooseLink(set(), CANCELLED)
-        directory = Directory({1: JobType("tests.handler", handler)}, {1: "default"}, {1: "acme"})
+        directory = Directory({1: JobType("tests.handler", handler)}, {1: "default"})
         executor = AsyncExecutor(directory, 1000, self.link, HandlerHeartbeats())
         self.delivered = SimpleQueue()
         self.pool = AsyncioPool(capacity, sync_threads, executor.execute_async, self.delivered.put)

@@ -28,7 +28,7 @@ def main(recipe: str, dsn: str) -> None:
     """
     scope = {"SENTRY_DSN": dsn}
     exec(recipe, scope)
-    directory = Directory({1: JobType("shop.charge", charge)}, {1: "money"}, {1: "acme"})
+    directory = Directory({1: JobType("shop.charge", charge)}, {1: "money"})
     executor = Executor(directory, 1000, LooseLink(), HandlerHeartbeats())
     for attempt in (2, 3):
         executor.execute(make_claim(4711, attempt=attempt), Interruptible())

@@ -15,7 +15,7 @@ from tests.worker.links import LooseLink
 
 def run(handler, *, arguments=None, stopping=(), **columns):
     """Run ``handler`` and return its verdict; claims with tokens in ``stopping`` should stop."""
-    directory = Directory({1: JobType("tests.any", handler)}, {1: "mail"}, {1: "acme"})
+    directory = Directory({1: JobType("tests.any", handler)}, {1: "mail"})
     claim = make_claim(arguments=arguments, **columns)
     executor = Executor(directory, 1000, LooseLink(stopping), HandlerHeartbeats())
     return executor.execute(claim, Interruptible())

@@ -26,7 +26,7 @@ HALF_A_MINUTE = Constant(30, jitter=0)
 def execute(handler, arguments=None, *, limit=65_536, retry=HALF_A_MINUTE, store_result=True, **columns):
     """Run ``handler`` as one claimed job and return its verdict."""
     job_type = JobType("tests.any", handler, retry_policy=retry, store_result=store_result)
-    executor = Executor(Directory({1: job_type}, {1: "default"}, {1: "acme"}), limit, LooseLink(), HandlerHeartbeats())
+    executor = Executor(Directory({1: job_type}, {1: "default"}), limit, LooseLink(), HandlerHeartbeats())
     return executor.execute(make_claim(arguments=arguments, **columns), Interruptible())
 
 
@@ -245,7 +245,7 @@ def test_arguments_that_no_longer_fit_the_handler_fail_with_its_name_and_the_arg
 
 def test_a_job_whose_payload_row_is_gone_fails_with_the_table_that_lacks_it():
     job_type = JobType("tests.any", lambda: 1)
-    executor = Executor(Directory({1: job_type}, {1: "default"}, {1: "acme"}), 1000, LooseLink(), HandlerHeartbeats())
+    executor = Executor(Directory({1: job_type}, {1: "default"}), 1000, LooseLink(), HandlerHeartbeats())
     verdict = executor.execute(make_claim()._replace(arguments=None), Interruptible())
     assert mentions(verdict.error.message, 7, "pgbroker.job_payload")
 
@@ -304,7 +304,7 @@ def test_a_dead_letter_whose_error_is_muted_is_info_and_another_one_an_error(cap
     known = execute(fail).error.fingerprint
     caplog.clear()
     for muted in ({known}, {known + 1}):
-        directory = Directory({1: job_type}, {1: "default"}, {1: "acme"})
+        directory = Directory({1: job_type}, {1: "default"})
         executor = Executor(directory, 1000, LooseLink(), HandlerHeartbeats(), is_muted=muted.__contains__)
         with caplog.at_level(logging.INFO, "django_pgbroker"):
             executor.execute(make_claim(attempt=3), Interruptible())

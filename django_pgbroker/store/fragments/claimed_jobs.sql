@@ -1,5 +1,6 @@
 -- Return a ClaimedJob for each row of the CTE "claimed", which includes lease_jobs. $1: the value of left_behind
 -- A restore can give the ID of a job or a tenant to a new one, so the job's creation time and the tenant's name are included.
+-- The first tenant's name is looked up once per statement instead of once per job.
 select
     id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
     snoozes, deaths, run_group_id,
@@ -16,7 +17,9 @@ select
         (date_part('epoch', created_at) * 1000000)::bigint
             # coalesce((select key_salt from pgbroker.installation where id = 1), 0)
     end as key_suffix,
-    case when tenant_id <> 1 then (select name from pgbroker.tenant where tenant.id = claimed.tenant_id) end as tenant_name,
+    case when tenant_id = 1 then (select name from pgbroker.tenant where tenant.id = 1)
+        else (select name from pgbroker.tenant where tenant.id = claimed.tenant_id)
+    end as tenant_name,
     suspicion
 from claimed
 left join lateral (

@@ -17,7 +17,7 @@ from django_pgbroker.store.complete import CANCELLED, STALE, complete_job
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.extended_leases import archive_progress, extend_lease
 from django_pgbroker.store.gateway import CallerGateway, autocommit
-from django_pgbroker.store.job_transaction import JobTransaction, TransactionEnded
+from django_pgbroker.store.job_transaction import JobTransaction
 from django_pgbroker.worker.handlers.link import JobLink
 
 _STOPS = {
@@ -50,11 +50,6 @@ def run_atomic(claim: ClaimedJob, alias: str, call: Callable[[], Any], judge: Ca
         finally:
             _current.set(None)
     return verdict._replace(is_recorded=True)
-
-
-def is_transaction_ended(error: BaseException) -> bool:
-    """Return whether ``run_atomic`` raised ``error`` because the handler ended its transaction."""
-    return type(error) is TransactionEnded
 
 
 class AtomicLink:

@@ -16,7 +16,7 @@ from asgiref.sync import async_to_sync
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.directives import Directive
+from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.failures.exception_groups import walk_leaves
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
@@ -25,7 +25,7 @@ from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_sto
 from django_pgbroker.registry import JobType, choose_retry_policy
 from django_pgbroker.runtime.django_connections import leave_standby
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
-from django_pgbroker.worker.handlers.atomic import AtomicLink, is_transaction_ended, run_atomic
+from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
 from django_pgbroker.worker.handlers.context import JobContext, running_job
 from django_pgbroker.worker.handlers.events import asend_started, log_outcome, send_started
@@ -226,10 +226,10 @@ class Executor:
         return arguments, get_context
 
     def _context_of(self, job_type: JobType, claim: ClaimedJob) -> JobContext:
-        queue, tenant = self._directory.queues[claim.queue_id], self._directory.tenants[claim.tenant_id]
+        queue = self._directory.queues[claim.queue_id]
         link = cast("JobLink", AtomicLink(self._link)) if job_type.is_atomic else self._link
         return JobContext(
-            claim, job_type.name, queue, tenant, link=link, make_memory=self._make_memory,
+            claim, job_type.name, queue, claim.tenant_name, link=link, make_memory=self._make_memory,
             database=self._directory.database,
         )  # fmt: skip
 
@@ -269,7 +269,7 @@ class Executor:
             most = job_type.max_interruptions
             return judge_stop(claim, error.stop, ran, policy, job_type=job_type.name, most_interruptions=most)
         stop = self._link.find_stop(claim.lease_token)
-        if stop is not None and stop.is_forced and not is_transaction_ended(error):
+        if stop is not None and stop.is_forced and not isinstance(error, TransactionEnded):
             return judge_stop(claim, stop, ran, policy, error=error)
         if limit := find_exceeded(job_type.session_limits, error):
             exceeded = Stop(StopKind.TIMED_OUT, f"{limit} of {job_type.session_limits[limit]:g}s exceeded")

@@ -110,11 +110,10 @@ class HandlerHeartbeats:
 
 @dataclass
 class Directory:
-    """The job types, queues and tenants of one database, by ID."""
+    """The job types and queues of one database, by ID."""
 
     job_types: Mapping[int, JobType]
     queues: Mapping[int, str]
-    tenants: dict[int, str]
     database: str = DEFAULT_DB_ALIAS
 
     @cached_property

@@ -157,7 +157,7 @@ class Child:
         self._sending = threading.Lock()
         self._statements = StatementCanceller()
         self._region = MainRegion(page, self._statements)
-        self._directory = Directory({}, {}, {})
+        self._directory = Directory({}, {})
 
     def run(self) -> None:
         """Run jobs until the worker is gone or this process reaches a limit."""
@@ -266,9 +266,7 @@ class Child:
             case Frame.CONFIG:
                 self._configs.put(unpack_object(content))
             case Frame.CLAIMS:
-                claims, tenants = unpack_claims(content)
-                self._directory.tenants.update(tenants)
-                self._waiting.extend(claims)
+                self._waiting.extend(unpack_claims(content))
                 self._bell.put(True)
             case Frame.RECALL:
                 tokens = [claim.lease_token for claim in pop_all(self._waiting)]

@@ -261,7 +261,7 @@ class ProcessPool:
         for position, child in enumerate(short):
             share = -(-len(self._backlog) // (len(short) - position))
             if claims := self._take_claims(min(depth - len(child.held), share)):
-                child.give(claims, self._directory.tenants)
+                child.give(claims)
 
     def _take_claims(self, count: int) -> list[ClaimedJob]:
         claims: list[ClaimedJob] = []

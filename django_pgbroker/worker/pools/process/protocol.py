@@ -7,7 +7,7 @@ import pickle
 import struct
 import tempfile
 import time
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from enum import Enum
 from typing import Any, NamedTuple
 
@@ -73,14 +73,12 @@ def unpack_object(content: bytes) -> Any:
     return pickle.loads(content)  # noqa: S301
 
 
-def pack_claims(claims: Sequence[ClaimedJob], tenants: Mapping[int, str]) -> bytes:
-    names = {claim.tenant_id: tenants[claim.tenant_id] for claim in claims}
-    return pack_object(Frame.CLAIMS, ([tuple(claim) for claim in claims], names))
+def pack_claims(claims: Sequence[ClaimedJob]) -> bytes:
+    return pack_object(Frame.CLAIMS, [tuple(claim) for claim in claims])
 
 
-def unpack_claims(content: bytes) -> tuple[list[ClaimedJob], dict[int, str]]:
-    rows, names = unpack_object(content)
-    return [ClaimedJob._make(row) for row in rows], names
+def unpack_claims(content: bytes) -> list[ClaimedJob]:
+    return [ClaimedJob._make(row) for row in unpack_object(content)]
 
 
 def pack_verdict(verdict: Verdict) -> bytes:

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 
 from django.conf import ENVIRONMENT_VARIABLE
@@ -92,9 +92,9 @@ class ChildProcess:
 
     # ------------------------------------------------------------------------------------------- frames
 
-    def give(self, claims: Sequence[ClaimedJob], tenants: Mapping[int, str]) -> None:
+    def give(self, claims: Sequence[ClaimedJob]) -> None:
         self.held.update((claim.lease_token, claim) for claim in claims)
-        self._outgoing += pack_claims(claims, tenants)
+        self._outgoing += pack_claims(claims)
         self.flush()
 
     def recall(self, purpose: bytes) -> None:
