@@ -27,8 +27,9 @@ class GracePeriod:
 
     def expect(self, wait_seconds: float) -> None:
         """Announce a wait and the task after it. Taking a heartbeat interval longer than the wait is a stall."""
+        now = time.monotonic()  # Read first, so that a stall just after the check is noticed by the next one.
         self._restart_after_stall()
-        self._stalls_at = time.monotonic() + wait_seconds + self._heartbeat_seconds
+        self._stalls_at = now + wait_seconds + self._heartbeat_seconds
 
     @property
     def seconds_left(self) -> float:

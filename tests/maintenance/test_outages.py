@@ -1,6 +1,8 @@
 """Maintenance after an outage, on a standby, and beside a frozen process."""
 
 import threading
+from itertools import chain, repeat
+from types import SimpleNamespace
 
 import psycopg
 import pytest
@@ -93,6 +95,16 @@ def test_a_stall_of_the_server_or_of_the_process_starts_a_grace_period(clock, la
     grace.expect(5)
     clock.now += 5 + late
     assert grace.seconds_left == left
+
+
+@pytest.mark.parametrize("readings", [[0], [0, 0], [0, 0, 0]])
+def test_a_stall_is_noticed_between_any_two_readings_of_the_clock(monkeypatch, readings):
+    times = chain(readings, repeat(100))
+    monkeypatch.setattr(grace_period, "time", SimpleNamespace(monotonic=times.__next__))
+    grace = grace_period.GracePeriod()
+    grace.expect(5)
+    grace.expect(5)
+    assert grace.seconds_left == 20
 
 
 def test_a_lost_connection_starts_a_grace_period(rows, clock):
