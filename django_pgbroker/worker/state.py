@@ -1,5 +1,6 @@
 """The state that a worker's main thread shares with its other threads."""
 
+import threading
 from dataclasses import dataclass, field
 from queue import Empty, SimpleQueue
 from typing import NamedTuple
@@ -30,6 +31,7 @@ class Inbox:
     def __init__(self) -> None:
         self._items: SimpleQueue[Verdict | Wake] = SimpleQueue()
         self.put = self._items.put
+        self._peeking = threading.Lock()
 
     @property
     def has_items(self) -> bool:
@@ -58,11 +60,13 @@ class Inbox:
         return verdicts, wakes
 
     def peek(self) -> list[Verdict]:
-        """Return the waiting outcomes and leave them in the inbox."""
-        verdicts, wakes = self.read(0)
-        items: list[Verdict | Wake] = [*verdicts, *dict.fromkeys(wakes)]
-        for item in items:
-            self.put(item)
+        """Return the waiting outcomes and leave them in the inbox. Not for signal handlers."""
+        # A SimpleQueue can only be read by emptying it, which another caller must not see.
+        with self._peeking:
+            verdicts, wakes = self.read(0)
+            items: list[Verdict | Wake] = [*verdicts, *dict.fromkeys(wakes)]
+            for item in items:
+                self.put(item)
         return verdicts
 
 

@@ -3,18 +3,22 @@
 import asyncio
 import logging
 import threading
+from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
 from unittest import mock
 
 import psycopg
 import pytest
 
+from django_pgbroker.domain.records import Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import CUT_OFF, JobStopped
 from django_pgbroker.runtime import awake_clock
+from django_pgbroker.runtime.stopping import Stopping
 from django_pgbroker.worker.handlers.interruption import Interruptible
 from django_pgbroker.worker.health import LOOP_LIMIT_SECONDS
 from django_pgbroker.worker.session import Session
+from django_pgbroker.worker.state import WorkerState
 from tests.maintenance.waiting import wait_until
 from tests.worker.test_leases import outcomes
 from tests.worker.test_outage import altered, cut
@@ -211,3 +215,18 @@ def test_time_in_which_the_process_could_not_run_is_not_counted(monkeypatch):
     assert clock() == 1.5
     time.now += 300
     assert clock() == 3.5
+
+
+def test_a_health_probe_does_not_hide_a_result_from_the_watchdog(gate):
+    state = WorkerState(Stopping())
+    put = state.inbox.put
+    put(Verdict(1, 1, Outcome.COMPLETED, JobState.COMPLETED))
+    state.inbox.put = lambda item: (gate.wait(), put(item))
+
+    with ThreadPoolExecutor() as threads:
+        probe = threads.submit(state.has_unsaved_results)
+        gate.wait_until_arrived()
+        watchdog = threads.submit(state.has_unsaved_results)
+        wait([watchdog], timeout=0.1)  # A chance to answer too early. The right answer doesn't depend on it.
+        gate.open()
+    assert (probe.result(), watchdog.result()) == (True, True)
