@@ -169,7 +169,7 @@ def judge_stop(
 def judge_loss(job: LapsedJob, delay_seconds: float, quarantine_after: int | None = None) -> Verdict:
     """The verdict of a claim whose lease lapsed: its worker died or stalled.
 
-    An attempt is spent only if the job had begun and was alone in its worker. Otherwise it is pending again, and from
+    An attempt is counted only if the job had begun and was alone in its worker. Otherwise it is pending again, and from
     now on it is only claimed into a free slot, so that a job that kills its worker cannot hide among those that wait.
 
     Args:

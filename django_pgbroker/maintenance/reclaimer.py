@@ -53,7 +53,7 @@ class Reclaimer(Duty):
         return job._replace(is_lost_in_outage=self.grace.was_outage(job.expired_seconds_ago))
 
     def _count_deaths(self, gateway: Gateway, reclaimed: list[ReclaimedJob]) -> tuple[DeadlyType, ...]:
-        """Each job type once a tick: a host that dies with fifty workers says as much about a type as with one.
+        """Count one crash per job type and tick, so that losing a host with many workers doesn't cause a quarantine.
 
         A type that somebody holds just now is not counted: jobs come back whatever operators have open.
         """

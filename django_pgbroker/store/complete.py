@@ -6,6 +6,7 @@ from django_pgbroker.domain.directives import TransactionEnded
 from django_pgbroker.domain.records import Verdict
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.encoding import storable_verdicts
+from django_pgbroker.store.frozen_sessions import FROZEN_SECONDS
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: SQLSTATEs of the closing statement: the claim is over; somebody wants the job cancelled.
@@ -29,6 +30,7 @@ def complete_job(gateway: CallerGateway, verdict: Verdict, marker: str) -> None:
         "result": verdict.result,
         "reason": verdict.reason,
         "marker": marker,
+        "idle_milliseconds": int(FROZEN_SECONDS * 1000),
     }
     if not gateway.send_closing("complete_job", params):
         raise TransactionEnded

@@ -109,7 +109,7 @@ def _fill_patiently(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
 
 
 def _fill(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
-    """Build the partition apart, attach it and move its rows into it; ``None`` if somebody else has done it."""
+    """Create and attach the partition, and move its rows into it. Return ``None`` if another process did so."""
     is_outermost = gateway.connection.info.transaction_status == TransactionStatus.IDLE
     with gateway.transaction():
         if is_outermost:

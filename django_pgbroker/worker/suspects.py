@@ -18,7 +18,7 @@ _ALONE_AFTER = 2
 _APART_SECONDS = 30.0
 
 #: How long to wait for the other jobs before a suspect can run alone. It doubles each time that this was too short.
-_FIRST_PATIENCE_SECONDS = 10.0
+_FIRST_WAIT_SECONDS = 10.0
 
 
 class Suspects:
@@ -32,7 +32,7 @@ class Suspects:
         self._held: ClaimedJob | None = None
         self._held_at = 0.0
         self._is_waiting = False
-        self._patience_seconds = _FIRST_PATIENCE_SECONDS
+        self._wait_seconds = _FIRST_WAIT_SECONDS
         #: The jobs that outlasted the last wait. No suspect can run alone here until they have finished.
         self._long_jobs: list[ClaimedJob] = []
 
@@ -75,14 +75,14 @@ class Suspects:
             return None
         self._is_waiting = False
         if self.is_exclusive:
-            self._patience_seconds = _FIRST_PATIENCE_SECONDS
+            self._wait_seconds = _FIRST_WAIT_SECONDS
         return claim
 
     def _limit_wait(self, claim: ClaimedJob) -> None:
         if self._stops.find(claim.lease_token) or self._in_flight.is_lost(claim.lease_token):
             self.release_waiting()
-        elif self._clock() - self._held_at > self._patience_seconds:
-            self._patience_seconds *= 2
+        elif self._clock() - self._held_at > self._wait_seconds:
+            self._wait_seconds *= 2
             self._long_jobs = [each for each in self._in_flight.claims if each is not claim]
             self.release_waiting()
 

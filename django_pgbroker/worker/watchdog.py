@@ -80,7 +80,7 @@ class Watchdog(threading.Thread):
                 self._pools.interrupt(claim.lease_token, CUT_OFF, is_last_call=True)
 
     def _exit(self, event: str, message: str) -> None:
-        logger = threading.Thread(target=telemetry.error, args=(event, message), daemon=True)
-        logger.start()
-        logger.join(min(_LOG_SECONDS, self._keeper.check_seconds))
+        log_thread = threading.Thread(target=telemetry.error, args=(event, message), daemon=True)
+        log_thread.start()
+        log_thread.join(min(_LOG_SECONDS, self._keeper.check_seconds))
         self._end_process()

@@ -1,5 +1,6 @@
 """Django's connections from one job to the next, and configurations that are refused."""
 
+import asyncio
 import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -7,6 +8,7 @@ from types import SimpleNamespace
 
 import psycopg
 import pytest
+from asgiref.sync import sync_to_async
 from django.core.management import CommandError, call_command
 from django.db import connection, connections
 
@@ -77,18 +79,22 @@ def test_sql_timeouts_do_not_reach_the_next_job(pool, declare, run_until_empty, 
     assert [handle.result() for handle in handles] == ["41s", "0"]
 
 
+@pytest.mark.parametrize("kind", ["sync", "async", "asyncio.run"])
 @pytest.mark.parametrize("is_pooled", [False, True])
-def test_a_connection_that_became_read_only_is_replaced(request, declare, run_until_empty, is_pooled):
+def test_a_connection_that_became_read_only_is_replaced(request, declare, run_until_empty, is_pooled, kind):
     if is_pooled:
         request.getfixturevalue("pool")
 
-    @declare(max_attempts=2)
     def write(ctx):
         if ctx.attempt == 1:
             ask("select set_config('default_transaction_read_only', 'on', false)")
         Tenant.objects.create(name="written")
 
-    handle = write.enqueue()
+    async def write_async(ctx):
+        await sync_to_async(write)(ctx)
+
+    handler = {"sync": write, "async": write_async, "asyncio.run": lambda ctx: asyncio.run(write_async(ctx))}[kind]
+    handle = declare("tests.write", max_attempts=2)(handler).enqueue()
     run_until_empty(concurrency=1)
     assert handle.status() is JobState.COMPLETED
 

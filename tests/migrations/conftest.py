@@ -21,6 +21,24 @@ SECONDS = 60
 SQLITE = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
 WITHOUT_MIGRATIONS = {"django_pgbroker": None}
 
+ADMIN_SETTINGS = """
+ALLOWED_HOSTS = ["testserver"]
+MIDDLEWARE = [
+    "django.contrib.sessions.middleware.SessionMiddleware",
+    "django.contrib.auth.middleware.AuthenticationMiddleware",
+    "django.contrib.messages.middleware.MessageMiddleware",
+]
+TEMPLATES = [{
+    "BACKEND": "django.template.backends.django.DjangoTemplates",
+    "APP_DIRS": True,
+    "OPTIONS": {"context_processors": [
+        "django.template.context_processors.request",
+        "django.contrib.auth.context_processors.auth",
+        "django.contrib.messages.context_processors.messages",
+    ]},
+}]
+"""
+
 SETTINGS = """
 SECRET_KEY = "for-tests-only"
 USE_TZ = True

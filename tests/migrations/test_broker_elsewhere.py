@@ -4,29 +4,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.migrations.conftest import SQLITE, Database, Project, fresh_database
+from tests.migrations.conftest import ADMIN_SETTINGS, SQLITE, Database, Project, fresh_database
 
 pytestmark = pytest.mark.slow
 
 MORE_SETTINGS = """
 PGBROKER = {"DATABASE": "broker", "POLL_MAX_SECONDS": 0.1}
 ROOT_URLCONF = "project_urls"
-ALLOWED_HOSTS = ["testserver"]
 STATIC_URL = "static/"
-MIDDLEWARE = [
-    "django.contrib.sessions.middleware.SessionMiddleware",
-    "django.contrib.auth.middleware.AuthenticationMiddleware",
-    "django.contrib.messages.middleware.MessageMiddleware",
-]
-TEMPLATES = [{
-    "BACKEND": "django.template.backends.django.DjangoTemplates",
-    "APP_DIRS": True,
-    "OPTIONS": {"context_processors": [
-        "django.template.context_processors.request",
-        "django.contrib.auth.context_processors.auth",
-        "django.contrib.messages.context_processors.messages",
-    ]},
-}]
 """
 
 URLS = """
@@ -107,7 +92,7 @@ def build(project: Project, default: dict[str, object], folder: Path) -> None:
     ]  # fmt: skip
     project.configure(default=default, broker=project.database.settings())
     with (folder / "project_settings.py").open("a") as file:
-        file.write(MORE_SETTINGS)
+        file.write(ADMIN_SETTINGS + MORE_SETTINGS)
     (folder / "project_urls.py").write_text(URLS)
     (folder / "shop").mkdir()
     (folder / "shop" / "__init__.py").touch()

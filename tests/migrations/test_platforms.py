@@ -2,27 +2,14 @@
 
 import pytest
 
+from tests.migrations.conftest import ADMIN_SETTINGS
+
 pytestmark = pytest.mark.slow
 
 APPS = [f"django.contrib.{name}" for name in ("admin", "auth", "contenttypes", "sessions", "messages")]
 
 SETTINGS = """
 ROOT_URLCONF = "shop.urls"
-ALLOWED_HOSTS = ["testserver"]
-MIDDLEWARE = [
-    "django.contrib.sessions.middleware.SessionMiddleware",
-    "django.contrib.auth.middleware.AuthenticationMiddleware",
-    "django.contrib.messages.middleware.MessageMiddleware",
-]
-TEMPLATES = [{
-    "BACKEND": "django.template.backends.django.DjangoTemplates",
-    "APP_DIRS": True,
-    "OPTIONS": {"context_processors": [
-        "django.template.context_processors.request",
-        "django.contrib.auth.context_processors.auth",
-        "django.contrib.messages.context_processors.messages",
-    ]},
-}]
 PGBROKER = {"CHILD_MEMORY_LIMIT_MB": 500}
 """
 
@@ -140,7 +127,7 @@ def create_shop(project, more_settings=""):
     project.apps = [*APPS, "admin_extra_buttons", "django_pgbroker", "shop"]
     project.configure()
     with (project.folder / "project_settings.py").open("a") as settings:
-        settings.write(SETTINGS + more_settings)
+        settings.write(ADMIN_SETTINGS + SETTINGS + more_settings)
     (project.folder / "shop").mkdir()
     for name, text in FILES.items():
         (project.folder / f"shop/{name}.py").write_text(text)

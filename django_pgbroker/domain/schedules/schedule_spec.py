@@ -105,7 +105,8 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
         raise InvalidSchedule(_OURS.get(error.field, error.field), error.reason) from None
     target = _read_target(values)
     _check_limits(target, recurrence.jitter)
-    return ScheduleSpec(target, recurrence, misfire, _read_overlap(values.get("overlap", Overlap.ALLOW)))
+    overlap = read_choice("overlap", values.get("overlap", Overlap.ALLOW), Overlap)
+    return ScheduleSpec(target, recurrence, misfire, overlap)
 
 
 def read_schedule_name(name: object) -> str:
@@ -169,10 +170,6 @@ def _check_limits(target: JobPlan | GroupTemplate, jitter: timedelta) -> None:
                     f"The value ({seconds} s) must be greater than the jitter ({jitter.total_seconds():.0f} s), or "
                     "some jobs could never run.",
                 )
-
-
-def _read_overlap(given: object) -> Overlap:
-    return read_choice("overlap", given, Overlap)
 
 
 def _read_instant(word: str, given: object) -> object:

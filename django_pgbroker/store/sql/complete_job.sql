@@ -1,6 +1,6 @@
 -- purpose: complete a job inside the transaction of its handler, as the last statement before the commit
 -- params:  id bigint, token bigint, run_microseconds bigint, result text (JSON, or null), reason text (or null),
---          marker text (of the transaction that the handler started in)
+--          marker text (of the transaction that the handler started in), idle_milliseconds bigint
 -- returns: one row, or none in another transaction, where it changes nothing; an error of SQLSTATE PB001 where the claim
 --          is over, PB002 where the job is to be cancelled
 -- moves:   running -> completed
@@ -9,5 +9,6 @@
 -- The timeout frees the job's row if the process freezes before its commit.
 select pgbroker.complete_job(
     %(id)s::bigint, %(token)s::bigint, %(run_microseconds)s::bigint, %(result)s::text::jsonb, %(reason)s::text
-), set_config('pgbroker.atomic_job', '', false), set_config('idle_in_transaction_session_timeout', '15s', true)
+), set_config('pgbroker.atomic_job', '', false),
+    set_config('idle_in_transaction_session_timeout', (%(idle_milliseconds)s::bigint)::text, true)
 where current_setting('pgbroker.atomic_job', true) = %(marker)s::text

@@ -1,6 +1,6 @@
 -- purpose: running jobs whose lease has lapsed, for the reclaimer; whether it still has is asked again under the lock
 -- params:  batch bigint, grace float8 (seconds)
--- returns: a LapsedJob a row
+-- returns: one LapsedJob per row
 -- moves:
 -- locks:   none
 -- index:   job_running, worker_pkey

@@ -23,7 +23,6 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_stop, record_error
 from django_pgbroker.registry import JobType, choose_retry_policy
-from django_pgbroker.runtime.django_connections import leave_standby
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
@@ -239,8 +238,7 @@ class Executor:
 
     def _judge(self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int) -> Verdict:
         try:
-            leave_standby(error)
-            settle_connections(closes_all=self._is_forced(claim))
+            settle_connections(error, closes_all=self._is_forced(claim))
             verdict = self._judge_raised(job_type, claim, error, run_microseconds)
         except BaseException as broken:
             error = broken
@@ -294,7 +292,7 @@ class Executor:
         return verdict
 
     def _is_forced(self, claim: ClaimedJob) -> bool:
-        """Return whether the job was cancelled or timed out, which leaves its connections in an unknown state."""
+        """Return whether the worker interrupted the handler, which leaves its connections in an unknown state."""
         stop = self._link.find_stop(claim.lease_token)
         return stop is not None and stop.is_forced
 

@@ -46,14 +46,14 @@ def drop_dead_connections() -> None:
             wrapper.close()
 
 
-def settle_connections(*, closes_all: bool = False) -> list[str]:
+def settle_connections(error: BaseException | None = None, *, closes_all: bool = False) -> list[str]:
     """Discard this thread's connections with an open transaction and return their aliases.
 
-    Pooled connections go back to their pool. ``closes_all`` discards every connection. Call it inside the ``except``
-    block of a handler's error, so that connections to a standby are discarded too.
+    Pooled connections go back to their pool. ``closes_all`` discards every connection. If the handler's ``error`` came
+    from a standby, its PostgreSQL connections are discarded too.
     """
     left_open = []
-    leave_standby(sys.exception())
+    leave_standby(error)
     for wrapper in connections.all(initialized_only=True):
         if wrapper.connection is None and not wrapper.in_atomic_block:
             continue
@@ -128,8 +128,8 @@ def _call_settled(function: Callable[..., Any], *args: Any, **kwargs: Any) -> An
     drop_dead_connections()
     try:
         value = function(*args, **kwargs)
-    except BaseException:
-        settle_connections()
+    except BaseException as error:
+        settle_connections(error)
         raise
     if aliases := settle_connections():
         raise OpenTransaction(

@@ -112,8 +112,8 @@ class _SyncThread:
             finally:
                 end_fork(process_id)
                 seat.region.leave()
-        except BaseException:
-            self._settle(seat)
+        except BaseException as error:
+            self._settle(seat, error)
             raise
         if aliases := self._settle(seat):
             raise OpenTransaction(
@@ -123,8 +123,8 @@ class _SyncThread:
             )
         return value
 
-    def _settle(self, seat: _Seat) -> list[str]:
-        return settle_connections(closes_all=seat.is_touched or not self._keeps_connections)
+    def _settle(self, seat: _Seat, error: BaseException | None = None) -> list[str]:
+        return settle_connections(error, closes_all=seat.is_touched or not self._keeps_connections)
 
 
 class SyncThreads:
