@@ -47,6 +47,7 @@ from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.domain.failures.retry_by_error import ByError
 from django_pgbroker.domain.failures.retry_preview import DelayBounds, preview_delays
 from django_pgbroker.domain.job_filter import JobFilter
+from django_pgbroker.domain.limits.rules import Concurrency, RateLimit
 from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, cron, every, once
 from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence
 from django_pgbroker.domain.states import JobState
@@ -135,6 +136,7 @@ __all__ = [
     "Chord",
     "ChunkJob",
     "CircuitBreaker",
+    "Concurrency",
     "ConfigurationError",
     "Constant",
     "CyclicDependency",
@@ -179,6 +181,7 @@ __all__ = [
     "PgbrokerError",
     "QueueChange",
     "QueueNotServed",
+    "RateLimit",
     "Refusal",
     "RefusalKind",
     "ResultNotStored",

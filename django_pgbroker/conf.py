@@ -12,6 +12,7 @@ from django.core.signals import setting_changed
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
 from django_pgbroker.domain.failures.error_classes import ErrorName, read_error_names
+from django_pgbroker.domain.limits.tenant_settings import TenantSettings, read_tenants
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings, read_queues
@@ -53,8 +54,13 @@ class Settings:
     queues: Mapping[str, QueueSettings] | None = _setting(
         None,
         "The allowed queues, as a list of names or a dict that maps names to options (`ageing_seconds`, `executor`, "
-        "`retry_share`, `breaker`). If set, enqueueing to any other queue is an error. If `None`, queues are "
-        "created on first use.",
+        "`retry_share`, `breaker`, `fair`, `concurrency`, `rate_limit`, `max_pending`). If set, enqueueing to any "
+        "other queue is an error. If `None`, queues are created on first use.",
+    )
+    tenants: Mapping[str, TenantSettings] = _setting(
+        {},
+        "A dict that maps tenant names, or `*` for every tenant, to options (`weight`, `concurrency`, `rate_limit`, "
+        "`queue`, `max_pending`, `max_bytes`, `enqueue_rate`).",
     )
     routes: Mapping[str, str] = _setting(
         {},
@@ -193,8 +199,8 @@ class Settings:
     )
     schedule_owner: str = _setting(
         "code",
-        "The owner recorded on schedules declared in this project's code. Projects that share a database need "
-        "different values.",
+        "The owner recorded on the schedules and limits declared in this project's code. Projects that share a "
+        "database need different values.",
     )
     listen: bool = _setting(
         True, "Whether to wake workers with `LISTEN`/`NOTIFY` when jobs are enqueued. Workers also poll in either case."
@@ -381,6 +387,7 @@ def _check_together(chosen: Settings, databases: Iterable[str]) -> None:
             ("DEFAULT_QUEUE", chosen.default_queue),
             *([("BULK_QUEUE", chosen.bulk_queue)] if chosen.bulk_queue else []),
             *(("ROUTES", queue) for queue in chosen.routes.values()),
+            *(("TENANTS", tenant.queue) for tenant in chosen.tenants.values() if tenant.queue),
         ]:
             if name not in chosen.queues:
                 raise ConfigurationError(
@@ -406,6 +413,7 @@ def _forget_settings(*, setting: str, **_: object) -> None:
 
 _READERS = {
     "QUEUES": read_queues,
+    "TENANTS": lambda value, _: read_tenants(value),
     "ROUTES": _read_routes,
     "PRIORITY_LEVELS": _read_levels,
     "MIDDLEWARE": _read_middleware,

@@ -25,6 +25,15 @@ from django_pgbroker.domain.failures.error_classes import ErrorName
 from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.domain.failures.retry_by_error import Substitute, read_policy
 from django_pgbroker.domain.failures.stored_policy import find_stored_policy
+from django_pgbroker.domain.limits.declared import (
+    ConcurrencyOption,
+    Limit,
+    RateLimitOption,
+    check_shared_limits,
+    read_job_limits,
+)
+from django_pgbroker.domain.limits.key_template import KeyTemplate
+from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.names import check_job_type_name, suggest
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 
@@ -64,6 +73,7 @@ class JobType:
         breaker: when its jobs are held back because too many fail; ``None`` is never.
         quarantine_after: so many deaths of its worker put a job aside; ``None`` means the setting's.
         schedules: those that are declared with it.
+        concurrency, rate_limit, sequence_key: as in ``@job``. They are read into ``limits`` and ``sequence``.
 
     Raises:
         ConfigurationError: a name or the handler's signature is impossible.
@@ -96,6 +106,11 @@ class JobType:
     breaker: CircuitBreaker | None = None
     quarantine_after: int | None = None
     schedules: tuple[DeclaredSchedule, ...] = ()
+    concurrency: ConcurrencyOption | None = None
+    rate_limit: RateLimitOption | None = None
+    sequence_key: str | None = None
+    limits: tuple[Limit, ...] = field(init=False)
+    sequence: KeyTemplate | None = field(init=False, default=None)
     is_async: bool = field(init=False)
     signature: HandlerSignature = field(init=False)
     session_limits: Mapping[str, float] = field(init=False)
@@ -127,9 +142,19 @@ class JobType:
         object.__setattr__(self, "session_limits", self._read_session_limits())
         self._check_executor()
         self._read_failure_options()
+        with blaming(f"Job type {self.name!r}"):
+            self._read_limits()
 
     def __repr__(self) -> str:
         return f"<job type {self.name!r}>"
+
+    def _read_limits(self) -> None:
+        limits = read_job_limits(self.name, self.signature, self.concurrency, self.rate_limit)
+        object.__setattr__(self, "limits", limits)
+        if self.sequence_key is not None:
+            sequence = KeyTemplate.parse("sequence_key", self.sequence_key)
+            sequence.check("sequence_key", self.signature)
+            object.__setattr__(self, "sequence", sequence)
 
     def _read_failure_options(self) -> None:
         try:
@@ -246,6 +271,8 @@ class Registry:
                 f"Job type {job_type.name!r} at {job_type.place} has a duplicate name in its aliases."
             )
         self._check_resource(job_type)
+        if job_type.limits:
+            check_shared_limits(job_type.limits, self.limits())
         self._by_name.update(dict.fromkeys(names, job_type))
         return job_type
 
@@ -291,6 +318,10 @@ class Registry:
     def names(self) -> list[str]:
         """All names and aliases, sorted."""
         return sorted(self._by_name)
+
+    def limits(self) -> tuple[Limit, ...]:
+        """Return the limits of all job types."""
+        return tuple(limit for job_type in self.all() for limit in job_type.limits)
 
     def all(self) -> list[JobType]:
         """All job types, each once, by name."""

@@ -8,7 +8,10 @@ RETRY_HEADER = "pgbroker.retry"
 #: The occurrence of a schedule that the job was made for.
 SCHEDULE_HEADER = "pgbroker.schedule"
 
-OWN_HEADERS = frozenset({RETRY_HEADER, SCHEDULE_HEADER})
+#: The job's sequence key. ``store/fragments/insert_jobs.sql`` reads it.
+SEQUENCE_HEADER = "pgbroker.sequence"
+
+OWN_HEADERS = frozenset({RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER})
 
 
 def hide_own(headers: dict[str, Any]) -> dict[str, Any]:

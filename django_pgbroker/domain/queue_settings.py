@@ -1,14 +1,16 @@
 """What the settings say of single queues. Read by ``conf``."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, fields
 from types import MappingProxyType
 from typing import Any
 
-from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidName, show_value
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
+from django_pgbroker.domain.limits.rules import MOST_RUNNING, RateLimit, blaming, read_count, read_plain_rate
 from django_pgbroker.domain.names import check_queue_name
+from django_pgbroker.domain.options import LARGEST_ID
 
 #: 200 steps of priority times this is 6.3 years: ``claim_order`` stays a date that PostgreSQL and Python can hold.
 LONGEST_AGEING_SECONDS = 1_000_000
@@ -22,10 +24,14 @@ class QueueSettings:
     executor: ExecutorKind | None = None
     retry_share: float | None = None
     breaker: CircuitBreaker | None = None
+    fair: bool = False
+    concurrency: int | None = None
+    rate_limit: RateLimit | None = None
+    max_pending: int | None = None
 
 
 #: What ``QUEUES`` may say of a queue.
-_QUEUE_OPTIONS = ("ageing_seconds", "executor", "retry_share", "breaker")
+_QUEUE_OPTIONS = tuple(each.name for each in fields(QueueSettings))
 
 
 def read_queues(value: Any, ageing: int) -> Mapping[str, QueueSettings] | None:
@@ -71,10 +77,20 @@ def _read_queue(name: str, options: Any, ageing: int) -> QueueSettings:
         raise ConfigurationError(
             f"{owner} cannot have a resource. To share a breaker between job types, use @job(breaker=...)."
         )
-    try:
-        return QueueSettings(seconds, read_executor(options.get("executor")), share, breaker)
-    except InvalidOption as error:
-        raise ConfigurationError(f"PGBROKER['QUEUES'][{name!r}]: {error}") from None
+    is_fair = options.get("fair", False)
+    if not isinstance(is_fair, bool):
+        raise _bad(is_fair, f"[{name!r}]['fair'] must be True or False")
+    with blaming(f"PGBROKER['QUEUES'][{name!r}]"):
+        return QueueSettings(
+            seconds,
+            read_executor(options.get("executor")),
+            share,
+            breaker,
+            fair=is_fair,
+            concurrency=read_count("concurrency", options.get("concurrency"), MOST_RUNNING),
+            rate_limit=read_plain_rate("rate_limit", options.get("rate_limit")),
+            max_pending=read_count("max_pending", options.get("max_pending"), LARGEST_ID),
+        )
 
 
 def _check_name(name: object) -> str:

@@ -17,6 +17,7 @@ from django_pgbroker.models.job_payload import JobPayload
 from django_pgbroker.models.job_progress import JobProgress
 from django_pgbroker.models.job_step import JobStep
 from django_pgbroker.models.job_type import JobType
+from django_pgbroker.models.limit import Limit, LimitJobType, LimitKey
 from django_pgbroker.models.parent_ending import ParentEnding
 from django_pgbroker.models.queue import Queue
 from django_pgbroker.models.run_group import RunGroup
@@ -46,6 +47,9 @@ __all__ = [
     "JobProgress",
     "JobStep",
     "JobType",
+    "Limit",
+    "LimitJobType",
+    "LimitKey",
     "ParentEnding",
     "Queue",
     "RunGroup",

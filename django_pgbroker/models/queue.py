@@ -15,6 +15,7 @@ class Queue(models.Model):
     id = models.BigAutoField(primary_key=True)
     name = models.TextField(_("name"), unique=True)
     ageing_seconds = models.IntegerField(default=60)
+    is_fair = models.BooleanField(default=False)
     paused_at = Moment(null=True, blank=True)
     paused_by = models.TextField(null=True, blank=True)
     pause_reason = models.TextField(null=True, blank=True)

@@ -9,7 +9,9 @@ from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.models import DeadLetter, Job, Schedule
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
+from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.store.errors import is_not_migrated
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.partitions import ensure_partitions
 
@@ -61,8 +63,18 @@ def prepare_database(alias: str) -> SyncReport:
         django.db.DatabaseError: as the server answered.
     """
     declare_names(alias)
+    _sync_limits(alias)
     _prepare_partitions(alias)
     return _sync_schedules(alias) if alias == get_settings().database else SyncReport()
+
+
+def _sync_limits(alias: str) -> None:
+    try:
+        sync_limits(alias)
+    except DatabaseError as error:
+        # After migrating backwards, the tables do not exist.
+        if not is_not_migrated(error):
+            raise
 
 
 def _sync_schedules(alias: str) -> SyncReport:

@@ -21,6 +21,7 @@ from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
 from django_pgbroker.domain.failures.retry_by_error import read_policy
+from django_pgbroker.domain.limits.declared import ConcurrencyOption, RateLimitOption
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
@@ -52,7 +53,7 @@ _DECLARED_OPTIONS = (
     "queue", "priority", "max_attempts", "timeout", "statement_timeout", "lock_timeout", "heartbeat_timeout",
     "max_interruptions", "max_snoozes", "retry", "retry_on", "no_retry_on", "on_failure", "on_dead", "on_lost",
     "version", "store_result", "aliases", "executor", "atomic", "chunk", "arguments", "breaker", "quarantine_after",
-    "schedule",
+    "schedule", "concurrency", "rate_limit", "sequence_key",
 )  # fmt: skip
 
 
@@ -215,6 +216,9 @@ def job[**P, R](
     breaker: CircuitBreaker | None = None,
     quarantine_after: int | None = None,
     schedule: JobSchedule | Sequence[JobSchedule] | None = None,
+    concurrency: ConcurrencyOption | None = None,
+    rate_limit: RateLimitOption | None = None,
+    sequence_key: str | None = None,
     **unknown: Never,
 ) -> Callable[[Callable[P, R]], DeclaredJob[P, R]]:
     """Register a sync or async function as the handler of a job type.
@@ -265,6 +269,10 @@ def job[**P, R](
             while running it. Defaults to `QUARANTINE_AFTER_DEATHS`.
         schedule: A schedule from `cron()`, `every()` or `once()`, or a list of them with unique names. `migrate` and
             `pgbroker_schedules sync` sync schedules to the database.
+        concurrency: The maximum number of these jobs that run at once across all workers, a `Concurrency`, or a list.
+        rate_limit: A `RateLimit`, or a list of them.
+        sequence_key: A template such as `"account:{account_id}"`. A tenant's jobs with the same key run one at a time
+            in the order they were enqueued, even if they have different job types.
 
     Raises:
         ConfigurationError: The name, an option or the handler's signature is invalid.
@@ -329,6 +337,9 @@ def job[**P, R](
             breaker=rules,
             quarantine_after=deaths,
             schedules=schedules,
+            concurrency=concurrency,
+            rate_limit=rate_limit,
+            sequence_key=sequence_key,
         )
         _check_scheduled_arguments(declared)
         _look_like(declared, handler)

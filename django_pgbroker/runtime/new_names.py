@@ -90,6 +90,7 @@ def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
     """
     settings = get_settings()
     queues = {settings.default_queue, *settings.routes.values(), *(settings.queues or {}), *queues}
+    queues |= {tenant.queue for tenant in settings.tenants.values() if tenant.queue}
     queues |= {
         each.queue
         for each in registry.all()

@@ -79,6 +79,11 @@ def is_locked_out(error: BaseException) -> bool:
     return find_sqlstate(error) == _LOCKED
 
 
+def is_not_migrated(error: BaseException) -> bool:
+    """Whether a table, function or type of the schema is missing."""
+    return find_sqlstate(error) in _NOT_MIGRATED
+
+
 def is_read_only(error: BaseException) -> bool:
     """Whether a write was refused by a read-only server, such as a standby after a failover."""
     return find_sqlstate(error) == "25006"
@@ -101,7 +106,7 @@ def wrap_database_error(error: DatabaseError | InterfaceError, purpose: str) -> 
         )
     if sqlstate in _CONFLICTS:
         return EnqueueConflict.of(error, f"{text}\nRoll back and retry the transaction.")
-    if sqlstate in _NOT_MIGRATED:
+    if is_not_migrated(error):
         return BrokerDatabaseError.of(error, f"{text}\nRun `manage.py migrate` on this database.")
     if sqlstate == _ABORTED or isinstance(error, TransactionManagementError):
         return BrokerDatabaseError.of(

@@ -11,6 +11,7 @@ from enum import IntEnum
 from pathlib import Path
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
 from django_pgbroker.domain.workflows.dependencies import TargetKind
@@ -35,6 +36,8 @@ ENUMS: dict[str, type[IntEnum]] = {
     "breaker": BreakerState,
     "occurrence": OccurrenceState,
     "cause": Cause,
+    "limit": LimitKind,
+    "scope": LimitScope,
 }
 
 _FOLDER = Path(__file__).parent

@@ -17,6 +17,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.runtime.declared_breakers import list_declared_breakers
+from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.failures.breakers import declare_breakers
@@ -142,6 +143,7 @@ def open_session(options: WorkerOptions) -> Session:
     _check_queues(options)
     _check_limits(options)
     declare_names(options.database, queues=[share.name for share in options.queues])
+    sync_limits(options.database)
     if not connections[options.database].in_atomic_block:
         connections[options.database].close()
     gateway = _open(options)

@@ -28,7 +28,7 @@ from django_pgbroker.domain.options import (
     read_time,
     read_whole,
 )
-from django_pgbroker.domain.own_headers import OWN_HEADERS, RETRY_HEADER
+from django_pgbroker.domain.own_headers import OWN_HEADERS, RETRY_HEADER, SEQUENCE_HEADER
 from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.workflows.dependencies import Links, read_links
@@ -64,6 +64,8 @@ def prepare_job(
         options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
     spec = _decide_by_defaults(job_type) if options is NO_OPTIONS else decide(job_type, options, settings)
     text = encode_arguments(arguments, settings.payload_limit_bytes)
+    if job_type.sequence is not None:
+        own_headers = {**own_headers, SEQUENCE_HEADER: job_type.sequence.render(arguments, job_type.signature)}
     headers = None
     if settings.middleware or options.retry is not None or own_headers:
         headers = _collect_headers(settings, options.retry, own_headers)

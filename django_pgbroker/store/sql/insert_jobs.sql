@@ -9,7 +9,7 @@ with spec as materialized (
     {{ resolve_specs(json_populate_recordset(null::pgbroker.job_spec, %(specs)s::json) with ordinality) }}
 ),
 item as materialized (
-    select spec_number, position::int - 1 as index
+    select spec_number, position::int - 1 as index, nullif(%(headers)s::jsonb -> position::int - 1, 'null') as headers
     from unnest(%(spec_numbers)s::int[]) with ordinality as given (spec_number, position)
     where (select count(*) from spec) = %(spec_count)s::int
 ),
@@ -26,9 +26,7 @@ new_ids as materialized (
 inserted_payload as (
     {{ insert_payloads((select ids from new_ids)[index + 1]) }}
     from (
-        select
-            spec.*, index, %(arguments)s::jsonb -> index as arguments,
-            nullif(%(headers)s::jsonb -> index, 'null') as headers
+        select spec.*, index, %(arguments)s::jsonb -> index as arguments, headers
         from item
         join spec on spec.ordinality = item.spec_number
     ) as new_job

@@ -6,6 +6,7 @@
 -- index:   job_pkey
 update pgbroker.job
 set queue_id = (select id from pgbroker.queue where name = %(queue)s::text),
+    fair_tenant_id = case when (select is_fair from pgbroker.queue where name = %(queue)s::text) then tenant_id end,
     claim_order = {{ claim_order(available_at, priority, (select ageing_seconds from pgbroker.queue where name = %(queue)s::text)) }}
 where id = any (%(ids)s::bigint[])
   and state <> {{ job.running }}

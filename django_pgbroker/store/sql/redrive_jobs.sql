@@ -55,6 +55,7 @@ new_job as materialized (
     select
         id, tenant_id, queue_id, job_type_id, run_group_id, created_at,
         available_at, (select ageing_seconds from pgbroker.queue where queue.id = taken.queue_id),
+        (select is_fair from pgbroker.queue where queue.id = taken.queue_id),
         null::timestamptz as latest_start, null::timestamptz as deadline_at,
         coalesce(timeout_seconds, %(timeout_seconds)s::int) as timeout_seconds, unmet, priority,
         case when kept then least(attempt, 999) else 0 end as attempt,

@@ -1,0 +1,1 @@
+"""Unique jobs, concurrency and rate limits, sequences and quotas, as pure rules."""

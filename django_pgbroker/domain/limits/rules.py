@@ -1,0 +1,158 @@
+"""``Concurrency`` and ``RateLimit``, as declared in ``@job`` and the settings."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import KW_ONLY, dataclass
+from enum import IntEnum
+
+from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
+from django_pgbroker.domain.limits.key_template import KeyTemplate
+from django_pgbroker.domain.names import check_job_type_name
+from django_pgbroker.domain.options import Duration, read_duration, read_whole
+
+#: A key's row lists its running jobs, and each claim for the key checks all of them.
+MOST_RUNNING = 10_000
+LARGEST_RATE = 1_000_000_000
+LARGEST_WEIGHT = 10_000
+DEFAULT_WEIGHT = 10
+
+_SHORTEST_PERIOD_SECONDS = 0.01
+_LONGEST_PERIOD_SECONDS = 366 * 86_400
+
+
+class LimitKind(IntEnum):
+    """What the ``maximum`` of a stored limit counts."""
+
+    CONCURRENCY = 1
+    RATE = 2
+    WEIGHT = 3
+
+    @property
+    def label(self) -> str:
+        return self.name.lower()
+
+
+class LimitScope(IntEnum):
+    """Which jobs a stored limit applies to."""
+
+    JOB_TYPES = 1
+    QUEUE = 2
+    TENANT = 3
+
+
+@dataclass(frozen=True)
+class Concurrency:
+    """A limit on the number of jobs that run at the same time, across all workers.
+
+    Args:
+        limit: The maximum number of running jobs, from 1 to 10,000.
+        key: A template such as `"{account_id}"`. The limit applies to each key separately.
+        name: Job types that use the same name share the limit.
+        per_tenant: Whether the limit applies to each tenant separately.
+
+    Examples:
+        ```python
+        @job("shop.export", concurrency=[Concurrency(2, key="{account_id}"), Concurrency(20)])
+        def export(account_id: int): ...
+        ```
+    """
+
+    limit: int
+    key: str | None = None
+    _: KW_ONLY
+    name: str | None = None
+    per_tenant: bool = False
+
+    def __post_init__(self) -> None:
+        with blaming("Concurrency"):
+            read_whole("limit", self.limit, 1, MOST_RUNNING)
+            _check_sharing(self)
+
+
+@dataclass(frozen=True)
+class RateLimit:
+    """A limit on how often jobs start, across all workers. Every attempt counts, including retries.
+
+    Args:
+        limit: The number of starts in each period. They are spread evenly over the period.
+        per: The period, as a timedelta or seconds.
+        key: A template such as `"{account_id}"`. The limit applies to each key separately.
+        name: Job types that use the same name share the limit.
+        burst: How many jobs can start at once after an idle time.
+        cost: How many starts one job counts as. Pass an integer, or a template such as `"{recipients}"` that names an
+            argument with a numeric value.
+        per_tenant: Whether the limit applies to each tenant separately.
+
+    Examples:
+        ```python
+        @job("shop.charge", rate_limit=RateLimit(100, per=60, name="stripe"))
+        def charge(order_id: int): ...
+        ```
+    """
+
+    limit: int
+    per: Duration = 1
+    _: KW_ONLY
+    key: str | None = None
+    name: str | None = None
+    burst: int = 1
+    cost: int | str = 1
+    per_tenant: bool = False
+
+    def __post_init__(self) -> None:
+        with blaming("RateLimit"):
+            read_whole("limit", self.limit, 1, LARGEST_RATE)
+            read_whole("burst", self.burst, 1, LARGEST_RATE)
+            if not _SHORTEST_PERIOD_SECONDS <= self.per_seconds <= _LONGEST_PERIOD_SECONDS:
+                raise InvalidOption(f"per must be between 0.01 seconds and 366 days, got {show_value(self.per)}.")
+            if not isinstance(self.cost, str):
+                read_whole("cost", self.cost, 1, LARGEST_RATE)
+            elif KeyTemplate.parse("cost", self.cost).pattern != "%s":
+                raise InvalidOption(f'cost must be an integer or one argument, such as "{{count}}", got {self.cost!r}.')
+            _check_sharing(self)
+
+    @property
+    def per_seconds(self) -> float:
+        """The period in seconds."""
+        return read_duration("per", self.per)
+
+
+def _check_sharing(rule: Concurrency | RateLimit) -> None:
+    if rule.key is not None:
+        KeyTemplate.parse("key", rule.key)
+    if not isinstance(rule.per_tenant, bool):
+        raise InvalidOption(f"per_tenant must be True or False, got {show_value(rule.per_tenant)}.")
+    if rule.name is None:
+        return
+    try:
+        is_valid = ":" not in check_job_type_name(rule.name)
+    except InvalidName:
+        is_valid = False
+    if not is_valid:
+        raise InvalidOption(f"name must have 1 to 200 characters from A-Z a-z 0-9 _ . -, got {show_value(rule.name)}.")
+
+
+def read_plain_rate(option: str, value: object) -> RateLimit | None:
+    """Return the rate limit of a queue or a tenant, which has no arguments to build a key or a cost from."""
+    if value is None:
+        return None
+    if not isinstance(value, RateLimit) or value != RateLimit(value.limit, value.per, burst=value.burst):
+        raise InvalidOption(
+            f"{option} must be a RateLimit with only limit, per and burst, such as RateLimit(100, per=60), got "
+            f"{show_value(value)}."
+        )
+    return value
+
+
+def read_count(option: str, value: object, most: int) -> int | None:
+    """Return a positive integer, or ``None`` for no limit."""
+    return None if value is None else read_whole(option, value, 1, most)
+
+
+@contextmanager
+def blaming(owner: str) -> Iterator[None]:
+    """Report an invalid value in the block as a ``ConfigurationError`` that starts with ``owner``."""
+    try:
+        yield
+    except (ConfigurationError, InvalidName, InvalidOption) as error:
+        raise ConfigurationError(f"{owner}: {error}") from None

@@ -1,0 +1,62 @@
+"""The ``TENANTS`` setting: the weights, limits, quotas and queues of tenants."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass, fields
+from types import MappingProxyType
+
+from django_pgbroker.domain.errors import ConfigurationError, show_value
+from django_pgbroker.domain.limits.rules import (
+    LARGEST_WEIGHT,
+    MOST_RUNNING,
+    RateLimit,
+    blaming,
+    read_count,
+    read_plain_rate,
+)
+from django_pgbroker.domain.names import check_queue_name, check_tenant_name
+from django_pgbroker.domain.options import LARGEST_ID, describe_unknown
+
+#: The entry that applies to every tenant, option by option, unless the tenant's own entry sets the option.
+EVERY_TENANT = "*"
+
+
+@dataclass(frozen=True)
+class TenantSettings:
+    """One entry of ``TENANTS``. ``None`` means that the entry doesn't set the option."""
+
+    weight: int | None = None
+    concurrency: int | None = None
+    rate_limit: RateLimit | None = None
+    queue: str | None = None
+    max_pending: int | None = None
+    max_bytes: int | None = None
+    enqueue_rate: RateLimit | None = None
+
+
+def read_tenants(value: object) -> Mapping[str, TenantSettings]:
+    """Return the entries of ``PGBROKER["TENANTS"]``. Raises ``ConfigurationError`` if one is invalid."""
+    if not isinstance(value, Mapping):
+        raise ConfigurationError(
+            f"PGBROKER['TENANTS'] must be a dict that maps tenant names to options, got {show_value(value)}."
+        )
+    return MappingProxyType({name: _read_tenant(name, options) for name, options in value.items()})
+
+
+def _read_tenant(name: str, options: object) -> TenantSettings:
+    with blaming(f"PGBROKER['TENANTS'][{show_value(name)}]"):
+        check_tenant_name(name)
+        if not isinstance(options, Mapping):
+            raise ConfigurationError(f"Expected a dict of options, got {show_value(options)}.")
+        known = [each.name for each in fields(TenantSettings)]
+        for option in options.keys() - known:
+            raise ConfigurationError(describe_unknown(str(option), known))
+        queue = options.get("queue")
+        return TenantSettings(
+            weight=read_count("weight", options.get("weight"), LARGEST_WEIGHT),
+            concurrency=read_count("concurrency", options.get("concurrency"), MOST_RUNNING),
+            rate_limit=read_plain_rate("rate_limit", options.get("rate_limit")),
+            queue=None if queue is None else check_queue_name(queue),
+            max_pending=read_count("max_pending", options.get("max_pending"), LARGEST_ID),
+            max_bytes=read_count("max_bytes", options.get("max_bytes"), LARGEST_ID),
+            enqueue_rate=read_plain_rate("enqueue_rate", options.get("enqueue_rate")),
+        )

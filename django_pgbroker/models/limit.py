@@ -1,0 +1,92 @@
+"""Concurrency limits, rate limits and tenant weights, and their usage per key."""
+
+from django.db import models
+from django.utils.translation import gettext_lazy as _
+
+from django_pgbroker.domain.limits.rules import LimitKind
+from django_pgbroker.models.broker_manager import BrokerManager
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.identifiers import IdentifierList
+from django_pgbroker.models.links import link_to
+from django_pgbroker.models.moment import Moment
+
+
+class Limit(models.Model):
+    """One limit. ``maximum``, ``per_seconds`` and ``burst`` are an operator's values, or else the declared ones."""
+
+    id = models.BigAutoField(primary_key=True)
+    name = models.TextField(_("name"))
+    kind = models.SmallIntegerField(choices=[(kind.value, kind.label) for kind in LimitKind])
+    scope = models.SmallIntegerField()
+    target_id = models.BigIntegerField(null=True, blank=True)
+    maximum = models.IntegerField()
+    per_seconds = models.FloatField(null=True, blank=True)
+    burst = models.IntegerField(null=True, blank=True)
+    declared_by = models.TextField(null=True, blank=True)
+    declared_maximum = models.IntegerField(null=True, blank=True)
+    declared_per_seconds = models.FloatField(null=True, blank=True)
+    declared_burst = models.IntegerField(null=True, blank=True)
+    overridden_at = Moment(null=True, blank=True)
+    overridden_by = models.TextField(null=True, blank=True)
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."job_limit"'
+        ordering = ("name", "kind")
+        verbose_name = _("limit")
+        verbose_name_plural = _("limits")
+
+    def __str__(self) -> str:
+        return self.name
+
+
+class LimitJobType(models.Model):
+    """A job type that a limit applies to, and how the key and the cost follow from a job's arguments."""
+
+    id = models.BigAutoField(primary_key=True)
+    limit = link_to("Limit")
+    job_type = link_to("JobType")
+    key_pattern = models.TextField()
+    key_arguments = models.JSONField()
+    defaults = models.JSONField()
+    cost = models.IntegerField()
+    cost_argument = models.TextField(null=True, blank=True)
+    is_per_tenant = models.BooleanField()
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."limit_job_type"'
+
+    def __str__(self) -> str:
+        return f"limit {self.limit_id} on job type {self.job_type_id}"
+
+
+class LimitKey(models.Model):
+    """One key of a limit, or a sequence if ``limit`` is null. ``job_ids`` may include jobs that no longer run."""
+
+    id = models.BigIntegerField(primary_key=True)
+    limit = link_to("Limit", null=True, blank=True)
+    tenant = link_to("Tenant", null=True, blank=True)
+    key = models.TextField()
+    job_ids = IdentifierList(default=list)
+    tokens = models.FloatField(null=True, blank=True)
+    next_cost = models.FloatField(default=1)
+    used_at = Moment(db_default=Clock())
+    wake_at = Moment(null=True, blank=True)
+    wake_queue_id = models.BigIntegerField(null=True, blank=True)
+
+    objects = BrokerManager()
+
+    class Meta:
+        managed = False
+        required_db_vendor = "postgresql"
+        db_table = '"pgbroker"."limit_key"'
+
+    def __str__(self) -> str:
+        return self.key

@@ -1,0 +1,25 @@
+"""Store the limits and fair queues that the code declares. This runs after ``migrate`` and when a worker starts."""
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.limits.declared import list_setting_limits
+from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
+from django_pgbroker.registry import registry
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.definitions import declare_limits, has_limits, lock_limits
+from django_pgbroker.store.limits.fair_queues import set_fair_queues
+from django_pgbroker.store.names import Names, add_names
+
+
+def sync_limits(alias: str) -> None:
+    """Make the database match the code. Call ``declare_names`` first."""
+    settings, gateway = get_settings(), CallerGateway(alias)
+    queues = settings.queues or {}
+    limits = [*registry.limits(), *list_setting_limits(queues, settings.tenants)]
+    fair = [name for name, queue in queues.items() if queue.fair]
+    with gateway.all_or_nothing(read_committed=True):
+        if not (limits or fair or has_limits(gateway)):
+            return
+        lock_limits(gateway)
+        add_names(gateway, Names(tenants=settings.tenants.keys() - {EVERY_TENANT}))
+        declare_limits(gateway, limits, settings.schedule_owner, [each.name for each in registry.all()])
+    set_fair_queues(gateway, queues, fair)

@@ -1,0 +1,1 @@
+"""Statements for unique jobs, limits, sequences, fair queues and quotas."""
