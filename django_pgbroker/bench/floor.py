@@ -30,6 +30,7 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
         "job_type_ids": array_of_integers(find_job_type_ids(gateway, [JOB_TYPE]).values()),
         "floor": NO_FLOOR,
         "batch": _BATCH,
+        "scan": _BATCH,
         "begin": 0,
         "lease_seconds": 60.0,
         "registration": None,

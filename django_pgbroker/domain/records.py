@@ -40,6 +40,25 @@ class ClaimedJob(NamedTuple):
     tenant_name: str = DEFAULT_TENANT
     #: The number of worker crashes that the job was running in since it last ran to its end.
     suspicion: int = 0
+    #: The keys of concurrency limits and of the sequence that the job holds while it runs.
+    key_ids: list[int] | None = None
+
+
+class PollStatus(NamedTuple):
+    """What a poll found out about its queue, apart from the jobs that it claimed.
+
+    Args:
+        limited: the jobs found that are subject to a limit or a sequence.
+        token_seconds: the time until a rate limit lets another job of the queue start.
+        parked, without_slot, busy_keys: why jobs were not admitted.
+    """
+
+    is_fair: bool
+    limited: int
+    token_seconds: float | None
+    parked: int = 0
+    without_slot: int = 0
+    busy_keys: int = 0
 
 
 class ErrorRecord(NamedTuple):

@@ -1,10 +1,11 @@
 """Take pending jobs, each with a lease and a fencing token. Called in the worker's turn."""
 
 from collections.abc import Iterable
-from typing import Any
+from typing import Any, NamedTuple
 
 import psycopg
 
+from django_pgbroker.domain.limits.rules import DEFAULT_WEIGHT
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.store.gateway import Gateway
 
@@ -13,6 +14,13 @@ NO_FLOOR = float("-inf")
 
 #: The highest value of ``job.suspicion``.
 ANY_SUSPICION = 32_767
+
+
+class FairTurn(NamedTuple):
+    """Where a claim from a fair queue starts. See ``claim_fair_jobs.sql``."""
+
+    after_tenant: int
+    phase: float
 
 
 def _in_starting_order(claim: ClaimedJob) -> tuple[bool, float, int]:
@@ -32,28 +40,30 @@ def send_claim_jobs(
     registration: str | None = None,
     versions: str = "{}",
     most_suspicion: int = ANY_SUSPICION,
+    scan: int = 0,
+    fair_turn: FairTurn | None = None,
 ) -> psycopg.Cursor[Any]:
     """Send the claim; in a pipeline its answer arrives with the transaction's end. See ``claim_jobs``."""
-    return gateway.send(
-        "claim_jobs",
-        {
-            "queue_id": queue_id,
-            "job_type_ids": job_type_ids,
-            "floor": floor,
-            "batch": batch,
-            "begin": begin,
-            "lease_seconds": lease_seconds,
-            "worker_id": worker_id,
-            "registration": registration,
-            "versions": versions,
-            "most_suspicion": most_suspicion,
-        },
-    )
+    params = {
+        "queue_id": queue_id,
+        "job_type_ids": job_type_ids,
+        "scan": max(scan, batch),
+        "batch": batch,
+        "begin": begin,
+        "lease_seconds": lease_seconds,
+        "worker_id": worker_id,
+        "registration": registration,
+        "versions": versions,
+        "most_suspicion": most_suspicion,
+    }
+    if fair_turn is None:
+        return gateway.send("claim_jobs", {**params, "floor": floor})
+    return gateway.send("claim_fair_jobs", {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
 
 
-def read_claimed_jobs(cursor: psycopg.Cursor[Any]) -> list[ClaimedJob]:
+def read_claimed_jobs(*cursors: psycopg.Cursor[Any]) -> list[ClaimedJob]:
     """The answer of a claim: what begins at once, then what waits, each in claim order."""
-    claims = [ClaimedJob._make(row) for row in cursor.fetchall()]
+    claims = [ClaimedJob._make(row) for cursor in cursors for row in cursor.fetchall()]
     claims.sort(key=_in_starting_order)
     return claims
 

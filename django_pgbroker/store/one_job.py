@@ -4,7 +4,9 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.store.claim import read_claimed_jobs
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.limits.admission import send_admit_jobs
 
 
 class JobStanding(NamedTuple):
@@ -38,12 +40,11 @@ def claim_one_job(gateway: Gateway, job_id: int, worker_id: int, lease_seconds: 
     """Claim one pending job; None when it cannot be had, which ``find_job_standing`` explains.
 
     Args:
-        gateway: a connection of the broker's own.
+        gateway: a connection of the broker's own, in a transaction if a limit may apply to the job.
         job_id: the job.
         worker_id: who holds it.
         lease_seconds: how long it may be held without a renewal.
     """
     params = {"id": job_id, "lease_seconds": lease_seconds, "worker_id": worker_id}
-    for row in gateway.fetch("claim_one_job", params):
-        return ClaimedJob._make(row)
-    return None
+    claims = read_claimed_jobs(gateway.send("claim_one_job", params))
+    return next(iter(claims or read_claimed_jobs(send_admit_jobs(gateway, worker_id, lease_seconds).claims)), None)

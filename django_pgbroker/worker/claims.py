@@ -52,6 +52,11 @@ class InFlightJobs:
         recorded, self._recorded = self._recorded, []
         return recorded
 
+    def key_holders(self, verdicts: Iterable[Verdict]) -> list[ClaimedJob]:
+        """Return the claims with keys among those of ``verdicts`` and of the atomic jobs that are not counted yet."""
+        ended = [*(self._claims.get(verdict.job_id) for verdict in verdicts), *(claim for _, claim in self._recorded)]
+        return [claim for claim in ended if claim and claim.key_ids]
+
     def put_back_recorded(self, recorded: list[tuple[Verdict, ClaimedJob]]) -> None:
         self._recorded = recorded + self._recorded
 

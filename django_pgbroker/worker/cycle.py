@@ -1,18 +1,25 @@
 """The poll cycle: one short transaction that acknowledges finished jobs, releases their dependants and claims more."""
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import cached_property
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import psycopg
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.progress import ProgressReport
-from django_pgbroker.domain.records import AckReport, ClaimedJob, Promotion, Verdict
+from django_pgbroker.domain.records import AckReport, ClaimedJob, PollStatus, Promotion, Verdict
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import read_ack_report, send_acknowledge_jobs
 from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs
 from django_pgbroker.store.complete import send_count_completed_jobs
+from django_pgbroker.store.limits.admission import (
+    read_poll_status,
+    read_woken,
+    send_admit_jobs,
+    send_read_poll_status,
+    send_wake_parked_jobs,
+)
 from django_pgbroker.store.progress import send_record_progress
 from django_pgbroker.store.promote import read_promotion, send_promote_jobs
 from django_pgbroker.store.workflows.dependants import Released, read_released, send_release_dependants
@@ -23,23 +30,54 @@ _NOTHING = AckReport(frozenset(), frozenset())
 
 
 class PollResult:
-    """The jobs that one poll claimed. Rows are decoded on first access."""
+    """Send the statements of one poll. Read the results after the commit: rows are decoded on first access."""
 
-    def __init__(self, poll: Poll, claim: psycopg.Cursor[Any], promotion: psycopg.Cursor[Any] | None) -> None:
+    def __init__(self, session: Session, poll: Poll) -> None:
+        gateway, poller, lease_seconds = session.gateway, poll.poller, session.options.settings.lease_seconds
         self.poll = poll
-        self._claim = claim
-        self._promotion = promotion
+        self._promotion = None
+        if poll.promote_floor is not None:
+            self._promotion = send_promote_jobs(
+                gateway, poller.queue_id, poll.batch, poll.promote_floor, poller.retry_share
+            )
+        claim = send_claim_jobs(
+            gateway,
+            queue_id=poller.queue_id,
+            job_type_ids=poller.job_type_ids,
+            batch=poll.batch,
+            begin=poll.begin,
+            lease_seconds=lease_seconds,
+            worker_id=session.worker_id,
+            floor=poll.floor,
+            registration=session.registration,
+            versions=poller.versions,
+            most_suspicion=poll.most_suspicion,
+            scan=poll.scan,
+            fair_turn=poll.fair_turn,
+        )
+        self._admission = send_admit_jobs(gateway, session.worker_id, lease_seconds) if poll.admits else None
+        self._claims = [claim, self._admission.claims] if self._admission else [claim]
+        self._status = send_read_poll_status(gateway, poller.queue_id) if poll.reads_status else None
 
     def __len__(self) -> int:
-        return self._claim.rowcount
+        return sum(cursor.rowcount for cursor in self._claims)
 
     @cached_property
     def claims(self) -> list[ClaimedJob]:
-        return read_claimed_jobs(self._claim)
+        return read_claimed_jobs(*self._claims)
 
     @cached_property
     def promotion(self) -> Promotion | None:
         return read_promotion(self._promotion) if self._promotion else None
+
+    @cached_property
+    def status(self) -> PollStatus | None:
+        return read_poll_status(self._status, self._admission) if self._status else None
+
+    @cached_property
+    def woken_queues(self) -> list[str]:
+        """The queues of jobs that were woken after the claim."""
+        return list(read_woken(self._admission.woken)) if self._admission else []
 
 
 class CycleReport(NamedTuple):
@@ -63,6 +101,7 @@ def run_cycle(  # noqa: PLR0917
     meanwhile: Callable[[], None] = lambda: None,
     reports: Sequence[ProgressReport] = (),
     recorded: Sequence[Verdict] = (),
+    freed_keys: Collection[int] = (),
 ) -> CycleReport:
     """Acknowledge ``verdicts`` and run ``polls`` in one pipelined transaction.
 
@@ -73,14 +112,14 @@ def run_cycle(  # noqa: PLR0917
         meanwhile: Called while the server works. It must not use the session.
         reports: Progress updates. Written first, so that a finished job keeps its last update.
         recorded: Outcomes of atomic jobs, which only need to be counted and have their dependants released.
+        freed_keys: The keys that the jobs of ``verdicts`` and ``recorded`` held. Maintenance finds any others.
 
     Raises:
         psycopg.OperationalError: The connection was lost. The transaction may have committed.
         psycopg.DataError: An outcome cannot be stored. Nothing was committed.
     """
     gateway = session.gateway
-    progressed = acknowledged = released = None
-    sent = []
+    progressed = acknowledged = released = woken = None
     with gateway.pipelined_transaction(meanwhile):
         if reports:
             progressed = send_record_progress(gateway, reports)
@@ -91,31 +130,15 @@ def run_cycle(  # noqa: PLR0917
         completed = [each.job_id for each in (*verdicts, *recorded) if each.next_state is JobState.COMPLETED]
         if completed:
             released = send_release_dependants(gateway, sorted(completed))
-        for poll in polls:
-            promotion = None
-            if poll.promote_floor is not None:
-                promotion = send_promote_jobs(
-                    gateway, poll.poller.queue_id, poll.batch, poll.promote_floor, poll.poller.retry_share
-                )
-            claim = send_claim_jobs(
-                gateway,
-                queue_id=poll.poller.queue_id,
-                job_type_ids=poll.poller.job_type_ids,
-                batch=poll.batch,
-                begin=poll.begin,
-                lease_seconds=session.options.settings.lease_seconds,
-                worker_id=session.worker_id,
-                floor=poll.floor,
-                registration=session.registration,
-                versions=poll.poller.versions,
-                most_suspicion=poll.most_suspicion,
-            )
-            sent.append((poll, claim, promotion))
+        admitting = {poll.poller.queue_id for poll in polls if poll.admits}
+        if freed_keys or admitting:
+            woken = send_wake_parked_jobs(gateway, freed_keys, admitting)
+        found = [PollResult(session, poll) for poll in polls]
     told = read_released(released) if released else Released([], [])
     return CycleReport(
         acknowledged=read_ack_report(acknowledged) if acknowledged else _NOTHING,
-        found=[PollResult(*each) for each in sent],
-        woken_queues=told.queues,
+        found=found,
+        woken_queues=[*told.queues, *(read_woken(woken) if woken else ())],
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
         untold=tuple(told.untold),
     )
@@ -128,10 +151,11 @@ def run_cycle_safely(  # noqa: PLR0917
     meanwhile: Callable[[], None] = lambda: None,
     reports: Sequence[ProgressReport] = (),
     recorded: Sequence[Verdict] = (),
+    freed_keys: Collection[int] = (),
 ) -> CycleReport:
     """Call ``run_cycle``. If an outcome cannot be stored, skip the polls and acknowledge separately."""
     try:
-        return run_cycle(session, verdicts, polls, meanwhile, reports, recorded)
+        return run_cycle(session, verdicts, polls, meanwhile, reports, recorded, freed_keys)
     except psycopg.DataError:
         first = run_cycle(session, (), (), reports=reports, recorded=recorded)
         return _join(first, acknowledge_separately(session, verdicts))

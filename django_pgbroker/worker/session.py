@@ -2,7 +2,7 @@
 
 import os
 import socket
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Container, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from uuid import uuid4
@@ -112,6 +112,13 @@ class Session:
             if poller.queue_id == queue_id:
                 poller.expect(due_at)
 
+    def expect_limited_jobs(self, queue_ids: Container[int], now: float) -> None:
+        """Poll these queues in the cycle that frees their jobs' keys, so that it claims the jobs that it wakes."""
+        for poller in self.pollers:
+            if poller.queue_id in queue_ids:
+                poller.limits.expect_limited_jobs(now)
+                poller.next_poll_at = now
+
     def has_unfinished_work(self) -> bool:
         """Return whether a queue has jobs that this worker could run, now or later."""
         versions = {type_id: job_type.version for type_id, job_type in self.directory.job_types.items()}
@@ -203,6 +210,7 @@ def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mappi
             settings.poll_max_seconds, kind=kind, job_type_ids=array_of_integers(type_ids),
             versions=array_of_integers(directory.job_types[type_id].version for type_id in type_ids),
             retry_share=settings.retry_share_of(name), chunk=directory.chunks.get(chunked, 1),
+            is_fair=bool(settings.queues and settings.queues[name].fair),
         )
         for (name, kind, chunked), type_ids in sorted(
             types_of.items(), key=lambda each: (kinds.index(each[0][1]), shares[each[0][0]], each[0][2])

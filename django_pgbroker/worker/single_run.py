@@ -104,7 +104,7 @@ class SingleRun:
                 f"Job {self._job_id} does not exist. It may have been deleted after the retention period."
             )
         is_early = standing.state is JobState.SCHEDULED and not self._ignores_due_time
-        if is_early or standing.state not in (JobState.PENDING, JobState.SCHEDULED) or _is_barred(standing):
+        if is_early or standing.state not in (JobState.PENDING, JobState.SCHEDULED) or standing.is_expired:
             raise CannotClaim(_explain(self._job_id, standing))
         if not registry.knows(standing.job_type):
             raise CannotClaim(f"Job {self._job_id} has job type {standing.job_type!r}, which is not registered.")
@@ -118,14 +118,14 @@ class SingleRun:
             if self._ignores_due_time:
                 promote_one_job(gateway, self._job_id)
             claim = claim_one_job(gateway, self._job_id, session.worker_id, self._options.settings.lease_seconds)
-            if claim and (claim.version or 1) > (known := session.directory.job_types[claim.job_type_id].version):
+            if claim is None:
+                found = find_job_standing(gateway, self._job_id)
+                raise CannotClaim(_explain(self._job_id, found) if found else f"Job {self._job_id} was just deleted.")
+            if (claim.version or 1) > (known := session.directory.job_types[claim.job_type_id].version):
                 raise CannotClaim(
                     f"Job {self._job_id} has version {claim.version}, but this code has version {known}. Run it with "
                     "newer code."
                 )
-        if claim is None:
-            standing = find_job_standing(gateway, self._job_id)
-            raise CannotClaim(_explain(self._job_id, standing) if standing else f"Job {self._job_id} was just deleted.")
         self._state.in_flight.add([claim])
         return claim
 
@@ -209,6 +209,7 @@ class SingleRun:
                     (),
                     reports=self._state.progress.take([verdict]),
                     recorded=[verdict] if verdict.is_recorded else [],
+                    freed_keys=claim.key_ids or (),
                 )
                 if claim.id not in report.acknowledged.busy:
                     break
@@ -235,22 +236,21 @@ class SingleRun:
         return None
 
 
-def _is_barred(standing: JobStanding) -> bool:
-    return standing.is_expired or standing.is_limited
-
-
 def _explain(job_id: int, standing: JobStanding) -> str:
     match standing.state:
         case JobState.RUNNING:
             return f"Job {job_id} has been running on worker {standing.worker} since {_show(standing.leased_at)}."
-        case JobState.SCHEDULED if not _is_barred(standing):
+        case JobState.SCHEDULED if not standing.is_expired:
             return f"Job {job_id} is scheduled for {_show(standing.available_at)}. Use --now to run it early."
         case state if state.is_finished:
             return f"Job {job_id} already finished ({state.label}) at {_show(standing.finished_at)}."
     if standing.is_expired:
         return f"Job {job_id} expired before it started."
-    if standing.is_limited:
-        return f"Job {job_id} is subject to a limit or a sequence, so only a worker can run it."
+    if standing.is_limited and standing.state is not JobState.BLOCKED:
+        return (
+            f"Job {job_id} is waiting, for example for a limit or an earlier job in its sequence. Run "
+            f"'manage.py pgbroker_jobs show {job_id}' for the reason."
+        )
     if standing.state is JobState.PENDING:
         return f"Job {job_id} is being claimed by another process. Try again."
     return f"Job {job_id} is {standing.state.label}, not pending."

@@ -269,6 +269,7 @@ class Worker:
         check = min(_CHECK_SECONDS, self.options.settings.heartbeat_seconds / 4)
         if self._state.in_flight.has_recorded:
             check = _COUNT_SECONDS
+        check = min(check, self._dispatcher.seconds_to_stall(time.monotonic()))
         if (until_settled := self._run_groups.seconds_left) is not None:
             check = min(check, until_settled)
         if seconds_left := self._drain.seconds_left:
@@ -285,8 +286,10 @@ class Worker:
         try:
             if not verdicts:
                 self._take_in()
+            holders = self._state.in_flight.key_holders(verdicts)
+            session.expect_limited_jobs({claim.queue_id for claim in holders}, time.monotonic())
             polls = self._plan_polls()
-            if not (verdicts or polls or reports or self._is_count_due()):
+            if not (verdicts or polls or reports or holders or self._is_count_due()):
                 return
             recorded = self._state.in_flight.take_recorded()
             report = run_cycle_safely(
@@ -296,6 +299,7 @@ class Worker:
                 self._take_in,
                 reports,
                 [verdict for verdict, _ in recorded],
+                {key_id for claim in holders for key_id in claim.key_ids or ()},
             )
         except BaseException:
             self._state.in_flight.abandon_cycle()
@@ -355,6 +359,7 @@ class Worker:
                 woken.add(session.directory.queues[claim.queue_id])
         # Polls run last in their transaction, so they have already seen the jobs that this cycle released.
         self._wake_queues(session, woken, skip={each.poll.poller for each in report.found if each.poll.covers_queue})
+        self._wake_queues(session, {name for each in report.found for name in each.woken_queues})
 
     def _settle_groups(self, session: Session) -> None:
         is_idle = self._state.in_flight.is_empty and not self._found
@@ -371,7 +376,7 @@ class Worker:
         now = time.monotonic()
         waiting, self._found = self._found, []
         for found in waiting:
-            found.poll.poller.learn(found.poll, found.claims, found.promotion, now)
+            found.poll.poller.learn(found.poll, found.claims, found.promotion, now, found.status)
             self._state.in_flight.add(found.claims)
             self._dispatcher.give(self._suspects.hold(found.claims))
 

@@ -1,4 +1,4 @@
--- Return a ClaimedJob for each row of the CTE "claimed", which includes lease_jobs. $1: the value of left_behind
+-- Return a ClaimedJob for each row of the CTE "claimed", which includes lease_jobs. $1: left_behind, $2: key_ids
 -- A restore can give the ID of a job or a tenant to a new one, so the job's creation time and the tenant's name are included.
 -- The first tenant's name is looked up once per statement instead of once per job.
 select
@@ -20,7 +20,8 @@ select
     case when tenant_id = 1 then (select name from pgbroker.tenant where tenant.id = 1)
         else (select name from pgbroker.tenant where tenant.id = claimed.tenant_id)
     end as tenant_name,
-    suspicion
+    suspicion,
+    ($2)::bigint[] as key_ids
 from claimed
 left join lateral (
     select version, arguments::text, headers::text, correlation_id

@@ -1,5 +1,6 @@
 -- The usage of the rows of limit_key that match the condition $1. A key whose limit was removed has endless room.
 -- kind is 0 for a sequence. room is the number of free slots or tokens, and burst the most that one job has to wait for.
+-- head_id is the first unfinished job of a sequence.
 -- A bucket holds 20 ms of tokens beyond its burst, so that a late poll loses none, and the period is 20 ms longer to pay
 -- for them. abs() keeps a clock that was set back from freezing the bucket.
 select
@@ -14,7 +15,9 @@ select
         )
         else 'infinity'
     end::float8 as room,
-    limit_id is null as is_sequence
+    limit_id is null as is_sequence,
+    case when limit_id is null then (select job.id from pgbroker.job where sequence_id = limit_key.id order by job.id limit 1) end
+        as head_id
 from pgbroker.limit_key
 left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit on true
 cross join lateral (select job_limit.maximum / (job_limit.per_seconds + 0.02) as rate) as bucket

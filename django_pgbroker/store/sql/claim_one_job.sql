@@ -1,20 +1,19 @@
 -- purpose: take one pending job by its id, in a paused queue too, with a lease and a fencing token; it begins at once
 -- params:  id bigint, lease_seconds float8, worker_id bigint
--- returns: a ClaimedJob; no row when it is not pending, has expired, waits for limits or for its turn, or is locked
+-- returns: a ClaimedJob; no row when it is not pending, has expired, is locked, or is left to admit_jobs
 -- moves:   pending -> running
 -- locks:   the job row, skipped if another holds it
 -- index:   job_pkey
 with candidate as materialized (
-    select id
+    select {{ candidate_columns }}
     from pgbroker.job
     where id = %(id)s::bigint
       and state = {{ job.pending }}
       and expires_at > pgbroker.clock()
-      and limit_ids is null
-      and sequence_id is null
     for no key update skip locked
 ),
 claimed as (
-    {{ lease_jobs(select id from candidate, pgbroker.clock()) }}
+    {{ lease_jobs(select id from candidate where not is_limited, pgbroker.clock()) }}
 )
-{{ claimed_jobs(0) }}
+{{ claimed_jobs(0, null) }}
+where {{ hand_over(array(select id from candidate where is_limited), 1, 1) }}

@@ -1,7 +1,7 @@
 -- purpose: where one job stands, live or finished, and who has it, for somebody who wants to run it by hand
 -- params:  id bigint
 -- returns: state, queue, whether the queue is paused, job type, worker (its name, null when none has it), and as epochs
---          leased_at, available_at, finished_at; whether it has expired, whether it waits for limits or for its turn;
+--          leased_at, available_at, finished_at; whether it has expired, whether a limit or a sequence applies;
 --          no row when the job is unknown
 -- moves:
 -- locks:   none
@@ -19,7 +19,7 @@ select
     found.is_limited
 from (
     select state, queue_id, job_type_id, worker_id, leased_at, available_at, null::timestamptz as finished_at,
-        expires_at <= pgbroker.clock() as is_expired, limit_ids is not null or sequence_id is not null as is_limited
+        expires_at <= pgbroker.clock() as is_expired, {{ is_limited }} as is_limited
     from pgbroker.job
     where id = %(id)s::bigint
     union all

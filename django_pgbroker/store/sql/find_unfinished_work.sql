@@ -19,6 +19,12 @@ select
     )
     or exists (
         select from pgbroker.job
+        where queue_id = %(queue_id)s::bigint and state = {{ job.parked }} and job_type_id = any (%(job_type_ids)s::bigint[])
+          and parked_on > 0
+          and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
+    )
+    or exists (
+        select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.running }} and job_type_id = any (%(job_type_ids)s::bigint[])
           and {{ is_known_version }}
     )

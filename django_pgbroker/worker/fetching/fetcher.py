@@ -17,6 +17,10 @@ from django_pgbroker.worker.session import Session
 #: Prefetch this much handler time: hundreds of fast jobs, and no slow ones.
 _PREFETCH_SECONDS = 0.1
 
+#: Under a limit or in a fair queue, the prefetch, patience and stall times shrink by this factor. A job is then
+#: prefetched only if it can start about as soon as a new poll could return it.
+_SHORT_FACTOR = 0.1
+
 #: Jobs that would wait longer than this are released, because another worker may have a free slot.
 _PATIENCE_SECONDS = 1.0
 
@@ -45,6 +49,7 @@ class Fetcher:
         self._is_strict = is_strict
         self._position = 0
         self._handler_seconds: float | None = None
+        self._time_factor = 1.0
 
     @property
     def open_pollers(self) -> list[QueuePoller]:
@@ -59,7 +64,13 @@ class Fetcher:
 
         This uses handler time, not the worker's throughput, which would shrink batches when workers share CPUs.
         """
-        return self._concurrency + min(self._prefetch_limit, int(self._jobs_per_second * _PREFETCH_SECONDS))
+        prefetch = int(self._jobs_per_second * _PREFETCH_SECONDS * self._time_factor)
+        return self._concurrency + min(self._prefetch_limit, prefetch)
+
+    @property
+    def stall_seconds(self) -> float:
+        """How long a backlog may stand still. Without prefetching, it only waits for a thread or process to start."""
+        return _STALL_SECONDS * (self._time_factor if self.target > self._concurrency else 1)
 
     @property
     def _jobs_per_second(self) -> float:
@@ -74,7 +85,7 @@ class Fetcher:
 
     def is_too_long(self, backlog_size: int) -> bool:
         """Return whether the last job of the backlog would start too late."""
-        return backlog_size > self._concurrency and backlog_size > self._jobs_per_second * _PATIENCE_SECONDS
+        return backlog_size > max(self._concurrency, self._jobs_per_second * _PATIENCE_SECONDS * self._time_factor)
 
     def forget_rate(self) -> None:
         """Stop prefetching until handler time has been measured again."""
@@ -95,6 +106,8 @@ class Fetcher:
 
     def plan(self, held: int, now: float) -> list[Poll]:
         """Return the polls of this cycle, given that ``held`` slots are filled. ``now`` is monotonic."""
+        is_short = any(poller.limits.keeps_prefetch_short(now) for poller in self.pollers)
+        self._time_factor = _SHORT_FACTOR if is_short else 1.0
         if not self.has_room(held):
             self._position = 0
             return []
@@ -153,6 +166,12 @@ class PoolFeeder:
         run_microseconds = [verdict.run_microseconds for verdict in verdicts if verdict.outcome]
         self.measure_calls(len(run_microseconds), sum(run_microseconds), in_flight)
 
+    def seconds_to_stall(self, now: float) -> float:
+        """Return how much longer the backlog may stand still before it is released."""
+        if not self.pool.backlog_size:
+            return math.inf
+        return self._moved_at + self.fetcher.stall_seconds - now
+
     def measure_calls(self, calls: float, run_microseconds: float, in_flight: InFlightJobs) -> None:
         now = time.monotonic()
         if calls:
@@ -160,9 +179,10 @@ class PoolFeeder:
         waiting = self.pool.backlog_size
         if calls or not waiting:
             self._moved_at = now
-        has_stalled = waiting and now - self._moved_at > _STALL_SECONDS
+        has_stalled = self.seconds_to_stall(now) < 0
         if has_stalled:
             self.fetcher.forget_rate()
+            self._moved_at = now
         if has_stalled or self.fetcher.is_too_long(waiting):
             release_waiting(self.pool, in_flight)
 
@@ -201,6 +221,9 @@ class Dispatcher:
 
     def seconds_to_next_poll(self, now: float) -> float:
         return min(feeder.fetcher.seconds_to_next_poll(now) for feeder in self._feeders.values())
+
+    def seconds_to_stall(self, now: float) -> float:
+        return max(0.0, min(feeder.seconds_to_stall(now) for feeder in self._feeders.values()))
 
     def plan(self, found: Sequence[PollResult], now: float) -> list[Poll]:
         counts = self._count_held(found)

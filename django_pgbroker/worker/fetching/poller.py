@@ -6,9 +6,10 @@ from collections import deque
 from typing import NamedTuple
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
-from django_pgbroker.domain.records import ClaimedJob, Promotion
-from django_pgbroker.store.claim import ANY_SUSPICION, NO_FLOOR
+from django_pgbroker.domain.records import ClaimedJob, PollStatus, Promotion
+from django_pgbroker.store.claim import ANY_SUSPICION, NO_FLOOR, FairTurn
 from django_pgbroker.store.promote import NO_BUDGET
+from django_pgbroker.worker.fetching.limit_mode import LimitMode
 
 #: Scheduled jobs are promoted at least this often.
 _PROMOTE_SECONDS = 1.0
@@ -48,7 +49,7 @@ class Poll(NamedTuple):
     """One claim statement: claim ``batch`` jobs, of which ``begin`` start at once.
 
     ``floor`` and ``promote_floor`` are the lower bounds of the claim and the promotion, in epoch seconds. Nothing is
-    promoted if ``promote_floor`` is ``None``.
+    promoted if ``promote_floor`` is ``None``. Jobs that are subject to a limit are claimed only if the poll ``admits``.
     """
 
     poller: "QueuePoller"
@@ -58,6 +59,10 @@ class Poll(NamedTuple):
     promote_floor: float | None
     is_woken: bool
     most_suspicion: int = ANY_SUSPICION
+    admits: bool = False
+    scan: int = 0
+    fair_turn: FairTurn | None = None
+    reads_status: bool = False
 
     @property
     def covers_queue(self) -> bool:
@@ -85,6 +90,7 @@ class QueuePoller:
         versions: str = "{}",
         retry_share: float = NO_BUDGET,
         chunk: int = 1,
+        is_fair: bool = False,
     ) -> None:
         self.name = name
         self.weight = weight
@@ -99,6 +105,8 @@ class QueuePoller:
         self.is_paused = False
         self.needs_free_slot = False
         self.next_poll_at = 0.0
+        self.limits = LimitMode(is_fair=is_fair)
+        self._was_short = True
         self._poll_min = poll_min_seconds
         self._poll_max = poll_max_seconds
         self._pause = poll_min_seconds
@@ -143,7 +151,21 @@ class QueuePoller:
         floor = self._claim_floor.choose(now, is_idle=self._is_idle, has_news=has_news)
         is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
         promote_floor = self._choose_promote_floor(now) if is_promotion_due else None
-        return Poll(self, batch, batch if begin is None else begin * self.chunk, floor, promote_floor, is_woken)
+        admits, fair_turn = self.limits.admits(now), self.limits.next_turn()
+        return Poll(
+            self,
+            batch,
+            batch if begin is None else begin * self.chunk,
+            # Woken jobs, and the jobs of other tenants, are below the floor.
+            NO_FLOOR if admits or fair_turn else floor,
+            promote_floor,
+            is_woken,
+            admits=admits,
+            scan=self.limits.scan(batch),
+            fair_turn=fair_turn,
+            # A poll that fills its batch has left no job to an admission.
+            reads_status=bool(admits or fair_turn or self._was_short or is_promotion_due),
+        )
 
     def _choose_promote_floor(self, now: float) -> float:
         if now - self._promote_head_at < _PROMOTE_HEAD_SECONDS:
@@ -151,7 +173,14 @@ class QueuePoller:
         self._promote_head_at = now
         return NO_FLOOR
 
-    def learn(self, poll: Poll, claims: list[ClaimedJob], promotion: Promotion | None, now: float) -> None:
+    def learn(
+        self,
+        poll: Poll,
+        claims: list[ClaimedJob],
+        promotion: Promotion | None,
+        now: float,
+        status: PollStatus | None = None,
+    ) -> None:
         """Schedule the next poll from the result of this one, and from the requests that arrived since it began."""
         found_nothing = not claims
         if promotion is not None:
@@ -165,10 +194,24 @@ class QueuePoller:
         self._is_idle = not claims
         self.is_empty = not claims and poll.floor == NO_FLOOR
         self._plan_next_poll(poll, len(claims), now)
+        self._was_short = len(claims) < poll.batch
+        if status is not None:
+            self._learn_status(poll, claims, status, now)
         self.expect(self._expected_at)
         if self._is_woken:
             self._is_woken = False  # wake() schedules a poll only for the first wake.
             self.wake(now)
+
+    def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> None:
+        self.next_poll_at = min(self.next_poll_at, self.limits.learn(status, claims, now))
+        self.needs_free_slot = self.needs_free_slot or status.without_slot > 0
+        is_wrong_poll = status.is_fair != bool(poll.fair_turn) or (status.limited and not poll.admits)
+        # A fair claim comes back short when a tenant has fewer jobs than its share.
+        if is_wrong_poll or status.parked or (status.is_fair and claims):
+            self.next_poll_at = now
+        elif status.busy_keys or status.without_slot:
+            self._pause = self._poll_min
+            self.next_poll_at = min(self.next_poll_at, now + self._poll_min)
 
     def _learn_promotion(self, poll: Poll, promotion: Promotion, now: float) -> None:
         self._promoted_at = now

@@ -14,4 +14,4 @@ where (select kind from pgbroker.job_limit where id = limit_id) = {{ limit.concu
 group by 1, 2, 3, 4
 order by key_id
 on conflict (id) do update
-set job_ids = array(select distinct unnest(limit_key.job_ids || excluded.job_ids))
+set job_ids = array(select distinct unnest(limit_key.job_ids || excluded.job_ids)), used_at = pgbroker.clock()

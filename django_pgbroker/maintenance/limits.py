@@ -1,0 +1,63 @@
+"""Keep limits and fair queues moving when no worker's poll cycle does."""
+
+from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.limits.admission import read_woken, send_wake_parked_jobs
+from django_pgbroker.store.limits.fair_queues import index_fair_heads
+from django_pgbroker.store.limits.keys import find_keys_with_room, prune_limit_keys
+
+
+class LimitSweeper(Duty):
+    """Wake parked jobs whose key got room in another way than an acknowledgement.
+
+    For example, the job ahead of them was reclaimed, cancelled or expired, or an operator raised the limit.
+    """
+
+    name = "limit_sweeper"
+    interval_seconds = 1
+    batch_size = 2000
+    is_routine = True
+    # Workers wait for these keys, so they are locked in one round trip, where a frozen process can't keep them.
+    in_transaction = False
+
+    def __init__(self) -> None:
+        self._after = 0
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Look at the next ``batch`` keys that have parked jobs."""
+        key_ids, self._after = find_keys_with_room(gateway, self._after, batch)
+        if not key_ids:
+            return Swept(0)
+        with gateway.pipelined_transaction():
+            cursor = send_wake_parked_jobs(gateway, key_ids)
+        woken = read_woken(cursor)
+        return Swept(sum(woken.values()), woken_queues=frozenset(woken))
+
+
+class LimitKeyPruner(Duty):
+    """Delete the rows of keys that are no longer in use."""
+
+    name = "limit_key_pruner"
+    interval_seconds = 60
+    is_routine = True
+    in_transaction = False
+
+    def __init__(self) -> None:
+        self._after = 0
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Look at the next ``batch`` keys."""
+        deleted, self._after = prune_limit_keys(gateway, self._after, batch, self.interval_seconds)
+        return Swept(deleted, has_more=self._after > 0)
+
+
+class FairIndexer(Duty):
+    """Make jobs visible to fair claims if their transaction was open while their queue became fair."""
+
+    name = "fair_indexer"
+    interval_seconds = 5
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Look at the first ``batch`` pending jobs of each fair queue."""
+        indexed = index_fair_heads(gateway, batch)
+        return Swept(sum(indexed.values()), woken_queues=frozenset(indexed))

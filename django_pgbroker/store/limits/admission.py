@@ -1,0 +1,62 @@
+"""Admit claimed jobs against their limits and sequences, and wake parked jobs.
+
+The statements of one transaction pass their results on in transaction-local settings, so that all of them travel in one
+round trip. See docs/decisions/0033-limits-in-the-claim.md.
+"""
+
+from collections.abc import Iterable
+from typing import Any, NamedTuple
+
+import psycopg
+
+from django_pgbroker.domain.records import PollStatus
+from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.gateway import Gateway
+
+
+class Admission(NamedTuple):
+    """The cursors of an admission. ``claims`` is read with ``read_claimed_jobs``, and ``woken`` with ``read_woken``."""
+
+    busy_keys: psycopg.Cursor[Any]
+    claims: psycopg.Cursor[Any]
+    woken: psycopg.Cursor[Any]
+
+
+def send_admit_jobs(gateway: Gateway, worker_id: int, lease_seconds: float) -> Admission:
+    """Lease or park the jobs that the previous claim of this transaction handed over. This never waits for a lock."""
+    return Admission(
+        gateway.send("lock_job_keys"),
+        gateway.send("admit_jobs", {"worker_id": worker_id, "lease_seconds": lease_seconds}),
+        gateway.send("wake_parked_jobs"),
+    )
+
+
+def send_wake_parked_jobs(
+    gateway: Gateway, key_ids: Iterable[int], queue_ids: Iterable[int] = ()
+) -> psycopg.Cursor[Any]:
+    """Wake the jobs that fit on ``key_ids``, and those of ``queue_ids`` whose token is due.
+
+    Call this in a transaction, after its acknowledgements and before its claims.
+    """
+    gateway.send("lock_freed_keys", {"key_ids": array_of_integers(key_ids), "queue_ids": array_of_integers(queue_ids)})
+    return gateway.send("wake_parked_jobs")
+
+
+def read_woken(cursor: psycopg.Cursor[Any]) -> dict[str, int]:
+    """Return the queues whose workers should poll, with the number of woken jobs."""
+    return dict(cursor.fetchall())
+
+
+def send_read_poll_status(gateway: Gateway, queue_id: int) -> psycopg.Cursor[Any]:
+    """Ask how to poll the queue next. Call this after a claim and its admission, if it has one."""
+    return gateway.send("read_poll_status", {"queue_id": queue_id})
+
+
+def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -> PollStatus:
+    """Return the answer of ``send_read_poll_status``."""
+    [(is_fair, limited, token_seconds, not_admitted)] = cursor.fetchall()
+    if admission is None:
+        return PollStatus(bool(is_fair), limited or 0, token_seconds)
+    [(busy_keys,)] = admission.busy_keys.fetchall()
+    parked, without_slot = not_admitted
+    return PollStatus(bool(is_fair), limited, token_seconds, parked, without_slot, busy_keys)

@@ -1,0 +1,62 @@
+"""Track whether a queue's polls need the statements for limits or for fairness, which cost more than a plain claim."""
+
+import math
+import random
+from collections.abc import Sequence
+
+from django_pgbroker.domain.records import ClaimedJob, PollStatus
+from django_pgbroker.store.claim import FairTurn
+
+#: Polls admit jobs against their limits for this long after the last sign of such a job.
+_ADMIT_SECONDS = 1.0
+
+#: While polls park jobs, each looks at this many times as many jobs as the last one parked, up to a maximum.
+_SCAN_GROWTH = 4
+_LARGEST_SCAN = 2_000
+
+#: Multiples of the golden ratio are spread most evenly between 0 and 1.
+_PHASE_STEP = (math.sqrt(5) - 1) / 2
+
+
+class LimitMode:
+    """What the last polls of one queue found out about its limits. Times are monotonic seconds."""
+
+    def __init__(self, *, is_fair: bool) -> None:
+        self._admits_until = -math.inf
+        self._token_at = math.inf
+        self._parked = 0
+        self._is_fair = is_fair
+        self._turn = FairTurn(after_tenant=0, phase=random.random())  # noqa: S311 - no secret
+
+    def expect_limited_jobs(self, now: float) -> None:
+        self._admits_until = now + _ADMIT_SECONDS
+
+    def admits(self, now: float) -> bool:
+        return now < self._admits_until or now >= self._token_at
+
+    def keeps_prefetch_short(self, now: float) -> bool:
+        """Return whether a prefetched job would hold a limit's slot, or make another tenant's job wait."""
+        return self._is_fair or self.admits(now)
+
+    def scan(self, batch: int) -> int:
+        """Return how many jobs to look at in order to claim ``batch``."""
+        return max(batch, min(self._parked * _SCAN_GROWTH, _LARGEST_SCAN))
+
+    def next_turn(self) -> FairTurn | None:
+        """Return where the next claim starts, or ``None`` if the queue is not fair."""
+        if not self._is_fair:
+            return None
+        self._turn = self._turn._replace(phase=(self._turn.phase + _PHASE_STEP) % 1)
+        return self._turn
+
+    def learn(self, status: PollStatus, claims: Sequence[ClaimedJob], now: float) -> float:
+        """Record the result of a poll, and return when a token is due for one of the queue's jobs."""
+        self._is_fair, self._parked = status.is_fair, status.parked
+        self._token_at = math.inf if status.token_seconds is None else now + status.token_seconds
+        if status.limited:
+            self.expect_limited_jobs(now)
+        if status.is_fair and claims:
+            after = self._turn.after_tenant
+            _, last = max((claim.tenant_id <= after, claim.tenant_id) for claim in claims)
+            self._turn = self._turn._replace(after_tenant=last)
+        return self._token_at

@@ -1,0 +1,1 @@
+"""Concurrency limits, rate limits, sequences and fair queues, as workers enforce them."""

@@ -1,0 +1,66 @@
+"""Run a worker's poll cycles one at a time, without threads or handlers."""
+
+import json
+
+from django_pgbroker.domain.limits.declared import Limit, LimitValue
+from django_pgbroker.domain.limits.rules import LimitKind
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.maintenance.limits import LimitSweeper
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.definitions import override_limit
+from django_pgbroker.worker.cycle import run_cycle
+from django_pgbroker.worker.options import WorkerOptions, parse_queues
+from django_pgbroker.worker.session import open_session
+from tests.store.jobs import verdict
+
+
+class Claimer:
+    """One worker's session. Its polls always admit."""
+
+    def __init__(self, queue):
+        self.session = open_session(WorkerOptions(parse_queues(queue), 1))
+        [self.poller] = self.session.pollers
+        self.status = None
+        self.woken = []
+
+    def poll(self, batch=10, *, free=None, verdicts=(), keys=()):
+        """Run one poll cycle and return its claims."""
+        self.poller.limits.expect_limited_jobs(0.0)
+        poll = self.poller.poll(batch, 0.0, free)._replace(promote_floor=float("-inf"))
+        [found] = run_cycle(self.session, verdicts, [poll], freed_keys=keys).found
+        self.poller.learn(poll, found.claims, found.promotion, 0.0, found.status)
+        self.status = found.status
+        return found.claims
+
+    def claim(self, batch=10):
+        """Poll until nothing more is parked or claimed, and return the IDs of up to ``batch`` jobs."""
+        self.held = []
+        while len(self.held) < batch and ((claims := self.poll(batch - len(self.held))) or self.status.parked):
+            self.held += claims
+        return sorted(claim.id for claim in self.held)
+
+    def finish(self, *claims, outcome=Outcome.COMPLETED, state=JobState.COMPLETED):
+        """Acknowledge ``claims``, by default those of the last ``claim()``, and return the queues that were woken."""
+        claims = claims or self.held
+        verdicts = [verdict(claim, outcome, state) for claim in claims]
+        return run_cycle(self.session, verdicts, (), freed_keys=keys_of(claims)).woken_queues
+
+    def sweep(self):
+        """Run the maintenance task for limits, and return how many jobs it woke."""
+        return LimitSweeper().tick(self.session.gateway, 1000).moved
+
+
+def keys_of(claims):
+    return {key for claim in claims for key in claim.key_ids or ()}
+
+
+def arguments_of(claims, name):
+    return [json.loads(claim.arguments)[name] for claim in claims]
+
+
+def ids(handles):
+    return [handle.id for handle in handles]
+
+
+def override(scope, target, maximum, kind=LimitKind.CONCURRENCY, **more):
+    return override_limit(CallerGateway(), Limit.on(scope, target, LimitValue(kind, maximum, **more)), "ada")
