@@ -12,7 +12,7 @@ from django.core.signals import setting_changed
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
 from django_pgbroker.domain.failures.error_classes import ErrorName, read_error_names
-from django_pgbroker.domain.limits.tenant_settings import TenantSettings, read_tenants
+from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings, read_tenants
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings, read_queues
@@ -106,6 +106,9 @@ class Settings:
         0, LONGEST_AGEING_SECONDS,
     )  # fmt: skip
     payload_limit_bytes: int = _setting(65_536, "The maximum size of a job's arguments as UTF-8 JSON.", 256, 16_777_216)
+    idempotency_seconds: int = _setting(
+        86_400, "How long after a job is enqueued its `idempotency_key` returns the same job.", 1, 366 * 86_400
+    )
     result_limit_bytes: int = _setting(65_536, "The maximum size of a job's result as UTF-8 JSON.", 256, 16_777_216)
     lease_seconds: float = _setting(
         50,
@@ -218,6 +221,22 @@ class Settings:
     def error_rules(self) -> ErrorRules:
         """Which errors are retried, where the job type does not say."""
         return read_error_rules("the settings", self.retry_on, self.no_retry_on)
+
+    @cached_property
+    def has_quotas(self) -> bool:
+        """Whether any queue or tenant can refuse new jobs."""
+        return any(each.max_pending for each in (self.queues or {}).values()) or any(
+            each.max_pending or each.max_bytes or each.enqueue_rate for each in self.tenants.values()
+        )
+
+    @cached_property
+    def _merged_tenants(self) -> Mapping[str, TenantSettings]:
+        every = self.tenants.get(EVERY_TENANT, TenantSettings())
+        return {EVERY_TENANT: every} | {name: own.over(every) for name, own in self.tenants.items()}
+
+    def tenant(self, name: str) -> TenantSettings:
+        """Return a tenant's own options, and those of ``"*"`` where it has none."""
+        return self._merged_tenants.get(name) or self._merged_tenants[EVERY_TENANT]
 
     def is_pooled(self, alias: str) -> bool:
         """Whether a pooler in transaction mode stands before the database ``alias``."""

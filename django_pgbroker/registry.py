@@ -32,6 +32,7 @@ from django_pgbroker.domain.limits.declared import (
     check_shared_limits,
     read_job_limits,
 )
+from django_pgbroker.domain.limits.deduplication import Debounce, Deduplication, Unique, read_deduplication
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.names import check_job_type_name, suggest
@@ -74,6 +75,7 @@ class JobType:
         quarantine_after: so many deaths of its worker put a job aside; ``None`` means the setting's.
         schedules: those that are declared with it.
         concurrency, rate_limit, sequence_key: as in ``@job``. They are read into ``limits`` and ``sequence``.
+        unique, debounce: as in ``@job``. They are read into ``deduplication``.
 
     Raises:
         ConfigurationError: a name or the handler's signature is impossible.
@@ -109,6 +111,9 @@ class JobType:
     concurrency: ConcurrencyOption | None = None
     rate_limit: RateLimitOption | None = None
     sequence_key: str | None = None
+    unique: bool | Unique = False
+    debounce: Debounce | None = None
+    deduplication: Deduplication | None = field(init=False, default=None)
     limits: tuple[Limit, ...] = field(init=False)
     sequence: KeyTemplate | None = field(init=False, default=None)
     is_async: bool = field(init=False)
@@ -155,6 +160,8 @@ class JobType:
             sequence = KeyTemplate.parse("sequence_key", self.sequence_key)
             sequence.check("sequence_key", self.signature)
             object.__setattr__(self, "sequence", sequence)
+        deduplication = read_deduplication(self.name, self.signature, self.unique, self.debounce, self.sequence)
+        object.__setattr__(self, "deduplication", deduplication)
 
     def _read_failure_options(self) -> None:
         try:
@@ -306,6 +313,11 @@ class Registry:
     def find(self, name: str) -> JobType | None:
         """The job type of this name or alias; None where this process knows none."""
         return self._by_name.get(name)
+
+    def find_deduplication(self, name: str) -> Deduplication | None:
+        """Return the ``unique`` or ``debounce`` option of a job type, if it is registered and has one."""
+        known = self.find(name)
+        return known.deduplication if known else None
 
     def forget(self, name: str) -> JobType | None:
         """Take a name or alias out again and return what it stood for; for tests that declare their own."""

@@ -1,5 +1,6 @@
 """The settings: every key bounded, unknown and contradictory ones refused, the reference page true."""
 
+import re
 from dataclasses import FrozenInstanceError
 from pathlib import Path
 
@@ -38,7 +39,7 @@ def test_the_default_lease_grows_with_a_long_heartbeat_interval():
 
 
 def test_the_reference_page_is_the_table_of_the_code():
-    rows = [line for line in PAGE.read_text().splitlines() if line.startswith("| `")]
+    rows = [line for line in PAGE.read_text().splitlines() if re.match(r"\| `[A-Z]", line)]
 
     assert rows == [
         f"| `{key}` | `{default}` | {bounds} | {purpose} |" for key, default, bounds, purpose in describe_settings()

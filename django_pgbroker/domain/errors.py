@@ -1,5 +1,6 @@
 """Every error of the broker that is not a database's. Each class has a stable ``code`` that callers may rely on."""
 
+from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.text import abridge, bounded_repr
 
 #: No message is this long unless it quotes a huge value.
@@ -124,6 +125,90 @@ class InvalidOption(PgbrokerError):
     code = "invalid_option"
 
 
+class _KeyHeld(PgbrokerError):
+    def __init__(self, message: str, job_id: int | None = None) -> None:
+        super().__init__(message)
+        self.job_id = job_id
+
+
+class DuplicateJob(_KeyHeld):
+    """Another job holds the unique key, and `on_conflict` is `"raise"`. Nothing was stored.
+
+    Attributes:
+        job_id (int | None): The ID of the other job, or `None` if it is an earlier item of the same call.
+    """
+
+    code = "duplicate_job"
+
+
+class IdempotencyKeyReused(_KeyHeld):
+    """The idempotency key was used with a different job type, arguments or run group. Nothing was stored.
+
+    Attributes:
+        job_id (int | None): The ID of the other job, or `None` if it is an earlier item of the same call.
+    """
+
+    code = "idempotency_key_reused"
+
+
+class QueueFull(PgbrokerError):
+    """The new jobs would exceed the queue's `max_pending`. Nothing was stored.
+
+    Attributes:
+        queue: The name of the queue.
+        limit: Its `max_pending`.
+        requested: The number of new jobs.
+    """
+
+    code = "queue_full"
+
+    def __init__(self, queue: str, limit: int, requested: int) -> None:
+        super().__init__(queue, limit, requested)
+        self.queue = queue
+        self.limit = limit
+        self.requested = requested
+
+    def _describe(self) -> str:
+        advice = "Enqueue fewer jobs at once" if self.requested > self.limit else "Try again later"
+        return (
+            f"Queue {self.queue!r} has no room for {counted(self.requested, 'more job')}, because its max_pending is "
+            f"{self.limit:,}. {advice}, or raise the limit in PGBROKER['QUEUES']."
+        )
+
+
+class QuotaExceeded(PgbrokerError):
+    """The new jobs would exceed a quota of their tenant. Nothing was stored.
+
+    Attributes:
+        tenant: The name of the tenant.
+        quota: `"max_pending"`, `"max_bytes"` or `"enqueue_rate"`.
+        limit: The value of the quota.
+        requested: The number of new jobs, or their size for `"max_bytes"`.
+        retry_after: The seconds until `"enqueue_rate"` has room for the jobs. `None` for other quotas, or if
+            `requested` is more than `limit`.
+    """
+
+    code = "quota_exceeded"
+
+    def __init__(self, tenant: str, quota: str, limit: int, requested: int, retry_after: float | None = None) -> None:
+        super().__init__(tenant, quota, limit, requested, retry_after)
+        self.tenant = tenant
+        self.quota = quota
+        self.limit = limit
+        self.requested = requested
+        self.retry_after = retry_after
+
+    def _describe(self) -> str:
+        amount = counted(self.requested, "more byte" if self.quota == "max_bytes" else "more job")
+        advice = "Enqueue less at once" if self.requested > self.limit else "Try again later"
+        if self.retry_after is not None:
+            advice = f"Try again in {self.retry_after:.1f} seconds"
+        return (
+            f"Tenant {self.tenant!r} has no room for {amount}, because its {self.quota} is {self.limit:,}. {advice}, "
+            "or raise the quota in PGBROKER['TENANTS']."
+        )
+
+
 class InvalidSchedule(PgbrokerError):
     """A schedule definition is invalid.
 
@@ -186,6 +271,12 @@ class UnknownBreaker(PgbrokerError):
     """No circuit breaker with this name exists."""
 
     code = "unknown_breaker"
+
+
+class UnknownLimit(PgbrokerError):
+    """No limit has this name."""
+
+    code = "unknown_limit"
 
 
 class QueueNotServed(InvalidOption):

@@ -2,6 +2,7 @@
 
 from typing import NamedTuple
 
+from django_pgbroker.domain.limits.deduplication import JobKey
 from django_pgbroker.domain.options import NOT_GIVEN, Instant
 from django_pgbroker.domain.workflows.dependencies import Links
 from django_pgbroker.domain.workflows.dependency_states import OnFailure
@@ -42,6 +43,8 @@ class NewJob(NamedTuple):
         links: its dependencies, run group and names.
         follows: if set, it also depends on the previous job in the list, with this policy.
         item: its position in ``enqueue_many()``, for errors.
+        keys: its idempotency key, then its unique or debounce key. The first key that is held decides.
+        ignores_quotas: whether it is stored even if its queue is full or its tenant is over a quota.
     """
 
     spec: JobSpec
@@ -51,3 +54,5 @@ class NewJob(NamedTuple):
     links: Links | None = None
     follows: OnFailure | None = None
     item: int | None = None
+    keys: tuple[JobKey, ...] = ()
+    ignores_quotas: bool = False

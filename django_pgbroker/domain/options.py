@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple, TypedDict
+from uuid import UUID
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.backoff import RetryPolicy
@@ -55,6 +56,7 @@ class EnqueueOptions(TypedDict, total=False):
     group: Any
     name: str | None
     key: str | None
+    idempotency_key: str | int | UUID | None
 
 
 @dataclass(frozen=True)
@@ -77,6 +79,7 @@ class JobOptions:
     group: Any = None
     name: str | None = None
     key: str | None = None
+    idempotency_key: str | int | UUID | None = None
 
     def __post_init__(self) -> None:
         if self.delay is not None and self.run_at is not None:

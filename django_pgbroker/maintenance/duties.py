@@ -9,6 +9,7 @@ from django_pgbroker.maintenance.frozen_sessions import FrozenSessions
 from django_pgbroker.maintenance.gatekeeper import Gatekeeper
 from django_pgbroker.maintenance.group_folder import GroupFolder
 from django_pgbroker.maintenance.group_sealer import GroupSealer
+from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
 from django_pgbroker.maintenance.limits import FairIndexer, LimitKeyPruner, LimitSweeper
 from django_pgbroker.maintenance.overdue import Overdue
 from django_pgbroker.maintenance.partitioner import Partitioner
@@ -57,6 +58,7 @@ REAPER_DUTIES: tuple[type[Duty], ...] = (
     GroupSealer,
     LimitSweeper,
     LimitKeyPruner,
+    JobKeyPruner,
     FairIndexer,
     FrozenSessions,
 )

@@ -5,6 +5,7 @@ from django_pgbroker.models.audit_entry import AuditEntry
 from django_pgbroker.models.breaker import Breaker
 from django_pgbroker.models.breaker_change import BreakerChange
 from django_pgbroker.models.dead_letter import DeadLetter
+from django_pgbroker.models.enqueue_count import EnqueueCount
 from django_pgbroker.models.error_delta import ErrorDelta
 from django_pgbroker.models.error_group import ErrorGroup
 from django_pgbroker.models.error_group_member import ErrorGroupMember
@@ -12,6 +13,7 @@ from django_pgbroker.models.execution import Execution
 from django_pgbroker.models.installation import Installation
 from django_pgbroker.models.job import Job
 from django_pgbroker.models.job_dependency import JobDependency
+from django_pgbroker.models.job_key import JobKey
 from django_pgbroker.models.job_name import JobName
 from django_pgbroker.models.job_payload import JobPayload
 from django_pgbroker.models.job_progress import JobProgress
@@ -35,6 +37,7 @@ __all__ = [
     "Breaker",
     "BreakerChange",
     "DeadLetter",
+    "EnqueueCount",
     "ErrorDelta",
     "ErrorGroup",
     "ErrorGroupMember",
@@ -42,6 +45,7 @@ __all__ = [
     "Installation",
     "Job",
     "JobDependency",
+    "JobKey",
     "JobName",
     "JobPayload",
     "JobProgress",

@@ -33,7 +33,7 @@ def enqueue(
         **options: Any of the following.
 
     Keyword Args:
-        queue: The name of the queue. Overrides the `ROUTES` setting.
+        queue: The name of the queue. Overrides the `TENANTS` and `ROUTES` settings.
         priority: An integer from -100 to 100, or a name from `PRIORITY_LEVELS`. Higher runs first.
         delay: How long to wait before the job can start, as a timedelta or seconds.
         run_at: The earliest start, as an aware datetime. Cannot be combined with `delay`.
@@ -51,6 +51,8 @@ def enqueue(
         group: The `RunGroupHandle` of a run group to add the job to.
         name: A name that is unique within `group`, up to 200 characters.
         key: A name that is unique within the tenant, up to 200 characters.
+        idempotency_key: A string, integer or UUID that identifies the request. For `IDEMPOTENCY_SECONDS`, enqueueing
+            with the same key in the same tenant returns the same job.
 
     Raises:
         UnknownJobType: The job type is not registered.
@@ -60,6 +62,10 @@ def enqueue(
         InvalidOption: An option is unknown or invalid.
         InvalidName: The queue or tenant name is invalid.
         DependencyRefused: A dependency, run group, name or key was rejected. Your transaction is still usable.
+        DuplicateJob: Another job holds the unique key, and `on_conflict` is `"raise"`.
+        IdempotencyKeyReused: The idempotency key was used for a different request.
+        QueueFull: The queue has reached its `max_pending`. Your transaction is still usable.
+        QuotaExceeded: The tenant has reached a quota. Your transaction is still usable.
         EnqueueConflict: A concurrent transaction conflicts with this one. Retry your transaction.
         BrokerDatabaseError: A database error occurred. This is a subclass of `django.db.DatabaseError`.
 
@@ -108,4 +114,5 @@ def store_job(job_type: JobType, arguments: Mapping[str, object], options: JobOp
 
 def enqueue_jobs(jobs: Sequence[NewJob]) -> list[JobHandle]:
     """Enqueue prepared jobs, all or none, and return their handles in order."""
-    return [JobHandle(job_id, jobs[0].using) for job_id in run_pipeline(jobs)]
+    ids, duplicates, _ = run_pipeline(jobs)
+    return [JobHandle(job_id, jobs[0].using, position in duplicates) for position, job_id in enumerate(ids)]

@@ -86,6 +86,7 @@ def enqueue_by_name(
                     "queue": spec.queue,
                     "tenant": spec.tenant,
                     "priority": spec.priority,
+                    **({"is_duplicate": True} if handle.is_duplicate else {}),
                 },
             )
     except (DatabaseError, InterfaceError) as error:

@@ -23,12 +23,13 @@ from django_pgbroker.store.lookup import FoundJob, find_job
 class JobHandle:
     """A reference to a job, returned by `enqueue()`.
 
-    A handle holds no state, and each method queries the database. To get a handle later, store its `id` and call
+    Each method queries the database. To get a handle later, store its `id` and call
     `JobHandle(id)`.
 
     Attributes:
         id: The job's ID.
         using: The database alias. Defaults to the `DATABASE` setting.
+        is_duplicate: Whether the enqueue returned an existing job instead of creating one. Comparisons ignore it.
 
     Examples:
         ```python
@@ -45,6 +46,7 @@ class JobHandle:
 
     id: int
     using: str = field(default_factory=lambda: get_settings().database)
+    is_duplicate: bool = field(default=False, compare=False, repr=False)
 
     def status(self) -> JobState:
         """Return the job's current state.

@@ -9,14 +9,18 @@ from typing import Any
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.own_headers import SEQUENCE_HEADER
 from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.pipeline.run import run_pipeline
+from django_pgbroker.operations.redrive_keys import RedriveKeys, describe_held_key, find_unique_key
 from django_pgbroker.registry import registry
 from django_pgbroker.store import job_changes as store
+from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob
+from django_pgbroker.store.limits.deduplication import release_key
 from django_pgbroker.store.workflows.revive import find_hopeless, hold_open_parents, note_endings_again, recount_unmet
 from django_pgbroker.store.workflows.settle import settle_through
 
@@ -100,7 +104,8 @@ def _retry(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, a
 def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     """As the same jobs. One that would wait in vain stays; what was cancelled because of them comes back."""
     keep_attempts = bool(options.get("keep_attempts"))
-    ids = [job.id for job in held]
+    keys = RedriveKeys(gateway, held)
+    ids = [job.id for job in held if job.id not in keys.refused]
     hopeless = find_hopeless(ids, hold_open_parents(gateway, ids))
     redriven = store.redrive_jobs(
         gateway,
@@ -109,6 +114,7 @@ def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, 
         timeout_seconds=get_settings().default_timeout_seconds,
     )
     changed = sorted(job.id for job in redriven)
+    keys.take(changed)
     blocked = [job.id for job in redriven if job.state is JobState.BLOCKED]
     if blocked:
         recount_unmet(gateway, blocked)
@@ -118,7 +124,10 @@ def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, 
     if blocked:
         after["blocked"] = len(blocked)
     return Outcome(
-        changed, after, woken=frozenset(job.queue for job in redriven) | settled.woken_queues, reasons=hopeless
+        changed,
+        after,
+        woken=frozenset(job.queue for job in redriven) | settled.woken_queues,
+        reasons=hopeless | keys.refused,
     )
 
 
@@ -157,10 +166,31 @@ def _release(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options,
 def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     [job] = held
     arguments, version = _encode(job.job_type, options["arguments"])
+    if reason := _check_keys(gateway, job, arguments):
+        return Outcome([], {}, unchanged=reason)
     before = store.edit_job(gateway, job.id, arguments, version, is_dead_letter=job.state.is_finished)
     if before is None:
         return Outcome([], {}, unchanged="payload no longer exists")
     return Outcome([job.id], {"arguments": json.loads(arguments)}, before={"arguments": json.loads(before)})
+
+
+def _check_keys(gateway: CallerGateway, job: HeldJob, arguments: str) -> str | None:
+    """Return why an edit is refused if it changes a key of the job. A dead letter gives up its unique key instead."""
+    known = registry.get(job.job_type)
+    declared = known.deduplication
+    if declared is None and known.sequence is None:
+        return None
+    stored = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
+    if stored is None:
+        return None
+    old, new = json.loads(stored.arguments), json.loads(arguments)
+    if known.sequence and known.sequence.render(old, known.signature) != known.sequence.render(new, known.signature):
+        return "the new arguments have a different sequence key, clone the job instead"
+    if declared and (key := declared.key_of(job.tenant, old)) != declared.key_of(job.tenant, new):
+        if not job.state.is_finished:
+            return "the new arguments have a different unique or debounce key, clone the job instead"
+        release_key(gateway, key, job.id)
+    return None
 
 
 def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, actor: Actor) -> Outcome:
@@ -173,8 +203,23 @@ def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, ac
     if "arguments" in options:
         arguments, version = _encode(job.job_type, options["arguments"])
         spec = spec._replace(version=version)
-    [new_id] = run_pipeline([clone._replace(spec=spec, arguments=arguments)])
+        clone = clone._replace(headers=_with_sequence(clone.headers, job.job_type, json.loads(arguments)))
+    key = find_unique_key(job, arguments)
+    keys = () if key is None else (key.on_conflict("ignore"),)
+    stored = run_pipeline([clone._replace(spec=spec, arguments=arguments, keys=keys)])
+    [new_id] = stored.ids
+    if stored.duplicates:
+        return Outcome([], {}, unchanged=describe_held_key(new_id))
     return Outcome([job.id], {"clone": new_id, "queue": spec.queue}, created=[new_id])
+
+
+def _with_sequence(headers: str | None, job_type: str, arguments: Mapping[str, object]) -> str | None:
+    """Return headers, as JSON text, with the sequence key of these arguments."""
+    known = registry.get(job_type)
+    if known.sequence is None:
+        return headers
+    sequence = known.sequence.render(arguments, known.signature)
+    return write_json({**json.loads(headers or "{}"), SEQUENCE_HEADER: sequence})
 
 
 def _encode(job_type: str, arguments: Mapping[str, object]) -> tuple[str, int]:

@@ -22,6 +22,7 @@ from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
 from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.declared import ConcurrencyOption, RateLimitOption
+from django_pgbroker.domain.limits.deduplication import Debounce, Unique
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
@@ -53,7 +54,7 @@ _DECLARED_OPTIONS = (
     "queue", "priority", "max_attempts", "timeout", "statement_timeout", "lock_timeout", "heartbeat_timeout",
     "max_interruptions", "max_snoozes", "retry", "retry_on", "no_retry_on", "on_failure", "on_dead", "on_lost",
     "version", "store_result", "aliases", "executor", "atomic", "chunk", "arguments", "breaker", "quarantine_after",
-    "schedule", "concurrency", "rate_limit", "sequence_key",
+    "schedule", "concurrency", "rate_limit", "sequence_key", "unique", "debounce",
 )  # fmt: skip
 
 
@@ -219,6 +220,8 @@ def job[**P, R](
     concurrency: ConcurrencyOption | None = None,
     rate_limit: RateLimitOption | None = None,
     sequence_key: str | None = None,
+    unique: bool | Unique = False,
+    debounce: Debounce | None = None,
     **unknown: Never,
 ) -> Callable[[Callable[P, R]], DeclaredJob[P, R]]:
     """Register a sync or async function as the handler of a job type.
@@ -273,6 +276,8 @@ def job[**P, R](
         rate_limit: A `RateLimit`, or a list of them.
         sequence_key: A template such as `"account:{account_id}"`. A tenant's jobs with the same key run one at a time
             in the order they were enqueued, even if they have different job types.
+        unique: `True` or a `Unique`. Enqueueing a duplicate of an unfinished job returns that job.
+        debounce: A `Debounce` that merges a burst of enqueues into one job.
 
     Raises:
         ConfigurationError: The name, an option or the handler's signature is invalid.
@@ -340,6 +345,8 @@ def job[**P, R](
             concurrency=concurrency,
             rate_limit=rate_limit,
             sequence_key=sequence_key,
+            unique=unique,
+            debounce=debounce,
         )
         _check_scheduled_arguments(declared)
         _look_like(declared, handler)

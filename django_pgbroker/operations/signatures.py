@@ -6,7 +6,7 @@ from typing import TYPE_CHECKING, Any, ClassVar
 
 from asgiref.sync import sync_to_async
 
-from django_pgbroker.domain.errors import show_value
+from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
 from django_pgbroker.operations.enqueue import store_job
 from django_pgbroker.operations.handles import JobHandle
@@ -61,7 +61,7 @@ class Signature(Chainable):
         return replace(self, options=replace(self.options, **changes))
 
     def enqueue(self) -> JobHandle:
-        """Enqueue the job and return its handle. Each call creates a new job.
+        """Enqueue the job and return its handle. Each call is a separate enqueue.
 
         Raises the same exceptions as the `enqueue()` function.
         """
@@ -70,6 +70,15 @@ class Signature(Chainable):
     async def aenqueue(self) -> JobHandle:
         """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)()
+
+
+def refuse_keys(step: object, role: str) -> None:
+    """Raise ``InvalidOption`` if a part of a workflow could be a duplicate, which would leave a gap in the workflow."""
+    if isinstance(step, Signature) and (step.job_type.deduplication or step.options.idempotency_key is not None):
+        raise InvalidOption(
+            f"Job type {step.job_type.name!r} cannot be {role} while it uses unique, debounce or idempotency_key. "
+            "Use a job that enqueues it instead."
+        )
 
 
 def show_step(value: object) -> str:

@@ -21,14 +21,14 @@ def insert_jobs(gateway: CallerGateway, jobs: Sequence[NewJob], *, guarded: bool
     fetch = gateway.fetch_guarded if guarded else gateway.fetch
     if len(jobs) == 1:
         [job] = jobs
-        params: Params = {"spec": _write_spec(job.spec), "arguments": job.arguments, "headers": job.headers}
+        params: Params = {"spec": write_spec(job.spec), "arguments": job.arguments, "headers": job.headers}
         [(job_id,)] = fetch("insert_job", params)
         return [] if job_id is None else [job_id]
     numbers: dict[JobSpec, int] = {}
     params = {
         "spec_numbers": array_of_integers([numbers.setdefault(job.spec, len(numbers) + 1) for job in jobs]),
         "spec_count": len(numbers),
-        "specs": _json_array(map(_write_spec, numbers)),
+        "specs": _json_array(map(write_spec, numbers)),
         "arguments": _json_array([job.arguments for job in jobs]),
         "headers": _json_array([job.headers or "null" for job in jobs]),
     }
@@ -41,7 +41,8 @@ def _json_array(items: Iterable[str]) -> str:
 
 
 @lru_cache(maxsize=256)
-def _write_spec(spec: JobSpec) -> str:
+def write_spec(spec: JobSpec) -> str:
+    """Return the JSON text of a ``pgbroker.job_spec``."""
     values = spec._asdict()
     values["start_in"], values["start_at"] = values.pop("available")
     values["expire_in"], values["expire_at"] = values.pop("expires")

@@ -73,7 +73,7 @@ def test_a_statement_that_writes_the_state_of_a_job_declares_a_move():
     for each in ALL:
         writes = re.search(
             r"insert into pgbroker\.(job|archived_job) \(|update pgbroker\.job\b[^_](?:(?!\bwhere\b).)*?\bstate = "
-            r"|delete from pgbroker\.job\s|select pgbroker\.(complete_job|insert_job_v\d+)\(",
+            r"|delete from pgbroker\.job\s| pgbroker\.(complete_job|insert_(keyed_)?job_v\d+)\(",
             each.text,
             re.DOTALL,
         )

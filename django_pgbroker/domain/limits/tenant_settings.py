@@ -1,7 +1,7 @@
 """The ``TENANTS`` setting: the weights, limits, quotas and queues of tenants."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, fields
+from dataclasses import dataclass, fields, replace
 from types import MappingProxyType
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
@@ -32,6 +32,10 @@ class TenantSettings:
     max_bytes: int | None = None
     enqueue_rate: RateLimit | None = None
 
+    def over(self, defaults: "TenantSettings") -> "TenantSettings":
+        """Return these options, with ``defaults`` for those that are not set."""
+        return replace(defaults, **{name: value for name, value in vars(self).items() if value is not None})
+
 
 def read_tenants(value: object) -> Mapping[str, TenantSettings]:
     """Return the entries of ``PGBROKER["TENANTS"]``. Raises ``ConfigurationError`` if one is invalid."""
@@ -51,6 +55,12 @@ def _read_tenant(name: str, options: object) -> TenantSettings:
         for option in options.keys() - known:
             raise ConfigurationError(describe_unknown(str(option), known))
         queue = options.get("queue")
+        enqueue_rate = read_plain_rate("enqueue_rate", options.get("enqueue_rate"))
+        if enqueue_rate is not None and enqueue_rate.burst != 1:
+            raise ConfigurationError(
+                "enqueue_rate does not take burst, because a tenant can use its whole limit at once. Remove burst, or "
+                "use a shorter period for smaller bursts."
+            )
         return TenantSettings(
             weight=read_count("weight", options.get("weight"), LARGEST_WEIGHT),
             concurrency=read_count("concurrency", options.get("concurrency"), MOST_RUNNING),
@@ -58,5 +68,5 @@ def _read_tenant(name: str, options: object) -> TenantSettings:
             queue=None if queue is None else check_queue_name(queue),
             max_pending=read_count("max_pending", options.get("max_pending"), LARGEST_ID),
             max_bytes=read_count("max_bytes", options.get("max_bytes"), LARGEST_ID),
-            enqueue_rate=read_plain_rate("enqueue_rate", options.get("enqueue_rate")),
+            enqueue_rate=enqueue_rate,
         )

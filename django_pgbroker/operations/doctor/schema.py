@@ -11,6 +11,7 @@ EXPECTED_INDEXES = {
     "archived_job_dead": {"archived_job_dead_pkey", "archived_job_dead_fingerprint", "archived_job_dead_group"},
     "breaker": {"breaker_pkey", "breaker_name_key", "breaker_tripped"},
     "breaker_change": {"breaker_change_pkey", "breaker_change_breaker"},
+    "enqueue_count": {"enqueue_count_pkey", "enqueue_count_tenant"},
     "error_delta": {"error_delta_pkey"},
     "error_group": {"error_group_pkey", "error_group_dead", "error_group_minded", "error_group_seen"},
     "error_group_member": {"error_group_member_pkey", "error_group_member_key"},
@@ -27,6 +28,7 @@ EXPECTED_INDEXES = {
         "job_parked",
         "job_running",
         "job_sequence",
+        "job_tenant",
     },
     "job_dependency": {
         "job_dependency_pkey",
@@ -38,6 +40,7 @@ EXPECTED_INDEXES = {
         "job_dependency_signal",
         "job_dependency_wanted",
     },
+    "job_key": {"job_key_pkey", "job_key_expiry"},
     "job_limit": {"job_limit_pkey", "job_limit_name_key", "job_limit_target"},
     "job_name": {"job_name_pkey", "job_name_job", "job_name_key", "job_name_member"},
     "job_payload": {"job_payload_pkey"},

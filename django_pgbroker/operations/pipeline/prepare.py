@@ -10,11 +10,12 @@ from typing import Any
 from django.core.signals import setting_changed
 
 from django_pgbroker.conf import LONGEST_ATOMIC_SECONDS, LONGEST_TIMEOUT_SECONDS, MOST_ATTEMPTS, Settings, get_settings
-from django_pgbroker.domain.errors import InvalidPayload, UnknownQueue
+from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, UnknownQueue
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
-from django_pgbroker.domain.names import DEFAULT_TENANT, check_queue_name, check_tenant_name, suggest
+from django_pgbroker.domain.limits.deduplication import JobKey, make_idempotency_key, write_canonical
+from django_pgbroker.domain.names import DEFAULT_TENANT, OWN_JOB_TYPES, check_queue_name, check_tenant_name, suggest
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
     NOT_GIVEN,
@@ -28,7 +29,7 @@ from django_pgbroker.domain.options import (
     read_time,
     read_whole,
 )
-from django_pgbroker.domain.own_headers import OWN_HEADERS, RETRY_HEADER, SEQUENCE_HEADER
+from django_pgbroker.domain.own_headers import OWN_HEADERS, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER
 from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.workflows.dependencies import Links, read_links
@@ -69,7 +70,20 @@ def prepare_job(
     headers = None
     if settings.middleware or options.retry is not None or own_headers:
         headers = _collect_headers(settings, options.retry, own_headers)
-    return NewJob(spec, text, headers, using or settings.database, links, None, item)
+    is_occurrence = SCHEDULE_HEADER in own_headers
+    keys: tuple[JobKey, ...] = ()
+    if options.idempotency_key is not None:
+        request = (job_type.name, write_canonical(arguments, job_type.signature), str(links and links.group_id))
+        keys = (make_idempotency_key(options.idempotency_key, spec.tenant, settings.idempotency_seconds, request),)
+    if job_type.deduplication is not None:
+        if links is not None and (links.group_id or not is_occurrence):
+            raise InvalidOption(
+                f"Job type {job_type.name!r} uses unique or debounce, so its jobs cannot have depends_on, group or "
+                "key. Set these options on another job that enqueues this one."
+            )
+        keys += (job_type.deduplication.key_of(spec.tenant, arguments),)
+    ignores_quotas = is_occurrence or job_type.name in OWN_JOB_TYPES
+    return NewJob(spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas)
 
 
 def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping[str, Any]) -> str | None:
@@ -104,10 +118,13 @@ setting_changed.connect(_forget_defaults)
 
 def decide(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpec:
     """Return a job's stored options: the caller's, then the job type's, then those in the settings."""
+    tenant = DEFAULT_TENANT if options.tenant is None else check_tenant_name(options.tenant)
     return JobSpec(
-        queue=_decide_queue(job_type, options.queue, settings),
+        queue=_decide_queue(
+            job_type, settings.tenant(tenant).queue if options.queue is None else options.queue, settings
+        ),
         job_type=job_type.name,
-        tenant=DEFAULT_TENANT if options.tenant is None else check_tenant_name(options.tenant),
+        tenant=tenant,
         version=job_type.version,
         priority=_decide_priority(job_type, options.priority, settings),
         max_attempts=read_whole(
@@ -117,7 +134,7 @@ def decide(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpe
             MOST_ATTEMPTS,
         ),
         timeout_seconds=_decide_timeout(job_type, options.timeout, settings),
-        available=_decide_start(options),
+        available=_debounce(job_type, _decide_start(options)),
         expires=read_moment("expires", options.expires),
         deadline=read_moment("deadline", options.deadline),
         correlation_id=read_text("correlation_id", options.correlation_id),
@@ -160,6 +177,11 @@ def _decide_start(options: JobOptions) -> Instant:
     if options.delay is not None:
         return Instant(seconds=read_duration("delay", options.delay))
     return NOT_GIVEN if options.run_at is None else Instant(at=read_time("run_at", options.run_at))
+
+
+def _debounce(job_type: JobType, start: Instant) -> Instant:
+    wait = job_type.deduplication.rule.wait if job_type.deduplication else None
+    return start if wait is None else start._replace(seconds=max(wait, start.seconds or 0))
 
 
 def _first[T](*candidates: T | None) -> T:

@@ -1,22 +1,31 @@
 """Admit and insert prepared jobs in the caller's transaction, then notify workers."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from django.core.exceptions import SynchronousOnlyOperation
-from django.db import DatabaseError, IntegrityError, InterfaceError
+from django.db import DatabaseError, IntegrityError, InterfaceError, OperationalError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pipeline.admit import admit, explain_taken_name, scope_of
+from django_pgbroker.operations.pipeline.backpressure import Demand, check_quotas, list_demands, record_usage
+from django_pgbroker.operations.pipeline.deduplicate import Deduplicator, Stored, check_duplicate
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.new_names import create_missing_names
 from django_pgbroker.signals import job_enqueued
 from django_pgbroker.store.enqueue import insert_jobs
-from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
+from django_pgbroker.store.errors import (
+    BrokerDatabaseError,
+    EnqueueConflict,
+    find_constraint,
+    is_passing,
+    wrap_database_error,
+)
 from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.deduplication import insert_keyed_job
 from django_pgbroker.store.workflows.linked_jobs import StoredEdge, link_jobs
 
 #: The limits of one insert statement. Parsing JSON can take PostgreSQL 80 times the size of the text in memory.
@@ -24,13 +33,13 @@ BATCH_JOBS = 5_000
 BATCH_CHARACTERS = 4 * 1024 * 1024
 
 
-def run_pipeline(jobs: Sequence[NewJob]) -> list[int]:
-    """Store all jobs or none, in the database of the first, and return their IDs in order."""
+def run_pipeline(jobs: Sequence[NewJob]) -> Stored:
+    """Store all jobs or none, in the database of the first."""
     if not jobs:
-        return []
+        return Stored([])
     gateway = open_caller_gateway(jobs[0].using)
     try:
-        ids = store_jobs(gateway, jobs)
+        stored = store_jobs(gateway, jobs)
     except SynchronousOnlyOperation as error:
         name = "aenqueue" if jobs[0].item is None else "aenqueue_many"
         raise SynchronousOnlyOperation(f"{error} In async code, use 'await {name}(...)'.") from error
@@ -39,14 +48,18 @@ def run_pipeline(jobs: Sequence[NewJob]) -> list[int]:
     except (DatabaseError, InterfaceError) as error:
         what = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
         raise wrap_database_error(error, f"enqueue {what}") from error
-    notify(gateway, jobs, ids)
-    return ids
+    ids = stored.ids
+    if stored.duplicates:
+        new = [position for position in range(len(jobs)) if position not in stored.duplicates]
+        jobs, ids = [jobs[position] for position in new], [ids[position] for position in new]
+    notify(gateway, jobs, ids, stored.changed_queues)
+    return stored
 
 
-def notify(gateway: CallerGateway, jobs: Sequence[NewJob], ids: Sequence[int]) -> None:
-    """Send ``job_enqueued`` now, and wake the workers when the caller's transaction commits."""
+def notify(gateway: CallerGateway, jobs: Sequence[NewJob], ids: Sequence[int], queues: Iterable[str] = ()) -> None:
+    """Send ``job_enqueued`` now, and wake the workers of the jobs and of ``queues`` when the caller commits."""
     if get_settings().listen:
-        for queue in {job.spec.queue for job in jobs}:
+        for queue in {job.spec.queue for job in jobs}.union(queues):
             announce_on_commit(gateway.alias, queue, gateway.connection)
     send_job_enqueued(gateway.alias, jobs, ids)
 
@@ -62,8 +75,56 @@ def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) ->
         )  # fmt: skip
 
 
-def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]:
-    """Admit and insert all jobs or none, and return their IDs. An error leaves the caller's transaction usable."""
+def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
+    """Store all jobs that are not duplicates, or none. An error leaves the caller's transaction usable."""
+    settings = get_settings()
+    demands = list(list_demands(jobs, settings)) if settings.has_quotas else []
+    has_keys = any(job.keys for job in jobs)
+    if not has_keys and not any(demand.period for demand in demands):
+        return Stored(_store_within_quotas(gateway, jobs, demands))
+    if len(jobs) == 1 and not demands and (stored := _try_one_statement(gateway, jobs[0])):
+        return stored
+    with gateway.all_or_nothing(read_committed=True):
+        deduplicator = Deduplicator(gateway, jobs)
+        new = deduplicator.new
+        if demands and has_keys:
+            demands = list(list_demands(new, settings))
+        return deduplicator.finish(_store_within_quotas(gateway, new, demands) if new else [])
+
+
+def _try_one_statement(gateway: CallerGateway, job: NewJob) -> Stored | None:
+    """Store a job that has a single key in one round trip. Return ``None`` if it needs the general path."""
+    if len(job.keys) != 1 or job.links is not None:
+        return None
+    try:
+        result = insert_keyed_job(gateway, job)
+    except OperationalError as error:
+        # In autocommit mode, the database's default isolation level applied. The general path overrides it.
+        if is_passing(error) and not gateway.is_in_transaction:
+            return None
+        raise
+    if result is None:
+        return None
+    (job_id, request), is_duplicate = result
+    if not is_duplicate:
+        return Stored([job_id])
+    if job.keys[0].rule.on_conflict == "replace":
+        return None
+    check_duplicate(job, job.keys[0], job_id, request)
+    return Stored([job_id], frozenset({0}))
+
+
+def _store_within_quotas(gateway: CallerGateway, jobs: Sequence[NewJob], demands: Sequence[Demand]) -> list[int]:
+    if not demands:
+        return _store_new(gateway, jobs)
+    check_quotas(gateway, demands)
+    ids = _store_new(gateway, jobs)
+    record_usage(gateway, demands)
+    return ids
+
+
+def _store_new(gateway: CallerGateway, jobs: Sequence[NewJob]) -> list[int]:
+    """Admit and insert all jobs or none, and return their IDs."""
     batches = [[*jobs]] if len(jobs) == 1 else list(_split(jobs))
     if len(batches) == 1 and all(job.links is None for job in jobs):
         return _insert(gateway, jobs, guarded=True)

@@ -26,7 +26,7 @@ from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
 from django_pgbroker.operations.pipeline.run import store_jobs
-from django_pgbroker.operations.signatures import Signature
+from django_pgbroker.operations.signatures import Signature, refuse_keys
 from django_pgbroker.operations.workflows.group_verbs import cancel_group
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group, store_callback
@@ -55,12 +55,13 @@ class NewOccurrence(NamedTuple):
 
 
 class MadeJob(NamedTuple):
-    """The stored job of an occurrence."""
+    """The stored job of an occurrence, or the job that holds its unique key."""
 
     id: int
     schedule_id: int
     scheduled_for: datetime
     job: NewJob
+    is_duplicate: bool
 
 
 def is_plain(spec: ScheduleSpec) -> bool:
@@ -88,18 +89,20 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
     queues = set()
     for plan in _plans_of(spec):
         signature = _sign(plan, tenant, name)
+        if isinstance(spec.target, GroupTemplate):
+            refuse_keys(signature, "in a scheduled run group")
         encode_arguments(signature.arguments, settings.payload_limit_bytes)
         queues.add(decide(signature.job_type, signature.options, settings).queue)
     return frozenset(queues)
 
 
-def find_queues(spec: ScheduleSpec) -> frozenset[str]:
+def find_queues(spec: ScheduleSpec, tenant: str) -> frozenset[str]:
     """The queues of the jobs, as far as they can be told: one that has become impossible can still be disabled."""
     settings = get_settings()
     queues = set()
     for plan in _plans_of(spec):
         with suppress(PgbrokerError):
-            queues.add(decide(registry.get(plan.job), plan.options(), settings).queue)
+            queues.add(decide(registry.get(plan.job), plan.options(tenant=tenant), settings).queue)
     return frozenset(queues)
 
 
@@ -146,11 +149,14 @@ def _make(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> list[MadeJob]
     new = [each for each in new if (each.noted.schedule_id, each.noted.scheduled_for.astimezone(UTC)) in fresh]
     if not new:
         return []
-    ids = store_jobs(gateway, [each.job for each in new])
+    ids, duplicates, _ = store_jobs(gateway, [each.job for each in new])
     made = [
-        MadeJob(job_id, row.schedule_id, row.scheduled_for, job) for job_id, (row, job) in zip(ids, new, strict=True)
+        MadeJob(ids[position], row.schedule_id, row.scheduled_for, job, position in duplicates)
+        for position, (row, job) in enumerate(new)
     ]
-    tie_occurrences(gateway, [(each.schedule_id, each.scheduled_for, each.id, None) for each in made])
+    tie_occurrences(
+        gateway, [(each.schedule_id, each.scheduled_for, None if each.is_duplicate else each.id, None) for each in made]
+    )
     return made
 
 
@@ -168,7 +174,7 @@ def make_tied(
     after = _wait_for_earlier(gateway, schedule, spec.overlap) if spec.overlap in _LATER else ()
     if isinstance(spec.target, JobPlan):
         [job] = enqueue_jobs([_prepare_single(gateway.alias, schedule, spec, planned, after)])
-        tie_occurrences(gateway, [(schedule.id, planned.scheduled_for, job.id, None)])
+        tie_occurrences(gateway, [(schedule.id, planned.scheduled_for, None if job.is_duplicate else job.id, None)])
         return job
     group = _store_group(gateway, schedule, spec, planned, after)
     tie_occurrences(gateway, [(schedule.id, planned.scheduled_for, None, group.id)])
@@ -249,7 +255,11 @@ def _prepare_single(
         "key": name_occurrence(schedule.id, planned.scheduled_for),
         "depends_on": after or None,
     }
-    return _prepare(alias, spec.target, schedule, planned, more)
+    job = _prepare(alias, spec.target, schedule, planned, more)
+    # A schedule never changes an existing job. The scheduler skips a duplicate, and an operator gets an error.
+    return job._replace(
+        keys=tuple(key.on_conflict("raise" if planned.cause in _BY_HAND else "ignore") for key in job.keys)
+    )
 
 
 def _prepare(alias: str | None, plan: JobPlan, schedule: DueSchedule, planned: Planned, more: dict[str, Any]) -> NewJob:

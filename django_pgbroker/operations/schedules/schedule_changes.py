@@ -103,7 +103,7 @@ def write_definition(spec: ScheduleSpec) -> str:
 def find_queues_of(found: FoundSchedule) -> frozenset[str]:
     """The queues of its jobs, as far as they can be told."""
     try:
-        return find_queues(read_stored(found.definition))
+        return find_queues(read_stored(found.definition), found.tenant)
     except InvalidSchedule:
         return frozenset()
 

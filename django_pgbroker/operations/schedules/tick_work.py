@@ -5,11 +5,13 @@ Filled and stored by ``scheduling``.
 
 from collections import Counter
 from collections.abc import Iterable
+from datetime import UTC, datetime
 
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.domain.schedules.schedule_plan import DueSchedule, SchedulePlan, plan_schedule
+from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.run import send_job_enqueued
 from django_pgbroker.operations.schedules.occurrences import (
     MadeJob,
@@ -55,6 +57,8 @@ class TickWork:
         self._made: list[MadeJob] = []
         #: By schedule: what was made, and what was there already, of the occurrences with ties.
         self._tied: dict[int, list[bool]] = {}
+        #: The occurrences whose unique key was held.
+        self._duplicates: set[tuple[int, datetime]] = set()
         self._failed: list[FailedSchedule] = []
         self._is_cut = False
 
@@ -95,11 +99,13 @@ class TickWork:
         self._plans.append(plan)
 
     def _make_tied(self, plan: SchedulePlan) -> None:
-        self._tied[plan.schedule.id] = [
-            make_tied(self._gateway, plan.schedule, plan.spec, planned) is not None
-            for planned in plan.occurrences
-            if planned.is_made
-        ]
+        made = self._tied[plan.schedule.id] = []
+        for planned in plan.occurrences:
+            handle = make_tied(self._gateway, plan.schedule, plan.spec, planned) if planned.is_made else None
+            if isinstance(handle, JobHandle) and handle.is_duplicate:
+                self._duplicates.add((plan.schedule.id, planned.scheduled_for.astimezone(UTC)))
+            elif planned.is_made:
+                made.append(handle is not None)
         self._plans.append(plan)
 
     def fail(self, schedule: DueSchedule, error: Exception) -> None:
@@ -131,7 +137,24 @@ class TickWork:
             self._made = make_plain(self._gateway, self._new)
         self._note()
 
+    def _skip_duplicates(self) -> None:
+        self._duplicates |= {
+            (each.schedule_id, each.scheduled_for.astimezone(UTC)) for each in self._made if each.is_duplicate
+        }
+        if not self._duplicates:
+            return
+        self._made = [each for each in self._made if not each.is_duplicate]
+        for position, plan in enumerate(self._plans):
+            occurrences = tuple(
+                planned._replace(state=OccurrenceState.SKIPPED)
+                if (plan.schedule.id, planned.scheduled_for.astimezone(UTC)) in self._duplicates
+                else planned
+                for planned in plan.occurrences
+            )
+            self._plans[position] = plan._replace(occurrences=occurrences)
+
     def _note(self) -> None:
+        self._skip_duplicates()
         noted = [
             describe_noted(plan.schedule.id, planned)
             for plan in self._plans

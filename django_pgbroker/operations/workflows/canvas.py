@@ -17,7 +17,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import prepare_job
-from django_pgbroker.operations.signatures import Chainable, Signature, show_step
+from django_pgbroker.operations.signatures import Chainable, Signature, refuse_keys, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group
 
@@ -208,6 +208,7 @@ def chord(header: Group | Iterable[Step], body: Signature, *, on_failure: str = 
     """
     if not isinstance(body, Signature):
         raise InvalidOption(f"The body of chord() must be a signature, such as handler.s(...), got {show_step(body)}.")
+    refuse_keys(body, "the body of chord()")
     if not isinstance(header, Group) and not _is_several(header):
         raise InvalidOption(f"The header of chord() must be a group() or a list of steps, got {show_step(header)}.")
     steps = header if isinstance(header, Group) else group(*header)
@@ -239,6 +240,7 @@ def _read_steps(shape: str, given: Sequence[Any]) -> tuple[Step, ...]:
                 f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, got "
                 f"{show_step(step)}."
             )
+        refuse_keys(step, f"a step of {shape}()")
     return tuple(steps)
 
 

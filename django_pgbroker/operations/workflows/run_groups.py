@@ -24,7 +24,7 @@ from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callb
 from django_pgbroker.operations.databases import is_same_database, open_caller_gateway
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS, prepare_job
-from django_pgbroker.operations.signatures import Signature, show_step
+from django_pgbroker.operations.signatures import Signature, refuse_keys, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.runtime.new_names import create_missing_tenant
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
@@ -221,6 +221,7 @@ def read_callbacks(
             continue
         if not isinstance(signature, Signature):
             raise InvalidOption(f"{option} must be a signature, such as handler.s(...), got {show_step(signature)}.")
+        refuse_keys(signature, f"the {option} callback")
         if signature.options.group is not None:
             raise InvalidOption(
                 f"{option} is a callback and cannot be a member of a run group. Remove group= from its options."

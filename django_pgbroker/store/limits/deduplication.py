@@ -1,0 +1,113 @@
+"""Lock, read, take and prune deduplication keys."""
+
+from collections.abc import Collection, Iterable, Mapping
+from datetime import UTC, datetime
+from itertools import batched
+from typing import NamedTuple
+
+from django_pgbroker.domain.job_spec import NewJob
+from django_pgbroker.domain.limits.deduplication import JobKey
+from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
+from django_pgbroker.store.enqueue import write_spec
+from django_pgbroker.store.gateway import CallerGateway, Gateway
+
+#: Limits the size of one statement.
+_REPLACED_AT_ONCE = 500
+
+
+class Holder(NamedTuple):
+    """The job that holds a key, and the ``request`` of an idempotency key."""
+
+    job_id: int
+    request: str | None
+
+
+class Unstarted(NamedTuple):
+    """A locked job that has not started. Both values are seconds."""
+
+    age: float
+    expires_in: float | None
+
+
+class PrunePosition(NamedTuple):
+    """The last key that pruning has looked at."""
+
+    held_until: datetime = datetime(1970, 1, 1, tzinfo=UTC)
+    key: str = "0" * 32
+
+
+def insert_keyed_job(gateway: CallerGateway, job: NewJob) -> tuple[Holder, bool] | None:
+    """Insert a job that has one key, unless the key is held. Return the holder and whether the job is a duplicate.
+
+    Returns ``None`` if the queue, job type or tenant does not exist.
+    """
+    [key] = job.keys
+    params = {
+        "spec": write_spec(job.spec), "arguments": job.arguments, "headers": job.headers,
+        "key": key.id, "period": key.rule.period, "request": key.request,
+    }  # fmt: skip
+    [(job_id, request, is_duplicate)] = gateway.fetch_guarded("insert_keyed_job", params)
+    return None if job_id is None else (Holder(job_id, request and request.hex), is_duplicate)
+
+
+def lock_keys(gateway: CallerGateway, keys: Collection[str]) -> dict[str, Holder]:
+    """Lock distinct keys until the transaction ends, and return the holders of those that are held."""
+    params = {"keys": array_of_texts(keys)}
+    gateway.execute("lock_deduplication_keys", params)
+    rows = gateway.fetch("find_key_holders", params)
+    return {key.hex: Holder(job_id, request and request.hex) for key, job_id, request in rows}
+
+
+def take_keys(gateway: CallerGateway, taken: Collection[tuple[JobKey, int, str]]) -> None:
+    """Give locked keys to jobs. Each item is a key, the job's ID and its tenant."""
+    if not taken:
+        return
+    keys, job_ids, tenants = zip(*taken, strict=True)
+    params = {
+        "keys": array_of_texts(key.id for key in keys),
+        "job_ids": array_of_integers(job_ids),
+        "tenants": array_of_texts(tenants),
+        "periods": array_of_numbers(key.rule.period for key in keys),
+        "requests": array_of_texts(key.request for key in keys),
+    }
+    gateway.execute("take_job_keys", params)
+
+
+def release_key(gateway: CallerGateway, key: JobKey, job_id: int) -> None:
+    """Take a key away from a job, if the job still has it."""
+    gateway.execute("release_job_key", {"key": key.id, "job_id": job_id})
+
+
+def lock_unstarted_jobs(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, Unstarted]:
+    """Lock those of the jobs that have not started."""
+    rows = gateway.fetch("lock_unstarted_jobs", {"ids": array_of_integers(ids)})
+    return {job_id: Unstarted(age, expires_in) for job_id, age, expires_in in rows}
+
+
+def replace_arguments(gateway: CallerGateway, newest: Mapping[int, NewJob]) -> frozenset[str]:
+    """Give locked jobs the arguments of their duplicates, and return the names of their queues."""
+    queues: set[str] = set()
+    for ids in batched(sorted(newest), _REPLACED_AT_ONCE):
+        jobs = [newest[job_id] for job_id in ids]
+        params = {
+            "ids": array_of_integers(ids),
+            "arguments": array_of_texts(job.arguments for job in jobs),
+            "versions": array_of_integers(job.spec.version for job in jobs),
+            "waits": array_of_numbers(job.keys[-1].rule.wait for job in jobs),
+            "max_waits": array_of_numbers(job.keys[-1].rule.max_wait for job in jobs),
+        }
+        queues.update(queue for (queue,) in gateway.fetch("replace_arguments", params))
+    return frozenset(queues)
+
+
+def find_archived_arguments(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, str]:
+    """Return the arguments of finished jobs as JSON text."""
+    return dict(gateway.fetch("find_archived_arguments", {"ids": array_of_integers(ids)}))
+
+
+def prune_keys(gateway: Gateway, after: PrunePosition, batch: int) -> tuple[int, PrunePosition | None]:
+    """Delete the free keys among the next ``batch``. Return their number and where to go on, or ``None`` at the end."""
+    params = {"after": after.held_until, "after_key": after.key, "batch": batch}
+    keys, held_until, key = gateway.fetch_one("lock_free_job_keys", params)
+    deleted = gateway.execute("delete_free_job_keys", {"keys": keys})
+    return deleted, None if key is None else PrunePosition(held_until, key)

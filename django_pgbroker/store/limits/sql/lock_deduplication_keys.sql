@@ -1,0 +1,11 @@
+-- purpose: lock keys, and create the rows that are missing; a second statement reads them, with a snapshot from after the wait
+-- params:  keys text[] (unique)
+-- returns: nothing
+-- moves:
+-- locks:   the keys' rows in ID order; a transaction that has locked or created one is waited for
+-- index:   job_key_pkey
+insert into pgbroker.job_key (id, held_until)
+select id, pgbroker.clock()
+from unnest(%(keys)s::uuid[]) as id
+order by id
+on conflict (id) do update set job_id = null where false

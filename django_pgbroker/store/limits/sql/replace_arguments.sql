@@ -1,0 +1,29 @@
+-- purpose: give new arguments to jobs that have not started, and delay the debounced ones
+-- params:  ids bigint[] (sorted, unique), and by the same position: arguments text[] (JSON), versions int[], waits float8[]
+--          (null: keep the start), max_waits float8[] (null: no limit)
+-- returns: the name of each job's queue
+-- moves:   pending -> scheduled
+-- locks:   the jobs' rows, which the caller holds, and their payloads
+-- index:   job_pkey, job_payload_pkey
+-- A pending job becomes scheduled even if it is due. A claim that took its snapshot before the caller's commit and reaches the
+-- row after it would otherwise take the job with the old arguments.
+with payload as (
+    update pgbroker.job_payload
+    set arguments = (%(arguments)s::text[])[width_bucket(job_id, %(ids)s::bigint[])]::jsonb,
+        version = (%(versions)s::int[])[width_bucket(job_id, %(ids)s::bigint[])]
+    where job_id = any (%(ids)s::bigint[])
+)
+update pgbroker.job as job
+set state = case when state = {{ job.pending }} then {{ job.scheduled }} else state end,
+    (available_at, claim_order) = (
+        select greatest(job.available_at, start_at), job.claim_order + (greatest(job.available_at, start_at) - job.available_at)
+        from width_bucket(job.id, %(ids)s::bigint[]) as position
+        cross join lateral (
+            select case when (%(waits)s::float8[])[position] is not null then least(
+                pgbroker.clock() + make_interval(secs => (%(waits)s::float8[])[position]),
+                job.created_at + make_interval(secs => (%(max_waits)s::float8[])[position])
+            ) end as start_at
+        ) as debounced
+    )
+where id = any (%(ids)s::bigint[]) and state <> {{ job.running }}
+returning (select name from pgbroker.queue where queue.id = job.queue_id)

@@ -1,0 +1,133 @@
+"""Keyed enqueues beside other producers, claims, redrives and pruning."""
+
+import json
+
+import pytest
+from django.db import connection, transaction
+
+from django_pgbroker import Debounce, EnqueueConflict, Unique, redrive_jobs
+from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
+from django_pgbroker.models import Job
+from tests.enqueue.jobs import arguments_of, claim, move_to
+from tests.maintenance.connections import stopped_in_mid_statement
+from tests.maintenance.waiting import wait_until
+from tests.operations.beside import beside
+
+REPLACING = [{"unique": Unique("{k}", on_conflict="replace")}, {"debounce": Debounce(0, key="{k}")}]
+
+
+def elsewhere(operation):
+    with beside(operation) as (thread, answers):
+        thread.start()
+    return answers[0]
+
+
+@pytest.mark.parametrize("is_bulk", [False, True])
+@pytest.mark.parametrize("commits", [True, False])
+def test_a_producer_waits_for_an_uncommitted_key(make, rows, commits, is_bulk):
+    sync = make(unique=True)
+    sync.enqueue().cancel(actor="test")
+    second = (lambda: sync.enqueue_many([{}, {}])[0]) if is_bulk else sync.enqueue
+    with beside(second) as (thread, answers), transaction.atomic():
+        sync.enqueue()
+        thread.start()
+        wait_until(rows.has_lock_waiter, "the second producer waits")
+        transaction.set_rollback(not commits)
+    assert (answers[0].id, answers[0].is_duplicate) == (Job.objects.get().id, commits)
+
+
+def test_duplicates_of_a_committed_job_do_not_wait_for_each_other(make):
+    sync = make(unique=True)
+    first = sync.enqueue()
+    with transaction.atomic():
+        assert sync.enqueue() == elsewhere(sync.enqueue) == first
+
+
+def test_a_producer_sees_a_job_that_was_redriven_while_it_waited(make, gateway, rows):
+    sync = make(unique=True)
+    move_to(gateway, dead := sync.enqueue(), "dead")
+    with beside(sync.enqueue) as (thread, answers), transaction.atomic():
+        redrive_jobs(dead.id, actor="ada")
+        thread.start()
+        wait_until(rows.has_lock_waiter, "the producer waits")
+    assert answers == [dead]
+
+
+@pytest.mark.parametrize("options", REPLACING)
+def test_a_job_is_not_claimed_before_its_repeat_commits(make, gateway, options):
+    index = make(**options)
+    index.enqueue(v="old")
+    job = Job.objects.get()
+    with transaction.atomic():
+        assert index.enqueue(v="new").is_duplicate
+        assert claim(gateway, job) == []
+
+
+@pytest.mark.parametrize("options", REPLACING)
+def test_a_claim_with_an_older_snapshot_does_not_get_the_old_arguments(make, gateway, rows, options):
+    index = make(**options)
+    index.enqueue(v="old")
+    job = Job.objects.get()
+    with transaction.atomic():
+        index.enqueue(v="new")
+        stopped = stopped_in_mid_statement(rows, lambda: claim(gateway, job))
+        answers = stopped.__enter__()
+    stopped.__exit__(None, None, None)
+    assert [each for each in answers[0] if json.loads(each.arguments) != {"v": "new"}] == []
+
+
+def test_a_repeat_during_a_claim_creates_a_new_job(make, gateway, rows):
+    index = make(debounce=Debounce(0, key="{k}"))
+    first = index.enqueue(v="old")
+    with beside(lambda: index.enqueue(v="new")) as (thread, answers), gateway.transaction():
+        claim(gateway, Job.objects.get())
+        thread.start()
+        wait_until(rows.has_lock_waiter, "the producer waits for the claim")
+    assert (arguments_of(first), arguments_of(answers[0])) == ({"v": "old"}, {"v": "new"})
+
+
+def test_pruning_keeps_a_key_that_was_taken_after_its_snapshot(make, gateway, rows):
+    sync = make(unique=True)
+    sync.enqueue().cancel(actor="test")
+
+    def prune():
+        with gateway.transaction():
+            return JobKeyPruner().tick(gateway, 100).moved
+
+    with transaction.atomic():
+        second = sync.enqueue()
+        stopped = stopped_in_mid_statement(rows, prune)
+        answers = stopped.__enter__()
+    stopped.__exit__(None, None, None)
+    assert answers == [0]
+    assert sync.enqueue() == second
+
+
+@pytest.mark.parametrize("items", [1, 2])
+def test_a_key_taken_after_a_repeatable_read_snapshot_is_a_conflict(make, items):
+    sync = make(unique=True)
+    sync.enqueue(k=0)
+    with transaction.atomic(), connection.cursor() as cursor:
+        cursor.execute("set transaction isolation level repeatable read")
+        assert Job.objects.count() == 1
+        elsewhere(sync.enqueue)
+        with pytest.raises(EnqueueConflict):
+            sync.enqueue_many([{}] * items)
+        assert not sync.enqueue(k=2).is_duplicate
+    assert Job.objects.count() == 3
+
+
+def test_autocommit_is_not_affected_by_a_default_of_repeatable_read(make, rows):
+    sync = make(unique=True)
+    sync.enqueue(k=0)
+
+    def enqueue():
+        with connection.cursor() as cursor:
+            cursor.execute("set default_transaction_isolation = 'repeatable read'")
+        return sync.enqueue()
+
+    with beside(enqueue) as (thread, answers), transaction.atomic():
+        first = sync.enqueue()
+        thread.start()
+        wait_until(rows.has_lock_waiter, "the second producer waits")
+    assert answers == [first]
