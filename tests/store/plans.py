@@ -46,7 +46,7 @@ def prepare(gateway: Gateway, name: str) -> None:
 def explain_prepared(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
     """Run the prepared statement once in a transaction that is rolled back, and say what the planner did."""
     with gateway.connection.transaction(force_rollback=True):
-        return _explain(gateway, name, params)
+        return run_and_explain(gateway, name, params)
 
 
 def explain(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
@@ -59,14 +59,14 @@ def explain(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
     """
     with gateway.connection.transaction(force_rollback=True):
         prepare(gateway, name)
-        plan = _explain(gateway, name, params)
+        plan = run_and_explain(gateway, name, params)
         gateway.connection.execute(f"deallocate {name}", prepare=False)
         return plan
 
 
-def _explain(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
+def run_and_explain(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
     values = sql.SQL(", ").join(sql.Literal(params[key]) for key in _order(name))
-    given = sql.SQL("({})").format(values) if params else sql.SQL("")
+    given = sql.SQL("({})").format(values) if _order(name) else sql.SQL("")
     asked = sql.SQL("explain (analyze, buffers, timing off, format json) execute {} {}").format(
         sql.Identifier(name), given
     )

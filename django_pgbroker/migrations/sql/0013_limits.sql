@@ -1,4 +1,4 @@
--- Concurrency limits, rate limits, sequences and fair queues. See docs/explanation/limits.md.
+-- Concurrency limits, rate limits, sequences and fair queues. See docs/decisions/0032-limits-in-the-claim.md.
 
 -- Kinds: 1 concurrency, 2 rate, 3 the weight of a tenant.
 -- Scopes: 1 the job types in limit_job_type, 2 the queue target_id, 3 the tenant target_id, or every tenant if it is 0.

@@ -1,7 +1,7 @@
 """Admit claimed jobs against their limits and sequences, and wake parked jobs.
 
 The statements of one transaction pass their results on in transaction-local settings, so that all of them travel in one
-round trip. See docs/decisions/0033-limits-in-the-claim.md.
+round trip. See docs/decisions/0032-limits-in-the-claim.md.
 """
 
 from collections.abc import Iterable

@@ -1,0 +1,74 @@
+"""The statements for limits and fair queues read an amount proportional to their batch, whatever the statistics say."""
+
+import pytest
+
+from tests.fixtures.statistics import analyse_broker_tables
+from tests.store.plans import prepare, run_and_explain
+from tests.store.scene import Scene
+from tests.store.statistics import BATCH, HONEST, STATES, Size
+
+JOBS = 30_000
+
+# A good plan reads each row of its batch a few times, and a bad plan reads thousands of jobs or keys.
+MAX_ROWS = 30 * BATCH
+
+SETUP = """
+truncate pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key restart identity;
+insert into pgbroker.job_limit (name, kind, scope, maximum, per_seconds, burst)
+values ('slots', 1, 1, 2, null, null), ('rate', 2, 1, 1, 60, 20);
+insert into pgbroker.limit_job_type (limit_id, job_type_id, key_pattern, key_arguments, defaults, cost, is_per_tenant)
+select id, {job_type}, '', '[]', '{{}}', 1, kind = 1 from pgbroker.job_limit;
+insert into pgbroker.limit_key (id, key) select number, '' from generate_series(1, 10000) as number;
+update pgbroker.job
+set tenant_id = case when id % 100 = 0 then 2 + id / 100 % 50 else 1 end,
+    fair_tenant_id = case when id % 100 = 0 then 2 + id / 100 % 50 else 1 end,
+    sequence_id = case when id % 3 = 0 then 1 + id % 10 end
+where state = 0;
+update pgbroker.job set state = 4, parked_reason = 1, parked_on = 11 + id % 5 where state = 0 and id % 4 = 1;
+"""
+
+
+@pytest.fixture(
+    scope="module",
+    params=[
+        pytest.param(name, marks=[pytest.mark.slow, pytest.mark.oldest] if name in HONEST else pytest.mark.drill)
+        for name in STATES
+    ],
+)
+def scene(request, django_db_setup, django_db_blocker):
+    with django_db_blocker.unblock():
+        scene = Scene(request.param, size=Size(JOBS, JOBS))
+        connection = scene.rows.gateway.connection
+        connection.execute(SETUP.format(job_type=scene.fields.shop.job_type), prepare=False)
+        if request.param in HONEST:
+            analyse_broker_tables()
+        yield scene
+        connection.execute("truncate pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key")
+        scene.close()
+
+
+@pytest.mark.parametrize("mode", ["custom", "generic"])
+@pytest.mark.parametrize("claim", ["claim_jobs", "claim_fair_jobs"])
+def test_rows_read_are_bounded_by_the_batch(scene, claim, mode):
+    gateway = scene.insured
+    params = {
+        **scene.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "default_weight": 10, "after": 0,
+        "key_ids": "{1,2,11,12}", "queue_ids": f"{{{scene.fields.shop.queue}}}", "idle_seconds": 0.0,
+    }  # fmt: skip
+    cycle = [
+        "lock_freed_keys", "wake_parked_jobs", claim, "lock_job_keys", "admit_jobs", "wake_parked_jobs",
+        "read_poll_status", "find_keys_with_room", "prune_limit_keys",
+    ]  # fmt: skip
+    gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
+
+    with gateway.connection.transaction(force_rollback=True):
+        for name in cycle:
+            prepare(gateway, name)
+            plan = run_and_explain(gateway, name, params)
+            gateway.connection.execute(f"deallocate {name}", prepare=False)
+            assert sum(plan.rows.values()) <= MAX_ROWS, (name, plan.rows, plan.indexes)
+        [(parked,)] = gateway.connection.execute(
+            "select count(*) from pgbroker.job where parked_on not between 11 and 15"
+        )
+
+    assert parked > 0
