@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
 from multiprocessing.process import BaseProcess
+from typing import Any
 
 from django_pgbroker.bench.errors import BenchError
 from django_pgbroker.bench.interrupts import interrupts_held_back, no_interrupts
@@ -200,7 +201,7 @@ def _stop(members: list[Member]) -> None:
         member.process.close()
 
 
-def empty_pipe(pipe: Connection) -> list[float]:
+def empty_pipe(pipe: Connection) -> list[Any]:
     """What a process has told since the last look."""
     told = []
     try:

@@ -9,8 +9,9 @@ from django_pgbroker.bench.floor import drain_by_statements, run_in_plain_thread
 from django_pgbroker.bench.handlers import FAILS_EVERY, LAST_FAILURE, make_atomic_handler, make_orm_handler, make_rows
 from django_pgbroker.bench.process_figures import resident_mb
 from django_pgbroker.bench.report import Report, conditions, middle, rounded
-from django_pgbroker.bench.scratch import QUEUE, hold_back, scratch_database, seed
+from django_pgbroker.bench.scratch import QUEUE, add_tenants, hold_back, reset_limits, scratch_database, seed
 from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.queues import pause_queue, resume_queue
 from django_pgbroker.runtime.announcer import announce
@@ -19,7 +20,13 @@ from django_pgbroker.store.gateway import Gateway
 _ACTOR = "pgbroker_bench"
 
 #: Handlers whose floor is the same worker with a handler that does nothing in a thread.
-_BESIDE_THREADS = ("async", "process", "middleware", "failing", "tripped")
+_BESIDE_THREADS = (
+    *("async", "process", "middleware", "failing", "tripped"),
+    *("keyed", "fair", "fair-single", "unused-limits"),
+)
+
+#: The number of keys of ``keyed``, and of tenants of ``fair``.
+_SPREAD = 1_000
 
 #: What the measured jobs can do, and where.
 HANDLERS = ("noop", "orm", "atomic", *_BESIDE_THREADS)
@@ -62,6 +69,7 @@ def measure_drain(
     ``atomic`` it is the handler in a pool of as many threads, without any queue, for ``atomic`` in a transaction. For
     ``async``, ``process``, ``middleware``, ``failing`` (one job in ten fails once) and ``tripped`` (as many jobs of
     another type wait behind an open breaker) it is the same worker with the same jobs in its threads, and nothing else.
+    The same goes for the handlers with limits and fair queues.
 
     Args:
         alias: its server is used, in a database of its own.
@@ -128,7 +136,9 @@ def drain_by_crew(
         BenchError: not every job was completed.
     """
     pause_queue(QUEUE, actor=_ACTOR, using=assignment.alias)
-    seed(gateway, jobs, tell)
+    reset_limits(gateway, is_fair=assignment.handler in ("fair", "fair-single"))
+    tenants = add_tenants(gateway, _SPREAD) if assignment.handler == "fair" else [DEFAULT_TENANT]
+    seed(gateway, jobs, tell, tenants=tenants, keys=_SPREAD)
     if assignment.handler == "tripped":
         hold_back(gateway)
     with start_crew(gateway, assignment, processes) as members:

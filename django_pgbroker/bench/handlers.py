@@ -22,9 +22,21 @@ ROWS = 1_000
 FAILS_EVERY = 10
 LAST_FAILURE = 20_000
 
+#: The duration of a job in the isolation benchmark.
+WORK_SECONDS = 0.005
+
 _ROW_TABLE = "pgbroker_bench_row"
 
 type Handler = Callable[[str, str], None]
+
+
+def make_arguments(number: int) -> dict[str, str]:
+    """Return arguments of the usual size, with a different recipient for each number."""
+    return {**ARGUMENTS, "recipient": f"{number:08}@example.org"}
+
+
+def work_briefly(recipient: str, note: str) -> None:
+    time.sleep(WORK_SECONDS)
 
 
 def do_nothing(recipient: str, note: str) -> None:
@@ -85,6 +97,16 @@ def make_clock_handler(pipe: Connection) -> Handler:
         pipe.send(time.monotonic_ns())
 
     return tell_start
+
+
+def make_probe_handler(pipe: Connection) -> Handler:
+    """Return a handler that sends its recipient and its start time through ``pipe``, and then works briefly."""
+
+    def probe(recipient: str, note: str) -> None:
+        pipe.send((recipient, time.monotonic()))
+        work_briefly(recipient, note)
+
+    return probe
 
 
 def make_rows(gateway: Gateway) -> None:

@@ -2,7 +2,7 @@
 
 import json
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext, suppress
 from typing import Any
 
@@ -12,8 +12,9 @@ from django.db.backends.base.base import BaseDatabaseWrapper
 from django.test.utils import override_settings
 
 from django_pgbroker.bench.errors import BenchError
-from django_pgbroker.bench.handlers import ARGUMENTS, do_nothing
+from django_pgbroker.bench.handlers import do_nothing, make_arguments
 from django_pgbroker.bench.interrupts import no_interrupts
+from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.announcer import close_announcer
 from django_pgbroker.runtime.connections import open_gateway
@@ -34,14 +35,21 @@ _CLOSE_SECONDS = 5.0
 
 _SEED = """
 with given as materialized (
-    select nextval('pgbroker.job_id_seq') as id, number from generate_series(1, %(jobs)s::bigint) as number
+    select nextval('pgbroker.job_id_seq') as id, number, (
+        select array(select id from pgbroker.tenant where name = any (%(tenants)s::text[]) order by id)
+    )[1 + mod(number, %(tenant_count)s)] as tenant_id
+    from generate_series(1, %(jobs)s::bigint) as number
 ),
 payload as (
-    insert into pgbroker.job_payload (job_id, arguments) select id, %(arguments)s::jsonb from given
+    insert into pgbroker.job_payload (job_id, arguments)
+    select id, %(arguments)s::jsonb -> mod(number, %(keys)s)::int from given
 )
-insert into pgbroker.job (id, tenant_id, queue_id, job_type_id, created_at, available_at, claim_order, state)
+insert into pgbroker.job (
+    id, tenant_id, fair_tenant_id, queue_id, job_type_id, created_at, available_at, claim_order, state
+)
 overriding system value
-select id, (select id from pgbroker.tenant where name = 'default'), %(queue_id)s::bigint, %(job_type_id)s::bigint,
+select id, tenant_id, case when (select is_fair from pgbroker.queue where id = %(queue_id)s) then tenant_id end,
+    %(queue_id)s::bigint, %(job_type_id)s::bigint,
     pgbroker.clock(), pgbroker.clock(), pgbroker.clock() + number * interval '1 microsecond', 0
 from given
 """
@@ -76,6 +84,8 @@ _EMPTY = (
 #: Those of the project, which migrate brings in: nothing of theirs may be due here.
 _FORGET_SCHEDULES = "truncate pgbroker.schedule, pgbroker.schedule_run restart identity"
 
+_FORGET_LIMITS = "truncate pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key"
+
 _MAY_CHECKPOINT = "select pg_has_role('pg_checkpoint', 'member')"
 
 _DISMISS = """
@@ -86,14 +96,15 @@ where datname = current_database() and pid <> pg_backend_pid() and backend_type 
 
 
 def settings_for_bench(**changes: Any) -> override_settings:
-    """The project's settings, but for its names of queues, which the bench has its own of, and with notifications.
+    """The project's settings, without its queues and tenants, and with notifications.
 
     ``DEBUG`` is off: Django would keep the text of every statement.
 
     Args:
         changes: further keys of ``settings.PGBROKER``.
     """
-    given = {key: value for key, value in getattr(settings, "PGBROKER", {}).items() if key not in ("QUEUES", "ROUTES")}
+    ignored = ("QUEUES", "ROUTES", "TENANTS")
+    given = {key: value for key, value in getattr(settings, "PGBROKER", {}).items() if key not in ignored}
     return override_settings(DEBUG=False, PGBROKER={**given, "LISTEN": True, **changes})
 
 
@@ -162,7 +173,31 @@ def empty_tables(gateway: Gateway) -> None:
         gateway.connection.execute("checkpoint", prepare=False)
 
 
-def add_jobs(gateway: Gateway, jobs: int, queue: str = QUEUE, tell: Callable[[str], None] = lambda _: None) -> None:
+def reset_limits(gateway: Gateway, *, is_fair: bool) -> None:
+    """Delete all limits, and set whether the queue is fair. Workers declare their limits when they start."""
+    gateway.connection.execute(_FORGET_LIMITS, prepare=False)
+    gateway.connection.execute("update pgbroker.queue set is_fair = %s where name = %s", [is_fair, QUEUE])
+
+
+def add_tenants(gateway: Gateway, count: int) -> list[str]:
+    """Create ``count`` tenants and return their names."""
+    names = [f"bench{number}" for number in range(count)]
+    gateway.connection.execute(
+        "insert into pgbroker.tenant (name) select unnest(%s::text[]) on conflict do nothing", [names], prepare=False
+    )
+    return names
+
+
+def add_jobs(
+    gateway: Gateway,
+    jobs: int,
+    queue: str = QUEUE,
+    tell: Callable[[str], None] = lambda _: None,
+    *,
+    job_type: str = JOB_TYPE,
+    tenants: Sequence[str] = (DEFAULT_TENANT,),
+    keys: int = 1,
+) -> None:
     """Make pending jobs, in chunks.
 
     Args:
@@ -170,11 +205,17 @@ def add_jobs(gateway: Gateway, jobs: int, queue: str = QUEUE, tell: Callable[[st
         jobs: how many.
         queue: where.
         tell: given a line after each million.
+        job_type: the name of their job type.
+        tenants: the jobs belong to these tenants in rotation.
+        keys: the jobs have this many different recipients, in rotation.
     """
     params = {
-        "arguments": json.dumps(ARGUMENTS),
+        "arguments": json.dumps([make_arguments(key) for key in range(keys)]),
+        "keys": keys,
+        "tenants": list(tenants),
+        "tenant_count": len(tenants),
         "queue_id": find_queue_ids(gateway, [queue])[queue],
-        "job_type_id": find_job_type_ids(gateway, [JOB_TYPE])[JOB_TYPE],
+        "job_type_id": find_job_type_ids(gateway, [job_type])[job_type],
     }
     for done in range(0, jobs, CHUNK):
         gateway.connection.execute(_SEED, {**params, "jobs": min(CHUNK, jobs - done)}, prepare=False)
@@ -189,10 +230,10 @@ def hold_back(gateway: Gateway) -> None:
     gateway.connection.execute(_HOLD, {"held_type": HELD_TYPE}, prepare=False)
 
 
-def seed(gateway: Gateway, jobs: int, tell: Callable[[str], None] = lambda _: None) -> None:
-    """Empty the tables and make pending jobs."""
+def seed(gateway: Gateway, jobs: int, tell: Callable[[str], None] = lambda _: None, **spread: Any) -> None:
+    """Empty the tables and make pending jobs. ``spread`` is passed to ``add_jobs``."""
     empty_tables(gateway)
-    add_jobs(gateway, jobs, tell=tell)
+    add_jobs(gateway, jobs, tell=tell, **spread)
     gateway.connection.execute("analyze pgbroker.job, pgbroker.job_payload", prepare=False)
 
 

@@ -17,9 +17,12 @@ from django_pgbroker.bench.handlers import (
     make_clock_handler,
     make_failing_handler,
     make_orm_handler,
+    make_probe_handler,
+    work_briefly,
 )
 from django_pgbroker.bench.scratch import HELD_TYPE, JOB_TYPE, QUEUE, settings_for_bench
 from django_pgbroker.domain.failures.backoff import Constant
+from django_pgbroker.domain.limits.rules import Concurrency, RateLimit
 from django_pgbroker.maintenance.duties import DUTIES
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.registry import JobType, registry
@@ -38,6 +41,20 @@ READY_MIDDLEWARE = [
     "django_pgbroker.middleware.LocaleMiddleware",
 ]
 
+_PER_RECIPIENT = Concurrency(2, key="{recipient}")
+
+#: By handler, the options of the measured job type.
+_OPTIONS: dict[str, dict[str, Any]] = {"atomic": {"is_atomic": True}, "keyed": {"concurrency": _PER_RECIPIENT}}
+
+#: By handler, the options of a second job type in the same queue.
+_HELD_OPTIONS: dict[str, dict[str, Any]] = {
+    "tripped": {},
+    "unused-limits": {"concurrency": _PER_RECIPIENT, "rate_limit": RateLimit(100)},
+    "tenant": {},
+    "full-key": {"concurrency": _PER_RECIPIENT},
+    "parked": {"concurrency": _PER_RECIPIENT},
+}
+
 
 @dataclass(frozen=True)
 class Assignment:
@@ -46,7 +63,7 @@ class Assignment:
     Args:
         alias: of the database.
         database: the name behind the alias.
-        handler: one of ``drain.HANDLERS``, or ``clock``, which tells the bench when it began.
+        handler: one of ``drain.HANDLERS`` or ``isolation.BACKLOGS``, or ``clock``, which tells the bench when it began.
         concurrency: slots.
         listens: whether it hears of new jobs, or polls alone.
         has_duties: whether it does the maintenance duties too.
@@ -115,22 +132,28 @@ def _run(worker: Worker, assignment: Assignment) -> None:
 
 
 def _register(assignment: Assignment, pipe: connection.Connection) -> None:
+    for job_type in registry.all():
+        if job_type.limits:
+            # The baselines run without any limit, including the project's own.
+            registry.forget(job_type.name)
     if assignment.handler == "process":
         import_module(PROCESS_JOB)
         return
     handler = _make_handler(assignment, pipe)
-    if assignment.handler == "tripped":
-        registry.register(JobType(name=HELD_TYPE, handler=do_nothing, queue=QUEUE))
-    is_atomic = assignment.handler == "atomic"
-    registry.register(
-        JobType(name=JOB_TYPE, handler=handler, queue=QUEUE, is_atomic=is_atomic, retry_policy=Constant(0))
-    )
+    if assignment.handler in _HELD_OPTIONS:
+        registry.register(
+            JobType(name=HELD_TYPE, handler=work_briefly, queue=QUEUE, **_HELD_OPTIONS[assignment.handler])
+        )
+    options = _OPTIONS.get(assignment.handler, {})
+    registry.register(JobType(name=JOB_TYPE, handler=handler, queue=QUEUE, retry_policy=Constant(0), **options))
 
 
 def _make_handler(assignment: Assignment, pipe: connection.Connection) -> Callable[..., Any]:
     match assignment.handler:
         case "clock":
             return make_clock_handler(pipe)
+        case "tenant" | "full-key" | "parked":
+            return make_probe_handler(pipe)
         case "failing":
             return make_failing_handler()
         case "orm" | "atomic":

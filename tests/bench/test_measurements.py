@@ -133,3 +133,20 @@ def test_a_tick_of_the_scheduler_beside_its_statements():
     assert is_quotient(report, "floor_ms", "tick_ms")
     assert report["plan_seconds"] > 0
     assert report["idle_p50_ms"] > 0
+
+
+@pytest.mark.parametrize("handler", ["keyed", "fair", "fair-single", "unused-limits"])
+@pytest.mark.drill
+def test_drain_with_limits_beside_plain_jobs(handler):
+    report = run_bench("drain", "--jobs", "1500", "--runs", "1", "--handler", handler)
+    assert report["handler"] == handler
+    assert is_quotient(report, "jobs_per_second", "floor_jobs_per_second")
+
+
+@pytest.mark.parametrize("shape", ["tenant", "full-key", "parked"])
+@pytest.mark.drill
+def test_waits_with_and_without_a_backlog(shape):
+    report = run_bench("isolation", "--shape", shape, "--pending", "20000", "--jobs", "20", "--runs", "1")
+    check_conditions(report, "isolation")
+    assert report["p50_ms"] <= report["p99_ms"]
+    assert is_quotient(report, "p99_ms", "plain_p99_ms")

@@ -18,6 +18,7 @@ from django_pgbroker.bench.enqueue import measure_enqueue
 from django_pgbroker.bench.floor import floor_statements
 from django_pgbroker.bench.idle import measure_idle
 from django_pgbroker.bench.interrupts import sigterm_interrupts
+from django_pgbroker.bench.isolation import BACKLOGS, measure_isolation
 from django_pgbroker.bench.latency import measure_latency
 from django_pgbroker.bench.processes import measure_processes
 from django_pgbroker.bench.report import Report
@@ -130,6 +131,16 @@ MEASUREMENTS = {
         },
         measure_workflow,
     ),
+    "isolation": Measurement(
+        "Measure how long jobs wait beside a backlog of other jobs, compared with the same jobs without it.",
+        "--shape full-key --pending 100000",
+        {
+            "pending": Option(1_000_000, 100, 100_000_000, "Put this many jobs in the backlog."),
+            "jobs": Option(1_000, 1, 100_000, "Measure this many jobs per run, about 100 per second."),
+            "runs": _RUNS,
+        },
+        measure_isolation,
+    ),
     "schedules": Measurement(
         "Measure a scheduler tick against raw SQL, the calculation of next run times, and an idle tick.",
         "--schedules 1000 --planned 10000",
@@ -189,7 +200,9 @@ class Command(PrintableCommand):
                     help="Choose what the jobs do. noop (the default), async, process and middleware do nothing "
                     "in a thread, on the event loop, in a child process or inside all built-in middleware. "
                     "orm reads and writes a row; atomic does so in a transactional job. failing makes one "
-                    "job in ten fail once. tripped adds as many jobs behind an open circuit breaker.",
+                    "job in ten fail once. tripped adds as many jobs behind an open circuit breaker. keyed has a "
+                    "concurrency limit with 1,000 keys. fair and fair-single use a fair queue with 1,000 tenants or "
+                    "one tenant. unused-limits puts limits on another job type.",
                 )
             if what == "workflow":
                 one.add_argument(
@@ -198,6 +211,14 @@ class Command(PrintableCommand):
                     default="chains",
                     help="Choose the workflow: chains of ten jobs, one group, one group with a dependent job, or "
                     "an equal number of extra jobs that stay blocked. Defaults to chains.",
+                )
+            if what == "isolation":
+                one.add_argument(
+                    "--shape",
+                    choices=BACKLOGS,
+                    default="tenant",
+                    help="Choose the backlog: one tenant's jobs in a fair queue (the default), jobs that were just "
+                    "enqueued behind a full concurrency key, or the same jobs once they are parked.",
                 )
             if what == "latency":
                 one.add_argument(

@@ -1,0 +1,135 @@
+"""Measure how long jobs wait beside a backlog that fairness or a concurrency limit should keep out of their way."""
+
+import random
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from django.db import transaction
+
+from django_pgbroker.bench.crew import Member, empty_pipe, start_crew
+from django_pgbroker.bench.errors import BenchError
+from django_pgbroker.bench.handlers import make_arguments
+from django_pgbroker.bench.report import Report, conditions, middle, milliseconds, rounded
+from django_pgbroker.bench.scratch import (
+    HELD_TYPE,
+    JOB_TYPE,
+    QUEUE,
+    add_jobs,
+    add_tenants,
+    empty_tables,
+    reset_limits,
+    scratch_database,
+)
+from django_pgbroker.bench.worker_process import Assignment
+from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.operations.enqueue import enqueue
+from django_pgbroker.runtime.announcer import announce
+from django_pgbroker.store.gateway import Gateway
+
+BACKLOGS = ("tenant", "full-key", "parked")
+
+_TENANTS = 20
+_JOBS_PER_SECOND = 100
+_WARM_UP = 20
+_PATIENCE_SECONDS = 300.0
+
+_HAS_JOBS = "select exists (select from pgbroker.job where state = any (%s))"
+
+
+@dataclass(frozen=True, kw_only=True)
+class IsolationReport(Report):
+    """Milliseconds from commit to handler start, as medians of interleaved pairs. ``ratio`` compares the p99."""
+
+    shape: str
+    pending: int
+    jobs: int
+    p50_ms: float
+    p99_ms: float
+    plain_p50_ms: float
+    plain_p99_ms: float
+    ratio: float
+    runs: list[dict[str, float]]
+
+    def summary(self) -> str:
+        return (
+            f"{self.shape}: beside {self.pending:,} jobs: p50 {self.p50_ms:.1f} ms, p99 {self.p99_ms:.1f} ms; "
+            f"without them: p50 {self.plain_p50_ms:.1f} ms, p99 {self.plain_p99_ms:.1f} ms; p99 ratio {self.ratio:.2f} "
+            f"(median of {counted(len(self.runs), 'run')} of {counted(self.jobs, 'job')})"
+        )
+
+
+def measure_isolation(
+    alias: str, *, shape: str, pending: int, jobs: int, runs: int, tell: Callable[[str], None] = lambda _: None
+) -> IsolationReport:
+    """Time ``jobs`` jobs without a backlog, then beside ``pending`` jobs of one of the ``BACKLOGS``.
+
+    Raises:
+        BenchError: The backlog ran out, or the worker made no progress.
+    """
+    pairs: list[dict[str, float]] = []
+    with scratch_database(alias) as gateway:
+        assignment = Assignment(alias, gateway.connection.info.dbname, shape, has_duties=True)
+        tenants = add_tenants(gateway, _TENANTS)
+        for number in range(1, runs + 1):
+            empty_tables(gateway)
+            reset_limits(gateway, is_fair=shape == "tenant")
+            with start_crew(gateway, assignment) as [member]:
+                _time_jobs(alias, member, tenants, _WARM_UP)
+                plain = _time_jobs(alias, member, tenants, jobs)
+                _add_backlog(alias, gateway, member, shape, pending)
+                waits = _time_jobs(alias, member, tenants, jobs)
+                if not _has_jobs(gateway, JobState.PENDING, JobState.PARKED):
+                    raise BenchError("The backlog ran out during the measurement. Increase --pending.")
+            pair = {f"p{percent}_ms": milliseconds(waits, percent) for percent in (50, 99)}
+            pair |= {f"plain_p{percent}_ms": milliseconds(plain, percent) for percent in (50, 99)}
+            pairs.append({**pair, "ratio": pair["p99_ms"] / pair["plain_p99_ms"]})
+            tell(f"run {number}: p99 {pair['p99_ms']:.1f} ms, baseline {pair['plain_p99_ms']:.1f} ms")
+        about = conditions(gateway)
+    medians: dict[str, Any] = rounded({key: middle(pairs, key) for key in pairs[0]})
+    return IsolationReport(**about, **medians, shape=shape, pending=pending, jobs=jobs, runs=list(map(rounded, pairs)))
+
+
+def _add_backlog(alias: str, gateway: Gateway, member: Member, shape: str, pending: int) -> None:
+    with gateway.transaction():
+        add_jobs(gateway, pending, job_type=HELD_TYPE)
+    announce(alias, QUEUE)
+    if shape == "parked":
+        _wait_until(member, lambda: not _has_jobs(gateway, JobState.PENDING))
+
+
+def _has_jobs(gateway: Gateway, *states: JobState) -> bool:
+    return gateway.connection.execute(_HAS_JOBS, [list(map(int, states))], prepare=False).fetchall() == [(True,)]
+
+
+def _time_jobs(alias: str, member: Member, tenants: Sequence[str], jobs: int) -> list[float]:
+    """Enqueue jobs without waiting for earlier ones, and return the seconds from each commit to the handler's start."""
+    committed_at: list[float] = []
+    started_at: dict[str, float] = {}
+
+    def have_all_started() -> bool:
+        started_at.update(empty_pipe(member.pipe))
+        return len(started_at) == jobs
+
+    due_at = time.monotonic()
+    for number in range(jobs):
+        due_at += random.expovariate(_JOBS_PER_SECOND)
+        time.sleep(max(due_at - time.monotonic(), 0))
+        with transaction.atomic(alias):
+            # This runs before the hook of the enqueue, which notifies the worker.
+            transaction.on_commit(lambda: committed_at.append(time.monotonic()), using=alias)
+            enqueue(JOB_TYPE, make_arguments(number), tenant=tenants[number % len(tenants)], using=alias)
+        have_all_started()
+    _wait_until(member, have_all_started)
+    return [started_at[make_arguments(number)["recipient"]] - at for number, at in enumerate(committed_at)]
+
+
+def _wait_until(member: Member, is_done: Callable[[], bool]) -> None:
+    deadline = time.monotonic() + _PATIENCE_SECONDS
+    while not is_done():
+        member.check()
+        if time.monotonic() > deadline:
+            raise BenchError(f"The worker did not catch up within {_PATIENCE_SECONDS:.0f} seconds. Reduce --pending.")
+        time.sleep(0.1)
