@@ -59,6 +59,7 @@ class PollStatus(NamedTuple):
     parked: int = 0
     without_slot: int = 0
     busy_keys: int = 0
+    parked_type_ids: frozenset[int] = frozenset()
 
 
 class ErrorRecord(NamedTuple):

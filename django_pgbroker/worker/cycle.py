@@ -43,7 +43,7 @@ class PollResult:
         claim = send_claim_jobs(
             gateway,
             queue_id=poller.queue_id,
-            job_type_ids=poller.job_type_ids,
+            job_type_ids=poll.job_type_ids,
             batch=poll.batch,
             begin=poll.begin,
             lease_seconds=lease_seconds,

@@ -35,7 +35,9 @@ class Claimer:
     def claim(self, batch=10):
         """Poll until nothing more is parked or claimed, and return the IDs of up to ``batch`` jobs."""
         self.held = []
-        while len(self.held) < batch and ((claims := self.poll(batch - len(self.held))) or self.status.parked):
+        while len(self.held) < batch and (
+            (claims := self.poll(batch - len(self.held))) or self.poller.limits.is_parking
+        ):
             self.held += claims
         return sorted(claim.id for claim in self.held)
 

@@ -223,13 +223,13 @@ def test_releasing_a_parked_job_does_not_bypass_its_limit(declare, connect):
     assert worker.claim() == []
 
 
-def test_a_backlog_behind_a_full_key_is_parked_in_a_few_polls(declare, connect):
-    job, plain = declare(concurrency=1)(export), declare("tests.plain")(export)
+def test_a_backlog_behind_a_full_key_is_parked_in_a_few_polls_and_other_job_types_pass_it(declare, connect):
+    job, plain = declare(concurrency=Concurrency(1, key="{account_id}"))(export), declare("tests.plain")(export)
     worker = connect()
-    job.enqueue_many([{}] * 3000)
-    last = plain.enqueue()
+    first, *_ = job.enqueue_many([{}] * 6000)
+    other_key, other_type = job.enqueue(1), plain.enqueue()
 
-    assert last.id in [claim.id for _ in range(12) for claim in worker.poll(1)]
+    assert [claim.id for _ in range(16) for claim in worker.poll(1)] == [first.id, other_type.id, other_key.id]
 
 
 def test_only_unused_keys_are_pruned(declare, connect, gateway):

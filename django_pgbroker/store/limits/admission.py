@@ -58,5 +58,5 @@ def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -
     if admission is None:
         return PollStatus(bool(is_fair), limited or 0, token_seconds)
     [(busy_keys,)] = admission.busy_keys.fetchall()
-    parked, without_slot = not_admitted
-    return PollStatus(bool(is_fair), limited, token_seconds, parked, without_slot, busy_keys)
+    parked, without_slot, *parked_types = not_admitted
+    return PollStatus(bool(is_fair), limited, token_seconds, parked, without_slot, busy_keys, frozenset(parked_types))

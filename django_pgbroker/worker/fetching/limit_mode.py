@@ -25,6 +25,8 @@ class LimitMode:
         self._admits_until = -math.inf
         self._token_at = math.inf
         self._parked = 0
+        #: The job types that the next poll leaves out, so that other jobs need not wait until a backlog is parked.
+        self.skipped_type_ids: frozenset[int] = frozenset()
         self._is_fair = is_fair
         self._turn = FairTurn(after_tenant=0, phase=random.random())  # noqa: S311 - no secret
 
@@ -32,7 +34,7 @@ class LimitMode:
         self._admits_until = now + _ADMIT_SECONDS
 
     def admits(self, now: float) -> bool:
-        return now < self._admits_until or now >= self._token_at
+        return now < self._admits_until or now >= self._token_at or self.is_parking
 
     def keeps_prefetch_short(self, now: float) -> bool:
         """Return whether a prefetched job would hold a limit's slot, or make another tenant's job wait."""
@@ -40,7 +42,7 @@ class LimitMode:
 
     def scan(self, batch: int) -> int:
         """Return how many jobs to look at in order to claim ``batch``."""
-        return max(batch, min(self._parked * _SCAN_GROWTH, _LARGEST_SCAN))
+        return batch if self.skipped_type_ids else max(batch, min(self._parked * _SCAN_GROWTH, _LARGEST_SCAN))
 
     def next_turn(self) -> FairTurn | None:
         """Return where the next claim starts, or ``None`` if the queue is not fair."""
@@ -49,9 +51,20 @@ class LimitMode:
         self._turn = self._turn._replace(phase=(self._turn.phase + _PHASE_STEP) % 1)
         return self._turn
 
+    @property
+    def is_parking(self) -> bool:
+        """Whether the last poll of the head parked jobs, so that there may be more behind them."""
+        return self._parked > 0
+
     def learn(self, status: PollStatus, claims: Sequence[ClaimedJob], now: float) -> float:
         """Record the result of a poll, and return when a token is due for one of the queue's jobs."""
-        self._is_fair, self._parked = status.is_fair, status.parked
+        self._is_fair = status.is_fair
+        if self.skipped_type_ids:
+            self.skipped_type_ids = frozenset()
+        else:
+            self._parked = status.parked
+            if status.parked > _LARGEST_SCAN / 2 and not status.is_fair:
+                self.skipped_type_ids = status.parked_type_ids
         self._token_at = math.inf if status.token_seconds is None else now + status.token_seconds
         if status.limited:
             self.expect_limited_jobs(now)

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, PollStatus, Promotion
+from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import ANY_SUSPICION, NO_FLOOR, FairTurn
 from django_pgbroker.store.promote import NO_BUDGET
 from django_pgbroker.worker.fetching.limit_mode import LimitMode
@@ -63,6 +64,15 @@ class Poll(NamedTuple):
     scan: int = 0
     fair_turn: FairTurn | None = None
     reads_status: bool = False
+    skipped_type_ids: frozenset[int] = frozenset()
+
+    @property
+    def job_type_ids(self) -> str:
+        """The poller's job types, with 0 in place of each skipped one, so that its ``versions`` still line up."""
+        if not self.skipped_type_ids:
+            return self.poller.job_type_ids
+        known = map(int, self.poller.job_type_ids.strip("{}").split(","))
+        return array_of_integers(0 if each in self.skipped_type_ids else each for each in known)
 
     @property
     def covers_queue(self) -> bool:
@@ -163,6 +173,7 @@ class QueuePoller:
             admits=admits,
             scan=self.limits.scan(batch),
             fair_turn=fair_turn,
+            skipped_type_ids=self.limits.skipped_type_ids,
             # A poll that fills its batch has left no job to an admission.
             reads_status=bool(admits or fair_turn or self._was_short or is_promotion_due),
         )
@@ -207,7 +218,7 @@ class QueuePoller:
         self.needs_free_slot = self.needs_free_slot or status.without_slot > 0
         is_wrong_poll = status.is_fair != bool(poll.fair_turn) or (status.limited and not poll.admits)
         # A fair claim comes back short when a tenant has fewer jobs than its share.
-        if is_wrong_poll or status.parked or (status.is_fair and claims):
+        if is_wrong_poll or self.limits.is_parking or (status.is_fair and claims):
             self.next_poll_at = now
         elif status.busy_keys or status.without_slot:
             self._pause = self._poll_min

@@ -75,7 +75,7 @@ parked as (
             else {{ parked.sequence }}
         end
     where id = any ((select ids from parking)::bigint[])
-    returning id
+    returning id, job_type_id
 ),
 -- Every row exists. Unlike an update with a join, this always finds them by their primary key.
 saved as (
@@ -111,7 +111,10 @@ where (
         true
     ) || set_config(
         'pgbroker.not_admitted',
-        array[(select count(*) from parked), (select count(*) from fitting, slots where needs_free_slot and rank > free)]::text,
+        (
+            array[(select count(*) from parked), (select count(*) from fitting, slots where needs_free_slot and rank > free)]
+            || array(select distinct job_type_id from parked)
+        )::text,
         true
     )
 ) is not null

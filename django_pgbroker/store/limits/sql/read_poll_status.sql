@@ -1,7 +1,8 @@
 -- purpose: tell a worker how to poll a queue next, after a claim in the same transaction
 -- params:  queue_id bigint
 -- returns: whether the queue is fair, how many jobs the claim handed over, the seconds until a token is due for one of the
---          queue's jobs (or null), and from admit_jobs how many jobs were parked and how many need a free slot
+--          queue's jobs (or null), and an array from admit_jobs: how many jobs were parked, how many need a free slot,
+--          and the job types of the parked ones
 -- moves:
 -- locks:   none
 -- index:   limit_key_due
