@@ -36,9 +36,9 @@ OUTCOMES = {
 }
 
 REASONS = {
-    ParkedReason.LIMIT: "Reserved for concurrency limits.",
-    ParkedReason.RATE: "Reserved for rate limits.",
-    ParkedReason.SEQUENCE: "Reserved for ordered jobs.",
+    ParkedReason.LIMIT: "A concurrency limit has no free slot.",
+    ParkedReason.RATE: "A rate limit doesn't allow another start yet.",
+    ParkedReason.SEQUENCE: "Another job with the same sequence key must finish first.",
     ParkedReason.UNKNOWN_TYPE: "No running worker has a handler for the job type.",
     ParkedReason.QUARANTINE: "The job, its job type or its error is quarantined.",
     ParkedReason.BREAKER: "A circuit breaker is open.",

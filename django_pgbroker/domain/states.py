@@ -11,8 +11,8 @@ class JobState(IntEnum):
         RUNNING: Claimed by a worker.
         SCHEDULED: Waiting for its start time or its next retry.
         BLOCKED: Waiting for its dependencies.
-        PARKED: Held back, for example by a quarantine or an open circuit breaker, or because no worker knows its job
-            type.
+        PARKED: Held back, for example by a limit, a quarantine or an open circuit breaker, or because no worker knows
+            its job type.
         COMPLETED: Finished successfully.
         CANCELLED: Cancelled, or discarded as a dead letter.
         EXPIRED: Not started in time.
