@@ -1,6 +1,7 @@
 """Handlers of the cases, known to workers with ``tests.cases.settings`` alone."""
 
 import asyncio
+import threading
 
 from django_pgbroker import Constant, job
 from tests.scenarios.jobs import tell
@@ -30,3 +31,9 @@ def leave(how: str):
 @job("cases.known_here", retry=Constant(0))
 def known_here():
     tell("done")
+
+
+@job("cases.hang_uniquely", unique=True, max_attempts=1)
+def hang_uniquely():
+    tell("begun")
+    threading.Event().wait()

@@ -4,17 +4,16 @@ A case is named by its number in the collection, a test by its file and function
 """
 
 from tests.cases.case import (
-    BULK,
     DEPENDENCIES,
     LIMITS,
     MODES,
     OPERATOR,
     TENANCY,
-    UNIQUENESS,
     Case,
 )
 from tests.cases.table_of_schedules import SCHEDULED
 
+_KEYS = "cases/test_b053_b078_b080_keys.py::"
 _ODD_ARGUMENTS = (
     "cases/test_b066_values.py::"
     "test_b065_b067_b068_b069_an_argument_without_json_form_is_refused_before_any_sql_with_its_path"
@@ -154,7 +153,10 @@ CASES: dict[str, Case] = {
             "maintenance/test_unknown_types.py::test_people_are_told_the_type_and_what_to_do",
         ),
     ),
-    "B053": Case("bulk enqueue deadlocks on keys", waits_for=f"{UNIQUENESS}, {BULK}"),
+    "B053": Case(
+        "bulk enqueue deadlocks on keys",
+        (f"{_KEYS}test_b053_bulk_enqueues_of_the_same_keys_in_opposite_order_do_not_deadlock",),
+    ),
     "B054": Case(
         "an old transaction starves the claim",
         (
@@ -183,6 +185,7 @@ CASES: dict[str, Case] = {
             "worker/test_session.py::test_a_worker_that_runs_within_a_transaction_of_its_caller_leaves_that_one_alone",
             "cases/test_b002_b033_schedules.py::"
             "test_b057_the_duty_of_a_second_alias_leaves_the_transaction_of_the_caller_open",
+            f"{_KEYS}test_b057_a_keyed_enqueue_on_another_alias_leaves_the_callers_transaction_alone",
         ),
     ),
     "B058": Case(
@@ -233,8 +236,8 @@ CASES: dict[str, Case] = {
             _ODD_ARGUMENTS,
             "operations/test_transactions.py::test_a_refused_argument_leaves_the_transaction_usable",
             "operations/test_enqueue.py::test_what_cannot_work_is_refused_before_any_sql",
+            f"{_KEYS}test_b065_nul_in_a_unique_key_is_refused_and_leaves_the_transaction_usable",
         ),
-        UNIQUENESS,
     ),
     "B066": Case(
         "NUL in a result or an error",
@@ -253,8 +256,8 @@ CASES: dict[str, Case] = {
             _ODD_ARGUMENTS,
             _ODD_RESULTS,
             "domain/test_payload.py::test_what_the_page_says_is_refused_is_refused_with_its_path_and_a_hint",
+            f"{_KEYS}test_b069_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key",
         ),
-        BULK,
     ),
     "B070": Case(
         "a wait too long for a date",
@@ -282,8 +285,8 @@ CASES: dict[str, Case] = {
             "test_b072_an_enqueue_that_fails_is_the_same_error_in_every_language_and_keeps_its_text",
             "cases/test_b072_other_languages.py::test_b072_a_worker_whose_turns_fail_in_another_language_tries_again",
             "cases/test_b072_other_languages.py::test_b072_nothing_is_decided_by_the_text_of_an_error",
+            f"{_KEYS}test_b072_a_keyed_enqueue_fails_with_the_same_error_in_another_language",
         ),
-        UNIQUENESS,
     ),
     "B073": Case(
         "a parent finishes while its child is enqueued",
@@ -326,9 +329,24 @@ CASES: dict[str, Case] = {
             "test_b077_a_redrive_in_a_failed_group_opens_it_and_each_callback_runs_once_in_all",
         ),
     ),
-    "B078": Case("a dead job keeps its unique key", waits_for=UNIQUENESS),
-    "B079": Case("a retry collides with its sibling", waits_for=UNIQUENESS),
-    "B080": Case("a duplicate resets a running job", waits_for=UNIQUENESS),
+    "B078": Case(
+        "a dead job keeps its unique key",
+        (
+            f"{_KEYS}test_b078_a_dead_or_discarded_job_frees_its_key",
+            f"{_KEYS}test_b078_a_job_that_dies_with_its_worker_frees_its_key",
+        ),
+    ),
+    "B079": Case(
+        "a retry collides with its sibling",
+        (
+            f"{_KEYS}test_b079_a_retry_does_not_collide_with_a_job_enqueued_while_it_ran",
+            f"{_KEYS}test_b079_a_manual_retry_into_a_held_key_leaves_a_dead_letter",
+        ),
+    ),
+    "B080": Case(
+        "a duplicate resets a running job",
+        (f"{_KEYS}test_b080_duplicates_never_change_a_running_job",),
+    ),
     "B081": Case(
         "scripts in arguments",
         (
@@ -428,6 +446,7 @@ CASES: dict[str, Case] = {
             "operations/test_transactions.py::test_a_savepoint_takes_only_its_own_jobs_back",
             "runtime/test_announcer.py::test_a_rollback_announces_nothing",
             "runtime/test_announcer.py::test_a_savepoint_that_is_rolled_back_announces_nothing",
+            f"{_KEYS}test_b093_a_debounced_job_sees_every_change_that_was_committed_with_a_repeat",
         ),
     ),
     "B094": Case("a late finish overwrites a cancel", (_LATE_FINISH,)),

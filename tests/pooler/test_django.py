@@ -6,6 +6,7 @@ import pytest
 from django.core.management import call_command
 from django.db import connection, connections, transaction
 
+from django_pgbroker import Debounce, QuotaExceeded, RateLimit
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Execution
@@ -35,6 +36,16 @@ def test_a_job_commits_with_its_caller_and_new_names_are_made_meanwhile(behind, 
     with pytest.raises(JobNotFound):
         undone.status()
     assert done.status() is JobState.PENDING
+    assert all(traces == CLEAN for traces in read_traces(behind).values())
+
+
+def test_keys_and_quotas_leave_nothing_on_the_server_connection(behind, declare, settings):
+    settings.PGBROKER = {**settings.PGBROKER, "TENANTS": {"limited": {"enqueue_rate": RateLimit(1, per=3600)}}}
+    sync = declare("tests.sync", debounce=Debounce(3600))(lambda k: 1)
+    for producer in (sync, sync.using(tenant="limited")):
+        assert producer.enqueue(k=1) == producer.enqueue(k=1)
+    with pytest.raises(QuotaExceeded):
+        sync.using(tenant="limited").enqueue(k=2)
     assert all(traces == CLEAN for traces in read_traces(behind).values())
 
 

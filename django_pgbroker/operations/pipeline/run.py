@@ -104,6 +104,8 @@ def _try_one_statement(gateway: CallerGateway, job: NewJob) -> Stored | None:
             return None
         raise
     if result is None:
+        # Inside the general path's transaction, this would need a second connection.
+        create_missing_names(gateway, {job.spec})
         return None
     (job_id, request), is_duplicate = result
     if not is_duplicate:

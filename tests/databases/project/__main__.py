@@ -47,6 +47,10 @@ with transaction.atomic(ALIAS):
         enqueue(name)
     with suppress(BrokerDatabaseError):
         jobs.follow_up.enqueue(text=jobs.TEXT)
+    first = jobs.debounced.using(idempotency_key=jobs.TEXT).enqueue(text="first")
+    with suppress(BrokerDatabaseError):
+        jobs.debounced.enqueue(text=jobs.TEXT)
+assert jobs.debounced.enqueue(text=jobs.TEXT[0]) == first
 jobs.fails.using(queue="new").enqueue()
 finish_request()
 

@@ -4,7 +4,7 @@ from asgiref.sync import sync_to_async
 from django.conf import settings
 from django.db import connections
 
-from django_pgbroker import job
+from django_pgbroker import Debounce, job
 
 ALIAS = settings.PGBROKER.get("DATABASE", "default")
 LIMITS = {"statement_timeout": 41, "lock_timeout": 42, "max_attempts": 1}
@@ -68,6 +68,10 @@ def process(ctx):
 @job("follow_up", atomic=True)
 def follow_up(text):
     return text
+
+
+@job("debounced", debounce=Debounce(3600, key="one"), queue="later")
+def debounced(text): ...
 
 
 @job("special_result", atomic=True)
