@@ -62,6 +62,21 @@ class BreakerFactory(DjangoModelFactory):
     probe_count = 1
 
 
+class LimitFactory(DjangoModelFactory):
+    """An operator's concurrency limit for every tenant."""
+
+    class Meta:
+        model = models.Limit
+
+    name = "tenant:*"
+    kind = 1
+    scope = 3
+    target_id = 0
+    maximum = 5
+    overridden_at = _ago(minutes=1)
+    overridden_by = "ada"
+
+
 class WorkerFactory(DjangoModelFactory):
     name = factory.Sequence("worker-{}".format)
     hostname = "host"

@@ -1,6 +1,6 @@
 """The ``ModelAdmin`` classes. Importing this package registers them on the default admin site.
 
-Each class has two names, such as ``JobAdmin`` and ``JobScreen``.
+The older classes have two names, such as ``JobAdmin`` and ``JobScreen``.
 """
 
 from django_pgbroker.admin.archived_job import ArchivedJobScreen
@@ -11,6 +11,7 @@ from django_pgbroker.admin.failures.breaker import BreakerScreen
 from django_pgbroker.admin.failures.error_group import ErrorGroupScreen
 from django_pgbroker.admin.failures.job_type import JobTypeScreen
 from django_pgbroker.admin.job import JobScreen
+from django_pgbroker.admin.limit import LimitAdmin
 from django_pgbroker.admin.queue import QueueScreen
 from django_pgbroker.admin.schedules.schedule import ScheduleScreen
 from django_pgbroker.admin.schedules.schedule_run import ScheduleRunScreen
@@ -50,6 +51,7 @@ __all__ = [
     "JobScreen",
     "JobTypeAdmin",
     "JobTypeScreen",
+    "LimitAdmin",
     "QueueAdmin",
     "QueueScreen",
     "RunGroupAdmin",

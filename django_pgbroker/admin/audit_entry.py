@@ -24,6 +24,7 @@ _NAMED_JOBS = 3
 
 #: What an entry may be about, besides jobs and run groups. A name beside it says more than a number.
 _KINDS = {
+    "limit": gettext_lazy("limit %(name)s"),
     "queue": gettext_lazy("queue %(name)s"),
     "error": gettext_lazy("error group %(name)s"),
     "breaker": gettext_lazy("circuit breaker %(name)s"),

@@ -20,11 +20,14 @@ from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import PURGE_QUEUE
 from django_pgbroker.domain.durations import describe_age
 from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.states import LIVE_STATES, JobState
-from django_pgbroker.models import Breaker, Job, Queue
+from django_pgbroker.models import Breaker, Job, Limit, Queue
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
+from django_pgbroker.operations.limits.overview import read_usage
 from django_pgbroker.operations.overview import STALE_AFTER_SECONDS, describe_count
+from django_pgbroker.presenters.limits import queue_limits_section
 from django_pgbroker.presenters.values import Section
 
 
@@ -148,6 +151,7 @@ class QueueScreen(ActingScreen):
             (_("Longest wait"), self.oldest_wait(obj)),
             (_("Sampled"), self.sampled(obj)),
             (_("Ageing"), _("one priority level per %(seconds)s s of waiting") % {"seconds": obj.ageing_seconds}),
+            (_("Fair"), _("yes, tenants are served by weight") if obj.is_fair else _("no")),
             (_("Created"), obj.created_at),
         ]
         if breaker := Breaker.objects.filter(queue_id=obj.pk).first():
@@ -172,4 +176,5 @@ class QueueScreen(ActingScreen):
             for state in sorted(LIVE_STATES)
         ]
         acts = audit_sections(request, AuditQuery(queue=obj.name))
-        return [*sections, Section(_("Jobs"), depth), *acts]
+        limits = read_usage(Limit.objects.filter(scope=LimitScope.QUEUE, target_id=obj.pk))
+        return [*sections, Section(_("Jobs"), depth), queue_limits_section(limits), *acts]

@@ -9,6 +9,7 @@ from typing import Any
 from django_pgbroker.domain.action import Action, Kind, Parameter
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.job_filter import JobFilter
+from django_pgbroker.domain.limits.rules import LARGEST_RATE, LARGEST_WEIGHT, MOST_RUNNING, LimitKind
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.options import LONGEST_TEXT
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
@@ -104,9 +105,12 @@ RELEASE_JOB = Action(
     # Releasing a blocked job drops its dependencies, so blocked jobs must be selected by ID.
     by_filter=frozenset({JobState.PARKED}),
     title=_("Release %(target)s"), prompt=_("Are you sure you want to release %(target)s?"),
-    consequence=_("A job may be parked again if the reason for parking it still applies."),
-    help="Release parked or blocked jobs. A job may be parked again if the cause remains. Filters match only parked "
-    "jobs; release blocked jobs by ID.",
+    consequence=_(
+        "A job may be parked again if the reason for parking it still applies. Limits and sequences still apply to a "
+        "released job."
+    ),
+    help="Release parked or blocked jobs. A job may be parked again if the cause remains, and limits and sequences "
+    "still apply. Filters match only parked jobs; release blocked jobs by ID.",
     examples="--type shop.charge --yes",
 )
 EDIT_JOB = Action(
@@ -304,6 +308,50 @@ CLOSE_BREAKER = Action(
     title=_("Close %(target)s"), consequence=_("Jobs held by the breaker can run immediately."),
     condition=lambda breaker: breaker.state != BreakerState.CLOSED,
     help="Close a breaker and reset its counts.", examples="resource:stripe",
+)
+
+# Limits
+
+SET_LIMIT = Action(
+    "limit.set", _("Set"), _("set"), "set_limit", Role.OPERATOR,
+    function=f"{_OPERATIONS}.limits.changes.set_limit", unchanged=_("%(target)s already has these values."),
+    parameters=(
+        Parameter(
+            "concurrency", Kind.INTEGER, _("Concurrency"),
+            _("The maximum number of running jobs. With 0, no jobs start."), minimum=0, maximum=MOST_RUNNING,
+        ),
+        Parameter(
+            "rate", Kind.INTEGER, _("Rate"), _("The number of jobs that can start in each period."),
+            minimum=1, maximum=LARGEST_RATE,
+        ),
+        Parameter("per", Kind.NUMBER, _("Period"), _("The period of the rate in seconds. A new rate defaults to 1.")),
+        Parameter(
+            "burst", Kind.INTEGER, _("Burst"),
+            _("How many jobs can start at once after an idle time. A new rate defaults to 1."),
+            minimum=1, maximum=LARGEST_RATE,
+        ),
+        Parameter(
+            "weight", Kind.INTEGER, _("Weight"), _("A tenant's share of fair queues."),
+            minimum=1, maximum=LARGEST_WEIGHT,
+        ),
+    ),
+    title=_("Set %(target)s"),
+    consequence=_("The values stay in effect, even after a deploy, until you reset them. Running jobs continue."),
+    is_primary=True,
+    help="Change a limit, or add one to a job type, queue:NAME, tenant:NAME or tenant:*. Options you omit keep their "
+    "values. Your values stay in effect, even after a deploy, until you reset them.",
+    examples="stripe --rate 50 --per 60\nqueue:mail --concurrency 5\ntenant:acme --weight 20 --reason 'upgraded'",
+)
+RESET_LIMIT = Action(
+    "limit.reset", _("Reset"), _("reset"), "set_limit", Role.OPERATOR,
+    function=f"{_OPERATIONS}.limits.changes.reset_limit", unchanged=_("%(target)s is not overridden."),
+    parameters=(Parameter(
+        "kind", Kind.NAME, _("Kind"), _("The value to reset: concurrency, rate or weight."),
+        choices=lambda limit: [LimitKind(limit.kind).label],
+    ),),
+    title=_("Reset %(target)s"), condition=lambda limit: limit.overridden_at is not None,
+    help="Return a limit to its declared values, or remove it if it isn't declared.",
+    examples="stripe\ntenant:acme --kind concurrency",
 )
 
 # Error groups

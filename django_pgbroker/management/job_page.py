@@ -7,6 +7,7 @@ from typing import Any
 
 from django.core.management.base import OutputWrapper
 
+from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.management.audit_rows import encode_entry
 from django_pgbroker.management.dependency_rows import encode_dependencies, next_step
@@ -15,6 +16,7 @@ from django_pgbroker.management.rendering import write_page
 from django_pgbroker.models import Execution
 from django_pgbroker.models.payload_fields import PayloadFields
 from django_pgbroker.operations.job_detail import JobDetail
+from django_pgbroker.operations.limits.overview import LimitWait
 from django_pgbroker.presenters.jobs import job_sections
 
 
@@ -32,6 +34,7 @@ def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
         "interruptions": job.interruptions,
         "unmet_dependencies": job.unmet if is_live else None,
         "parked_by": [{"name": name, "next_step": step} for name, step in _list_bars(detail)],
+        "limited_by": [_encode_wait(wait) for wait in detail.limit_waits],
         "run_group_id": job.run_group_id,
         **{field.name: getattr(carrier, field.name, None) for field in PayloadFields._meta.fields},
         "cancel_requested_by": job.cancel_requested_by if is_live else None,
@@ -49,6 +52,7 @@ def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
 def write_detail(out: OutputWrapper, detail: JobDetail, acts: Sequence[Any]) -> None:
     found = detail.dependencies
     steps = [*(step for _name, step in _list_bars(detail)), *(next_step(edge, found) for edge in found.waits_for)]
+    steps += [_next_step(wait) for wait in detail.limit_waits]
     identity = [("job", str(detail.job.pk))]
     write_page(out, partial(job_sections, detail), identity=identity, history=acts, next_steps=filter(None, steps))
 
@@ -64,6 +68,31 @@ def _list_bars(detail: JobDetail) -> list[tuple[str, str]]:
         }[model]
         bars.append((f"{kind} {name}", f"manage.py {command}"))
     return bars
+
+
+def _next_step(wait: LimitWait) -> str:
+    if not wait.is_full:
+        return "manage.py pgbroker_doctor"
+    if wait.limit is None:
+        return f"manage.py pgbroker_jobs show {wait.earlier_job.pk}"
+    return f"manage.py pgbroker_limits show {quote(wait.limit.name)}"
+
+
+def _encode_wait(wait: LimitWait) -> dict[str, Any]:
+    limit, usage = wait.limit, wait.usage
+    return {
+        "kind": LimitKind(limit.kind).label if limit else "sequence",
+        "name": limit.name if limit else None,
+        "key": usage.key,
+        "maximum": limit.maximum if limit else None,
+        "running": usage.running,
+        "tokens": usage.tokens,
+        "next_token_seconds": wait.next_token_seconds,
+        "parked_ahead": usage.parked.number,
+        "earlier_job": wait.earlier_job.pk if wait.earlier_job else None,
+        "is_full": wait.is_full,
+        "next_step": _next_step(wait),
+    }
 
 
 def _encode_retry(detail: JobDetail) -> dict[str, Any] | None:

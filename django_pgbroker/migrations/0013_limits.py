@@ -43,6 +43,7 @@ class Migration(migrations.Migration):
                         "verbose_name_plural": "limits",
                         "db_table": '"pgbroker"."job_limit"',
                         "ordering": ("name", "kind"),
+                        "permissions": [("set_limit", "Can set limit")],
                         **_BROKER,
                     },
                 ),

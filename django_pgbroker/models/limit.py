@@ -3,6 +3,8 @@
 from django.db import models
 from django.utils.translation import gettext_lazy as _
 
+from django_pgbroker.domain.actions import permissions_of
+from django_pgbroker.domain.limits.declared import LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind
 from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.clock import Clock
@@ -38,9 +40,22 @@ class Limit(models.Model):
         ordering = ("name", "kind")
         verbose_name = _("limit")
         verbose_name_plural = _("limits")
+        permissions = permissions_of("limit")
 
     def __str__(self) -> str:
         return self.name
+
+    @property
+    def value(self) -> LimitValue:
+        """The value in effect."""
+        return LimitValue(LimitKind(self.kind), self.maximum, self.per_seconds, self.burst)
+
+    @property
+    def declared_value(self) -> LimitValue | None:
+        """The value in the code, or ``None`` if only an operator has set the limit."""
+        if self.declared_maximum is None:
+            return None
+        return LimitValue(LimitKind(self.kind), self.declared_maximum, self.declared_per_seconds, self.declared_burst)
 
 
 class LimitJobType(models.Model):

@@ -51,7 +51,13 @@ class ActionRun:
 
 @contextmanager
 def performing(
-    action: Action, actor: Actor, using: str | None, purpose: str, *, queue: str | None = None
+    action: Action,
+    actor: Actor,
+    using: str | None,
+    purpose: str,
+    *,
+    queue: str | None = None,
+    tenant: str | None = None,
 ) -> Iterator[ActionRun]:
     """Check the action's permission, then run the block in a transaction, or in a savepoint of the caller's.
 
@@ -60,13 +66,13 @@ def performing(
         actor: The result of ``read_actor()``.
         using: The database alias. Defaults to the ``DATABASE`` setting.
         purpose: Completes "could not …" in the message of a database error.
-        queue: The queue to pass to the permission hook.
+        queue, tenant: The names to pass to the permission hook.
 
     Raises:
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    require(actor, action, queue=queue)
+    require(actor, action, queue=queue, tenant=tenant)
     gateway = open_caller_gateway(using or get_settings().database)
     try:
         with gateway.all_or_nothing(read_committed=True):

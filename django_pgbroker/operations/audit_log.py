@@ -23,7 +23,7 @@ class AuditQuery:
         job_id, worker_id: what it was done to.
         queue: that it was done to, or to jobs in it.
         error: fingerprint of the group of errors that it was done to, or to whose dead letters.
-        job_type, breaker: that it was done to.
+        job_type, breaker, limit: that it was done to.
         signal: name of the signal that was sent.
         schedule: id of the schedule that it was done to.
         run_group: id of the group that it was done to, or to whose members as a whole.
@@ -44,6 +44,7 @@ class AuditQuery:
     run_group: int | None = None
     signal: str | None = None
     schedule: int | None = None
+    limit: str | None = None
 
     def __post_init__(self) -> None:
         """Check the words.
@@ -79,6 +80,8 @@ class AuditQuery:
             found.append(Q(target__contains={"signal": self.signal}))
         if self.schedule is not None:
             found.append(Q(target__contains={"schedule": self.schedule}))
+        if self.limit is not None:
+            found.append(Q(target__contains={"limit": self.limit}))
         return found
 
     @property

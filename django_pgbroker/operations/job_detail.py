@@ -18,6 +18,7 @@ from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.operations.failures.retry_outlook import RetryOutlook, foresee_retries
+from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits
 from django_pgbroker.operations.workflows.dependency_overview import JobDependencies, read_dependencies
 
 #: The most executions and steps that are read with one job.
@@ -55,6 +56,7 @@ class JobDetail:
     steps: tuple[Any, ...]
     dependencies: JobDependencies
     blockers: tuple[Blocker, ...]
+    limit_waits: tuple[LimitWait, ...]
     retries: RetryOutlook | None
     occurrence: JobOccurrence | None
     schedule_id: int | None
@@ -106,6 +108,7 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
         steps=_read_steps(job.pk, database),
         dependencies=read_dependencies(job.pk, database),
         blockers=_read_blockers(job, database) if job.state == JobState.PARKED else (),
+        limit_waits=read_limit_waits(job, database),
         retries=foresee_retries(job, carrier),
         occurrence=occurrence,
         schedule_id=schedules.filter(name=occurrence.schedule).first() if occurrence else None,

@@ -11,6 +11,7 @@ from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
 from django_pgbroker.operations.job_detail import SHOWN_ROWS, JobDetail
 from django_pgbroker.presenters.dependencies import dependency_sections, describe_unmet
+from django_pgbroker.presenters.limits import wait_sections
 from django_pgbroker.presenters.text import format_amount, pretty_json
 from django_pgbroker.presenters.values import (
     Badge,
@@ -34,7 +35,7 @@ def job_sections(detail: JobDetail) -> list[Section]:
     job = detail.job
     return [
         Section(_("Job"), _job_fields(detail)),
-        *([] if detail.is_live else _outcome(job)),
+        *(wait_sections(job, detail.limit_waits) if detail.is_live else _outcome(job)),
         *_progress(detail),
         *_steps(detail),
         *_occurrence(detail),

@@ -29,6 +29,7 @@ VALUES: dict[str, dict[str, Any]] = {
     "job.clone": {"argument.order_id": "8"},
     "job.enqueue": {"job_type": "shop.send_receipt", "argument.order_id": "8"},
     "queue.set": {"ageing_seconds": "30"},
+    "limit.set": {"name": "tenant:*", "concurrency": "3"},
     "error.note": {"note": "known"},
     "schedule.create": {"name": "new", "tenant": "default", "is_enabled": "on", **SCHEDULE},
     "schedule.edit": SCHEDULE,
@@ -71,7 +72,7 @@ class Address:
             return factories.JobTypeFactory(name="shop.charge", quarantined_at=when)
         if self.model == "worker":
             return factories.WorkerFactory(queues={"default": 1, "away": 1}, paused_queues=["away"])
-        if self.model in {"signal", "schedule"}:
+        if self.model in {"signal", "limit", "schedule"}:
             return make_other(self.verb)
         if self.model == "rungroup":
             return make_group(self.verb)
@@ -81,9 +82,11 @@ class Address:
 
 
 def make_other(verb: Verb) -> Any:
-    """A signal; or a schedule, disabled for who enables it."""
+    """A signal, a limit, or a schedule, disabled for who enables it."""
     if verb.name == "signal.send":
         return factories.SignalFactory()
+    if verb.subject == "limit":
+        return factories.LimitFactory()
     return factories.ScheduleFactory(is_enabled=verb.name != "schedule.enable")
 
 
@@ -135,7 +138,7 @@ ADDRESSES = find_addresses()
 ACTIONS = [
     each
     for each in ADDRESSES
-    if not each.is_for_one and each.verb.name not in {"job.enqueue", "schedule.create", "signal.send"}
+    if not each.is_for_one and each.verb.name not in {"job.enqueue", "schedule.create", "signal.send", "limit.set"}
 ]
 
 
@@ -143,6 +146,6 @@ def list_everything() -> dict[str, list[dict[str, Any]]]:
     """All rows that a verb could change, to be compared with later."""
     names = (
         "job", "jobpayload", "archivedjob", "queue", "worker", "auditentry", "errorgroup", "breaker", "jobtype",
-        "rungroup", "schedule", "schedulerun", "signal",
+        "rungroup", "schedule", "schedulerun", "signal", "limit",
     )  # fmt: skip
     return {name: list(apps.get_model(APP, name).objects.order_by("pk").values()) for name in names}

@@ -23,6 +23,7 @@ MODELS = [
     "schedule",
     "schedulerun",
     "signal",
+    "limit",
 ]
 
 
@@ -50,6 +51,7 @@ def make_row(model: str) -> Any:
         "rungroup": factories.RunGroupFactory,
         "schedule": factories.ScheduleFactory,
         "schedulerun": factories.ScheduleRunFactory,
+        "limit": factories.LimitFactory,
         "signal": factories.SignalFactory,
     }[model]()
 

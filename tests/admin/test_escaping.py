@@ -9,7 +9,7 @@ from django.test import Client
 from django.utils.html import escape
 
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
-from django_pgbroker.models import ArchivedJob, BreakerChange, Execution, Job, Worker
+from django_pgbroker.models import ArchivedJob, BreakerChange, Execution, Job, LimitKey, Worker
 from django_pgbroker.models import JobType as Type
 from tests import factories
 from tests.admin.addresses import ADDRESSES
@@ -33,6 +33,8 @@ QUESTIONS = {
     or each.verb.name
     in {
         "queue.set",
+        "limit.set",
+        "limit.reset",
         "worker.drain",
         "worker.resize",
         "worker.pause_queue",
@@ -132,7 +134,10 @@ def make_hostile_rows(text: str) -> dict[str, Any]:
         removed_at=factories.timezone.now(),
     )  # fmt: skip
     occurrence = factories.ScheduleRunFactory(schedule=schedule, job_id=dead.pk)
+    limit = factories.LimitFactory(name=f"tenant:{text}", target_id=names["tenant"].pk, overridden_by=text)
+    LimitKey.objects.create(pk=1, limit=limit, tenant=names["tenant"], key=text)
     return {
+        "limit": limit,
         "removed": removed,
         "breaker": breaker,
         "rungroup": run_group,

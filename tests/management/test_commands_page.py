@@ -75,6 +75,7 @@ def test_every_exit_status_is_told():
         "pgbroker_workers",
         "pgbroker_errors",
         "pgbroker_breakers",
+        "pgbroker_limits",
         "pgbroker_types",
         "pgbroker_groups",
         "pgbroker_signals",

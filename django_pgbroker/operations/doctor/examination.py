@@ -39,6 +39,7 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "versions": workers.examine_versions,
     "held_jobs": waiting.examine_held_jobs,
     "quarantine": waiting.examine_quarantine,
+    "limits": waiting.examine_limits,
     "schedules": schedules.examine_schedules,
     "failing_schedules": schedules.examine_failing_schedules,
     "silent_schedules": silent_schedules.examine_silent_schedules,

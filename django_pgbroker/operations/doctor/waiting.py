@@ -2,9 +2,11 @@
 
 from shlex import quote
 
+from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.models import JobType
+from django_pgbroker.models import JobType, Limit, Queue
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
+from django_pgbroker.operations.limits.overview import read_usage
 from django_pgbroker.store.doctor import HEAD, find_held_dependants, find_quarantined_jobs
 
 #: So many jobs are counted.
@@ -58,3 +60,22 @@ def examine_quarantine(subject: Subject) -> Finding:
             f"and run `manage.py pgbroker_jobs release {jobs[0]}`."
         )
     return Finding(Level.WARNING, " ".join(said), " ".join(remedies), figures)
+
+
+def examine_limits(subject: Subject) -> Finding:
+    """Check whether jobs are waiting for a concurrency limit of 0."""
+    busy_queues = set(Queue.objects.using(subject.database).filter(pending_count__gt=0).values_list("pk", flat=True))
+    names = [
+        each.limit.name
+        for each in read_usage(Limit.objects.using(subject.database).filter(maximum=0), using=subject.database)
+        if each.parked.number or (each.scope is LimitScope.QUEUE and each.limit.target_id in busy_queues)
+    ]
+    figures = {"limits": names}
+    if not names:
+        return Finding(Level.OK, "No jobs are waiting for a concurrency limit of 0.", figures=figures)
+    return Finding(
+        Level.WARNING,
+        f"Jobs are waiting for {counted(len(names), 'concurrency limit')} of 0 (first: {names[0]}).",
+        f"To let them start, run `manage.py pgbroker_limits reset {quote(names[0])} --kind concurrency`.",
+        figures,
+    )

@@ -1,0 +1,1 @@
+"""Change limits at run time, and read their usage."""
