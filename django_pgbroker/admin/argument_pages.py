@@ -101,7 +101,8 @@ def _enqueue_type(screen: ActingScreen, request: HttpRequest, job_type: JobType)
     )
     if handle is None:
         return _draw(screen, request, title, {**context, "form": form})
-    _tell_new_job(screen, request, handle.id, _("{job} was enqueued."))
+    duplicate = _("{job} already exists, so no new job was created.")
+    _tell_new_job(screen, request, handle.id, duplicate if handle.is_duplicate else _("{job} was enqueued."))
     return HttpResponseRedirect(screen.list_url())
 
 

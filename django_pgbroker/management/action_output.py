@@ -42,6 +42,8 @@ def report_rows(text: ResultText, report: VerbReport, target: str) -> list[tuple
     created = () if text.is_dry_run else report.created
     if report.background_job_id:
         rows = [("" if text.is_dry_run else str(report.background_job_id), "background", summarize(text, report))]
+    elif text.is_duplicate:
+        rows = [(str(report.ids[0]), "duplicate", "")]
     elif report.ids or created or not report.changed:
         rows = [(str(each), "original" if report.created else changed, "") for each in report.ids]
     else:

@@ -1,7 +1,7 @@
 """Call a declared action and describe its result. The admin and the commands show the same messages."""
 
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from django.utils.module_loading import import_string
@@ -73,6 +73,8 @@ class ResultText:
     noun: str = ""
     is_dry_run: bool = False
     matches: Matches | None = None
+    #: Set by ``to_report()`` if an enqueue returned an existing job.
+    is_duplicate: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
         subject = self.action.subject.replace("_", " ")
@@ -83,6 +85,9 @@ class ResultText:
         """Convert the return value of an action that changed something into a report."""
         if isinstance(result, VerbReport):
             return result
+        if isinstance(result, JobHandle) and result.is_duplicate:
+            self.is_duplicate = True
+            return VerbReport(self.action.name, changed=1, ids=(result.id,))
         if isinstance(result, JobHandle | RunGroupHandle):
             self._created_noun = "job" if isinstance(result, JobHandle) else "run group"
             result = result.id
@@ -96,6 +101,9 @@ class ResultText:
         if isinstance(result, QueueChange):
             return list(self._describe_queue_change(result))
         report = self.to_report(result)
+        if self.is_duplicate:
+            job = self.name("job", report.ids[0], is_first=True)
+            return [Message(self.format(_("{job} already exists, so no new job was created."), job=job))]
         return list(self._describe_background(report) if report.background_job_id else self._describe_report(report))
 
     def _describe_report(self, report: VerbReport) -> Iterator[Message]:

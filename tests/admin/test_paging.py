@@ -235,6 +235,7 @@ FILL: dict[str, Callable[[int], Any]] = {
     "schedule": factories.ScheduleFactory.create_batch,
     "schedulerun": factories.ScheduleRunFactory.create_batch,
     "signal": factories.SignalFactory.create_batch,
+    "limit": lambda count: [factories.LimitFactory(name=f"tenant:{count} {n}") for n in range(count)],
     "jobtype": lambda count: [factories.JobTypeFactory(name=f"type.{count}_{n}") for n in range(count)],
 }
 
@@ -271,8 +272,8 @@ def test_a_full_list_costs_as_many_queries_as_one_of_5_and_counts_nothing(operat
     assert len(with_many) == len(with_5)
     assert len(with_many) <= 9
     for query_text in (captured["sql"].lower() for captured in [*with_5, *with_many]):
-        # how many jobs wait for a signal is counted up to a bound
-        assert "count(" not in query_text or "as awaited_jobs" in query_text
+        # The jobs that wait for a signal or a limit are counted up to a bound.
+        assert "count(" not in query_text or "as awaited_jobs" in query_text or "as all_parked" in query_text
         # one of nothing only keeps the planner from joining otherwise
         # one of nothing only keeps the planner from joining otherwise
         assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0\n", "")

@@ -117,9 +117,9 @@ def test_every_state_has_a_translatable_label():
     assert labels <= _LABELS.keys()
 
 
-def test_every_admin_class_has_both_names():
+def test_every_screen_also_has_an_admin_name():
     for name in admin.__all__:
-        assert getattr(admin, name.replace("Screen", "Admin")) is getattr(admin, name.replace("Admin", "Screen"))
+        assert getattr(admin, name.replace("Screen", "Admin")) is getattr(admin, name)
 
 
 #: Strings that look like English but are keys, type names, HTTP headers or commands.

@@ -3,9 +3,11 @@
 import pytest
 
 from django_pgbroker import JobState
+from django_pgbroker.maintenance.limits import LimitSweeper
 from django_pgbroker.models import LimitKey
 from django_pgbroker.operations.limits.changes import reset_limit, set_limit
 from django_pgbroker.runtime.new_names import declare_names
+from tests.maintenance.connections import gateway  # noqa: F401
 from tests.maintenance.waiting import wait_until
 from tests.worker.handlers import declare, gate  # noqa: F401
 from tests.worker.timing import tolerate_late_heartbeats  # noqa: F401
@@ -23,7 +25,7 @@ def noop():
 @pytest.mark.parametrize(
     ("tight", "loose"), [({"concurrency": 0}, {"concurrency": 1}), ({"rate": 1, "per": 3_600}, {"per": 0.1})]
 )
-def test_waiting_jobs_start_after_a_change(declare, start, *, name, is_reset, tight, loose):  # noqa: F811
+def test_waiting_jobs_start_after_a_change(declare, start, gateway, *, name, is_reset, tight, loose):  # noqa: F811
     job = declare()(noop)
     declare_names("default", ["default"])
     set_limit(name, **tight, actor="ada")
@@ -34,4 +36,8 @@ def test_waiting_jobs_start_after_a_change(declare, start, *, name, is_reset, ti
 
     assert reset_limit(name, actor="ada") if is_reset else set_limit(name, **loose, actor="ada")
 
-    wait_until(lambda: all(each.status() is JobState.COMPLETED for each in handles), "the jobs to complete")
+    def are_completed():
+        LimitSweeper().tick(gateway, 100)
+        return all(each.status() is JobState.COMPLETED for each in handles)
+
+    wait_until(are_completed, "the jobs to complete")

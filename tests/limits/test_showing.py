@@ -5,20 +5,28 @@ from django.contrib.auth import get_user_model
 from django.contrib.auth.models import Permission
 from django.db import connection
 
+from django_pgbroker import job
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import Job, Limit, LimitKey, Queue
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.doctor.examination import EXAMINATIONS
 from django_pgbroker.operations.doctor.finding import Level, Subject
 from django_pgbroker.operations.limits.changes import reset_limit, set_limit
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.limits import usage
 from tests.admin.screens import detail_url, list_url
 from tests.admission.claimers import Claimer
 from tests.limits.operating import EXPORT, key_of, parked, pending, running, shop, values  # noqa: F401
 from tests.management.commands import HOSTILE, follow, has_control_characters, jobs, run
 from tests.management.test_commands_page import keys_of, section_of
+from tests.messages import mentions
 
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("shop")]
+
+
+def noop():
+    pass
 
 
 def limits(*arguments, **options):
@@ -207,3 +215,18 @@ def test_the_admin_adds_sets_and_resets_one_kind(admin_client):
     assert admin_client.post(f"{url}reset/", {"confirmed": 1, "kind": "rate"}).url == list_url("limit")
     assert list(values("tenant:acme")) == ["weight"]
     assert len(admin_client.get(list_url("limit"), {"q": "ACME"}).context["cl"].result_list) == 1
+
+
+def test_enqueueing_a_duplicate_names_the_existing_job(admin_client):
+    job("shop.once", unique=True)(noop)
+    declare_names("default")
+    try:
+        [created] = jobs("enqueue", "shop.once", "--json").json["created"]
+        again = jobs("enqueue", "shop.once", "--json").json
+        rows = jobs("enqueue", "shop.once").rows
+        sent = {"confirmed": 1, "job_type": "shop.once"}
+        [message] = admin_client.post(f"{list_url('job')}enqueue/", sent, follow=True).context["messages"]
+    finally:
+        registry.forget("shop.once")
+    assert (again["ids"], again["created"], rows) == ([created], [], [[str(created), "duplicate", ""]])
+    assert mentions(message, created, "exists")

@@ -169,6 +169,14 @@ def test_a_paused_queue_is_told_whether_the_definition_or_the_settings_name_it(s
     assert look("schedule_targets").figures["paused_queues"] == {"default": ["by default"], "slow": ["slow"]}
 
 
+def test_a_schedule_follows_the_queue_of_its_tenant(schedules, look, settings):
+    schedules.add("routed", cron="0 * * * *")
+    schedules.rows.queue("slow")
+    pause_queue("slow", actor="ada")
+    settings.PGBROKER = {"TENANTS": {"default": {"queue": "slow"}}}
+    assert look("schedule_targets").figures["paused_queues"] == {"slow": ["routed"]}
+
+
 def test_a_queue_that_no_live_worker_serves_is_told_before_a_job_waits_in_it(schedules, look, take):
     schedules.add("nightly", cron="0 3 * * *", queue="mial")
     assert look("schedule_targets").level is Level.OK  # no worker lives: `workers` says so

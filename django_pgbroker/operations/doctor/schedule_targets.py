@@ -78,10 +78,10 @@ def examine_schedule_targets(subject: Subject) -> Finding:
 def _list_aims(database: str) -> Iterator[_Aim]:
     is_soon = ExpressionWrapper(Q(next_run_at__lte=Clock() + _SOON), output_field=BooleanField())
     due = Schedule.objects.using(database).active().filter(wake_at__isnull=False).annotate(is_soon=is_soon)
-    rows = due.order_by("wake_at", "pk").values_list("name", "definition", "is_soon")[:_MOST_EXAMINED]
-    for name, definition, soon in rows:
+    rows = due.order_by("wake_at", "pk").values_list("name", "definition", "tenant__name", "is_soon")[:_MOST_EXAMINED]
+    for name, definition, tenant, soon in rows:
         for each in _list_jobs(definition):
-            yield _Aim(name, _canonical(each["job"]), _queue_of(each), soon)
+            yield _Aim(name, _canonical(each["job"]), _queue_of(each, tenant), soon)
 
 
 def _list_jobs(definition: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
@@ -96,13 +96,13 @@ def _canonical(job_type: str) -> str:
     return job_type if known is None else known.name
 
 
-def _queue_of(job: Mapping[str, Any]) -> str | None:
+def _queue_of(job: Mapping[str, Any], tenant: str) -> str | None:
     """As far as this process can tell."""
     known = registry.find(job["job"])
     if known is None:
         return job.get("queue")
     try:
-        return decide(known, JobOptions(queue=job.get("queue")), get_settings()).queue
+        return decide(known, JobOptions(queue=job.get("queue"), tenant=tenant), get_settings()).queue
     except PgbrokerError:
         return None  # the scheduler will say so
 
