@@ -101,6 +101,8 @@ class LimitAdmin(ActingScreen):
             action = replace(
                 action, parameters=tuple(replace(each, required=True, default=values[each.name]) for each in own)
             )
+        elif action == RESET_LIMIT:
+            action = replace(action, parameters=tuple(replace(each, required=True) for each in action.parameters))
         return super().act_on_one(request, action, pk)
 
     def add_limit(self, request: HttpRequest) -> HttpResponse:

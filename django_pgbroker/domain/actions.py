@@ -350,7 +350,8 @@ RESET_LIMIT = Action(
         choices=lambda limit: [LimitKind(limit.kind).label],
     ),),
     title=_("Reset %(target)s"), condition=lambda limit: limit.overridden_at is not None,
-    help="Return a limit to its declared values, or remove it if it isn't declared.",
+    help="Return a limit to its declared values, or remove it if it isn't declared. Without --kind, all of its values "
+    "are reset.",
     examples="stripe\ntenant:acme --kind concurrency",
 )
 

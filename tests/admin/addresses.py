@@ -30,6 +30,7 @@ VALUES: dict[str, dict[str, Any]] = {
     "job.enqueue": {"job_type": "shop.send_receipt", "argument.order_id": "8"},
     "queue.set": {"ageing_seconds": "30"},
     "limit.set": {"name": "tenant:*", "concurrency": "3"},
+    "limit.reset": {"kind": "concurrency"},
     "error.note": {"note": "known"},
     "schedule.create": {"name": "new", "tenant": "default", "is_enabled": "on", **SCHEDULE},
     "schedule.edit": SCHEDULE,

@@ -275,8 +275,7 @@ def test_a_full_list_costs_as_many_queries_as_one_of_5_and_counts_nothing(operat
         # The jobs that wait for a signal or a limit are counted up to a bound.
         assert "count(" not in query_text or "as awaited_jobs" in query_text or "as all_parked" in query_text
         # one of nothing only keeps the planner from joining otherwise
-        # one of nothing only keeps the planner from joining otherwise
-        assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0\n", "")
+        assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0)", ")")
 
 
 def test_lists_do_not_read_what_they_do_not_show(operator: Client):
