@@ -38,12 +38,13 @@ def make_jobs() -> None:
         name="monthly report of all subsidiaries", definition=read_schedule(words).as_json(), owner="example_project"
     )
     factories.ScheduleRunFactory(schedule=schedule, job_id=2_000_000_000)
+    factories.LimitFactory(name=f"{kind.name}:{{account_id}}", kind=2, maximum=1_000, per_seconds=60, burst=100)
 
 
 def test_a_list_fits_a_desk_with_all_its_columns(page: Page):
     make_jobs()
     page.set_viewport_size(DESK)
-    for model in ("job", "archivedjob", "deadletter", "errorgroup", "rungroup", "schedule", "schedulerun"):
+    for model in ("job", "archivedjob", "deadletter", "errorgroup", "rungroup", "schedule", "schedulerun", "limit"):
         page.goto(f"{model}/")
         expect(page.locator("#result_list")).to_be_visible()
         assert width_beyond(page, ".results") == 0, model
