@@ -43,7 +43,7 @@ def together(*operations):
 def test_b053_bulk_enqueues_of_the_same_keys_in_opposite_order_do_not_deadlock(declare, options):
     sync = declare("tests.sync", **options)(lambda turn, k: None)
     sync.enqueue(-1, 0)
-    rounds, keys, barrier = 15, range(200), Barrier(2, timeout=60)
+    rounds, keys, barrier = 15, range(200), Barrier(2, timeout=30)
 
     def produce(order):
         handles = []

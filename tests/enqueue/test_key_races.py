@@ -1,6 +1,7 @@
 """Keyed enqueues beside other producers, claims, redrives and pruning."""
 
 import json
+from contextlib import ExitStack
 
 import pytest
 from django.db import connection, transaction
@@ -9,9 +10,11 @@ from django_pgbroker import Debounce, EnqueueConflict, Unique, redrive_jobs
 from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
 from django_pgbroker.models import Job
 from tests.enqueue.jobs import arguments_of, claim, move_to
-from tests.maintenance.connections import stopped_in_mid_statement
 from tests.maintenance.waiting import wait_until
 from tests.operations.beside import beside
+from tests.store.conftest import gate
+
+__all__ = ["gate"]
 
 REPLACING = [{"unique": Unique("{k}", on_conflict="replace")}, {"debounce": Debounce(0, key="{k}")}]
 
@@ -64,16 +67,13 @@ def test_a_job_is_not_claimed_before_its_repeat_commits(make, gateway, options):
 
 
 @pytest.mark.parametrize("options", REPLACING)
-def test_a_claim_with_an_older_snapshot_does_not_get_the_old_arguments(make, gateway, rows, options):
+def test_a_claim_with_an_older_snapshot_does_not_get_the_old_arguments(make, gateway, gate, options):
     index = make(**options)
     index.enqueue(v="old")
     job = Job.objects.get()
-    with transaction.atomic():
-        index.enqueue(v="new")
-        stopped = stopped_in_mid_statement(rows, lambda: claim(gateway, job))
-        answers = stopped.__enter__()
-    stopped.__exit__(None, None, None)
-    assert [each for each in answers[0] if json.loads(each.arguments) != {"v": "new"}] == []
+    with gate.held(gateway, lambda: claim(gateway, job)) as claimed:
+        assert index.enqueue(v="new").is_duplicate
+    assert [each for each in claimed.result() if json.loads(each.arguments) != {"v": "new"}] == []
 
 
 def test_a_repeat_during_a_claim_creates_a_new_job(make, gateway, rows):
@@ -86,7 +86,7 @@ def test_a_repeat_during_a_claim_creates_a_new_job(make, gateway, rows):
     assert (arguments_of(first), arguments_of(answers[0])) == ({"v": "old"}, {"v": "new"})
 
 
-def test_pruning_keeps_a_key_that_was_taken_after_its_snapshot(make, gateway, rows):
+def test_pruning_keeps_a_key_that_was_taken_after_its_snapshot(make, gateway, gate):
     sync = make(unique=True)
     sync.enqueue().cancel(actor="test")
 
@@ -94,12 +94,10 @@ def test_pruning_keeps_a_key_that_was_taken_after_its_snapshot(make, gateway, ro
         with gateway.transaction():
             return JobKeyPruner().tick(gateway, 100).moved
 
-    with transaction.atomic():
+    with ExitStack() as after_commit, transaction.atomic():
         second = sync.enqueue()
-        stopped = stopped_in_mid_statement(rows, prune)
-        answers = stopped.__enter__()
-    stopped.__exit__(None, None, None)
-    assert answers == [0]
+        pruned = after_commit.enter_context(gate.held(gateway, prune))
+    assert pruned.result() == 0
     assert sync.enqueue() == second
 
 
