@@ -95,6 +95,7 @@ from django_pgbroker.operations.job_verbs import (
     run_jobs_now,
     set_job_priorities,
 )
+from django_pgbroker.operations.limits.changes import reset_limit, set_limit
 from django_pgbroker.operations.queues import QueueChange, pause_queue, resume_queue, set_queue
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview, preview_schedule
 from django_pgbroker.operations.schedules.schedule_runs import Backfill, backfill_schedule, run_schedule_now
@@ -265,6 +266,7 @@ __all__ = [
     "release_error",
     "release_job_type",
     "release_jobs",
+    "reset_limit",
     "resize_worker",
     "resume_queue",
     "resume_queue_on_worker",
@@ -275,6 +277,7 @@ __all__ = [
     "seal_group",
     "send_signal",
     "set_job_priorities",
+    "set_limit",
     "set_queue",
     "share",
     "stop_worker",
