@@ -21,5 +21,5 @@ def sync_limits(alias: str) -> None:
             return
         lock_limits(gateway)
         add_names(gateway, Names(tenants=settings.tenants.keys() - {EVERY_TENANT}))
-        declare_limits(gateway, limits, settings.schedule_owner, [each.name for each in registry.all()])
+        declare_limits(gateway, limits, settings.schedule_owner)
     set_fair_queues(gateway, queues, fair)

@@ -8,6 +8,7 @@ from django_pgbroker import Concurrency, JobState, cancel_job, pause_queue, rele
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.states import Outcome, ParkedReason
 from django_pgbroker.models import Job, LimitKey
+from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.definitions import reset_limit
 from django_pgbroker.store.limits.keys import prune_limit_keys
@@ -85,6 +86,18 @@ def test_job_types_share_a_limit_by_name_and_a_default_counts_as_the_argument(de
     handles = [one.enqueue(), other.enqueue(pk=0), other.enqueue(pk="0"), other.enqueue(pk=1)]
 
     assert worker.claim() == [handles[0].id, handles[3].id]
+
+
+@pytest.mark.parametrize("is_declared", [True, False])
+def test_jobs_stored_under_an_alias_share_the_limit(declare, connect, is_declared):
+    declare("tests.old")(export).enqueue_many([{}] * 2)
+    registry.forget("tests.old")
+    job = declare(aliases=["tests.old"], concurrency=1 if is_declared else None)(export)
+    job.enqueue()
+    if not is_declared:
+        override(LimitScope.JOB_TYPES, job.name, 1)
+
+    assert len(connect().claim()) == 1
 
 
 @pytest.mark.parametrize(("per_tenant", "running"), [(False, 1), (True, 2)])

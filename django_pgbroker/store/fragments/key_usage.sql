@@ -16,8 +16,10 @@ select
         else 'infinity'
     end::float8 as room,
     limit_id is null as is_sequence,
-    case when limit_id is null then (select job.id from pgbroker.job where sequence_id = limit_key.id order by job.id limit 1) end
-        as head_id
+    -- With "=", the planner could walk the primary key instead.
+    case when limit_id is null then
+        (select job.id from pgbroker.job where sequence_id between limit_key.id and limit_key.id order by sequence_id, job.id limit 1)
+    end as head_id
 from pgbroker.limit_key
 left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit on true
 cross join lateral (select job_limit.maximum / (job_limit.per_seconds + 0.02) as rate) as bucket

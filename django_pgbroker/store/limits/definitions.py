@@ -1,8 +1,10 @@
 """Store the limits that the code declares and those that operators set. The targets' rows must exist."""
 
-from collections.abc import Collection, Iterable
+from collections.abc import Iterable
 
 from django_pgbroker.domain.limits.declared import Limit
+from django_pgbroker.domain.limits.rules import LimitScope
+from django_pgbroker.registry import registry
 from django_pgbroker.store.arrays import array_of_texts
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
@@ -18,9 +20,9 @@ def lock_limits(gateway: CallerGateway) -> None:
     gateway.fetch("lock_limits")
 
 
-def declare_limits(gateway: CallerGateway, limits: Iterable[Limit], owner: str, job_types: Collection[str]) -> None:
-    """Make the stored limits of ``owner`` and of ``job_types`` match ``limits``. Operators' values stay in effect."""
-    params = {"limits": _write(limits), "owner": owner, "job_types": array_of_texts(job_types)}
+def declare_limits(gateway: CallerGateway, limits: Iterable[Limit], owner: str) -> None:
+    """Make the stored limits of ``owner`` and the registered job types match ``limits``. Operators' values stay."""
+    params = {"limits": _write(limits), "owner": owner, "job_types": array_of_texts(registry.names())}
     for name in ("declare_limits", "attach_limits", "undeclare_limits", "count_running_jobs"):
         gateway.execute(name, params)
 
@@ -42,4 +44,16 @@ def reset_limit(gateway: CallerGateway, limit_id: int) -> None:
 
 
 def _write(limits: Iterable[Limit]) -> str:
-    return write_json([{**limit._asdict(), **limit.value._asdict()} for limit in limits])
+    return write_json(
+        [
+            {**limit._asdict(), **limit.value._asdict(), "target": target}
+            for limit in limits
+            for target in _list_targets(limit)
+        ]
+    )
+
+
+def _list_targets(limit: Limit) -> tuple[str, ...]:
+    """A job type's limits also apply to the jobs that are stored under its aliases."""
+    job_type = registry.find(limit.target) if limit.scope is LimitScope.JOB_TYPES else None
+    return (job_type.name, *job_type.aliases) if job_type else (limit.target,)

@@ -13,7 +13,7 @@ select
 from (
     {{ given_limits }}
 ) as given
-where scope = {{ scope.job_types }}
+where scope = {{ scope.job_types }} and target_id is not null
 on conflict (job_type_id, limit_id) do update
 set (key_pattern, key_arguments, defaults, cost, cost_argument, is_per_tenant) = (
     excluded.key_pattern, excluded.key_arguments, excluded.defaults, excluded.cost, excluded.cost_argument,

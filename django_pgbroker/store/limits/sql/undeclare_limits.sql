@@ -9,7 +9,7 @@ with given as materialized (
     {{ given_limits }}
 ),
 detached as (
-    select link.id, link.limit_id, job_limit.overridden_at is not null and job_limit.name = job_type.name as is_kept
+    select link.id, link.limit_id, job_limit.overridden_at is not null and job_limit.name = any (%(job_types)s::text[]) as is_kept
     from pgbroker.limit_job_type as link
     join pgbroker.job_limit on job_limit.id = link.limit_id
     join pgbroker.job_type on job_type.id = link.job_type_id
