@@ -125,6 +125,8 @@ begin
 end
 $$;
 
+revoke all on pgbroker.job_limit, pgbroker.limit_job_type, pgbroker.limit_key from public;
+
 -- Every role that can read or claim jobs must be able to do so after this migration without a new grant.
 do $$
 declare
