@@ -4,18 +4,24 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from functools import partial
+from itertools import count
 from time import perf_counter
 
 from django.db import connections, transaction
 
-from django_pgbroker.bench.handlers import ARGUMENTS
+from django_pgbroker.bench.handlers import ARGUMENTS, do_nothing, make_arguments
 from django_pgbroker.bench.recording import record_statements
 from django_pgbroker.bench.report import Report, conditions, middle, rounded
-from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database
+from django_pgbroker.bench.scratch import JOB_TYPE, QUEUE, scratch_database
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.operations.enqueue import enqueue
 from django_pgbroker.operations.job_types import Producer
-from django_pgbroker.registry import registry
+from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.new_names import declare_names
+
+_UNIQUE_TYPE = "pgbroker_bench.unique"
+
+_numbers = count()
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -43,6 +49,7 @@ def measure_enqueue(
     runs: int,
     batch: int = 100,
     many: bool = False,
+    unique: bool = False,
     tell: Callable[[str], None] = lambda _: None,
 ) -> EnqueueReport:
     """Enqueue jobs and send the recorded SQL as often, alternating after each commit so that noise affects both.
@@ -53,13 +60,14 @@ def measure_enqueue(
         runs: pairs; the medians count.
         batch: the number of jobs per commit.
         many: enqueue each batch with one call to ``enqueue_many()``.
+        unique: measure unique jobs, with plain jobs as the baseline.
         tell: given a line after each run.
     """
     pairs: list[dict[str, float]] = []
     with scratch_database(alias) as gateway:
         enqueue(JOB_TYPE, ARGUMENTS, using=alias)
         for number in range(1, runs + 1):
-            bare_seconds, own_seconds = _take_turns(alias, jobs, batch, many)
+            bare_seconds, own_seconds = (_compare_unique if unique else _take_turns)(alias, jobs, batch, many)
             floor, rate = jobs / bare_seconds, jobs / own_seconds
             pairs.append({"jobs_per_second": rate, "floor_jobs_per_second": floor, "ratio": rate / floor})
             tell(f"run {number}: {rate:,.0f} jobs/s, baseline {floor:,.0f}, ratio {rate / floor:.2f}")
@@ -76,8 +84,10 @@ def measure_enqueue(
 
 def _take_turns(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, float]:
     """Return the seconds that the recorded SQL and the API take for ``jobs`` jobs each."""
-    sizes = [min(batch, jobs - done) for done in range(0, jobs, batch)]
-    recorded = {size: record_statements(alias, partial(_enqueue, alias, size, many)) for size in set(sizes)}
+    sizes = _split(jobs, batch)
+    recorded = {
+        size: record_statements(alias, partial(_enqueue, alias, [ARGUMENTS] * size, many)) for size in set(sizes)
+    }
     bare_seconds = own_seconds = 0.0
     for size in sizes:
         began = perf_counter()
@@ -85,20 +95,39 @@ def _take_turns(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, f
             for text in recorded[size]:
                 cursor.execute(text)
         ended = perf_counter()
-        _enqueue(alias, size, many)
+        _enqueue(alias, [ARGUMENTS] * size, many)
         bare_seconds += ended - began
         own_seconds += perf_counter() - ended
     return bare_seconds, own_seconds
 
 
-def _enqueue(alias: str, size: int, many: bool) -> None:
-    producer = Producer(registry.get(JOB_TYPE), alias=alias)
-    with _commit(alias, size, many):
+def _compare_unique(alias: str, jobs: int, batch: int, many: bool) -> tuple[float, float]:
+    """Return the seconds that ``jobs`` plain jobs and as many unique jobs take. None is a duplicate."""
+    if not registry.knows(_UNIQUE_TYPE):
+        registry.register(JobType(name=_UNIQUE_TYPE, handler=do_nothing, queue=QUEUE, unique=True))
+        declare_names(alias)
+    seconds = {JOB_TYPE: 0.0, _UNIQUE_TYPE: 0.0}
+    for size in _split(jobs, batch):
+        arguments = [make_arguments(next(_numbers)) for _ in range(size)]
+        for job_type in seconds:
+            began = perf_counter()
+            _enqueue(alias, arguments, many, job_type)
+            seconds[job_type] += perf_counter() - began
+    return seconds[JOB_TYPE], seconds[_UNIQUE_TYPE]
+
+
+def _split(jobs: int, batch: int) -> list[int]:
+    return [min(batch, jobs - done) for done in range(0, jobs, batch)]
+
+
+def _enqueue(alias: str, arguments: list[dict[str, str]], many: bool, job_type: str = JOB_TYPE) -> None:
+    producer = Producer(registry.get(job_type), alias=alias)
+    with _commit(alias, len(arguments), many):
         if many:
-            producer.enqueue_many([ARGUMENTS] * size)
+            producer.enqueue_many(arguments)
         else:
-            for _ in range(size):
-                producer.enqueue(**ARGUMENTS)
+            for each in arguments:
+                producer.enqueue(**each)
 
 
 def _commit(alias: str, size: int, many: bool) -> AbstractContextManager[None]:

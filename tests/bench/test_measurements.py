@@ -50,7 +50,7 @@ def test_drain_by_several_processes_beside_one():
 
 
 @pytest.mark.drill
-@pytest.mark.parametrize("arguments", [(), ("--batch", "1"), ("--many",)])
+@pytest.mark.parametrize("arguments", [(), ("--batch", "1"), ("--many",), ("--unique",), ("--unique", "--many")])
 def test_enqueue_with_a_last_batch_that_is_smaller(arguments):
     report = run_bench("enqueue", "--jobs", "150", "--runs", "3", *arguments)
     check_conditions(report, "enqueue")

@@ -191,6 +191,7 @@ class Command(PrintableCommand):
             )
             if what == "enqueue":
                 one.add_argument("--many", action="store_true", help="Enqueue each batch with enqueue_many().")
+                one.add_argument("--unique", action="store_true", help="Compare unique jobs with plain jobs.")
             if what == "drain":
                 one.add_argument("--explain", action="store_true", help="Print the baseline SQL first.")
                 one.add_argument(
@@ -234,7 +235,7 @@ class Command(PrintableCommand):
         alias = options["database"] or get_settings().database
         own = {
             name: options[name]
-            for name in (*MEASUREMENTS[what].options, "handler", "listens", "many", "shape")
+            for name in (*MEASUREMENTS[what].options, "handler", "listens", "many", "shape", "unique")
             if name in options
         }
         _check(what, own, alias, explain=options.get("explain", False))
