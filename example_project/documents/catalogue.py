@@ -4,6 +4,9 @@ from django.db.models import F
 
 from example_project.documents.models import CatalogueEntry
 
+#: The catalogue's terms of use allow this many requests at the same time.
+MOST_CALLERS = 2
+
 
 class CatalogueBusy(Exception):
     """The catalogue has no time now. Ask again later."""

@@ -14,6 +14,7 @@ from example_project.documents.children import ChildEnded, Children
 from example_project.documents.comparison import Report, compare
 from example_project.documents.database import DatabaseStopped, database_answers, migrate
 from example_project.documents.ingest import broken_sources, find_sources, ingest, jobs_for
+from example_project.documents.listings import count_listings
 from example_project.documents.models import Batch
 from example_project.documents.progress import Count, Display, count, display, live_jobs
 from example_project.documents.repair import Repair, describe_groups, repair, wait_for_groups, wait_until
@@ -89,6 +90,9 @@ class Demonstration:
         report = compare(batch, self.paths)
         report.complaints.extend(check_summary(summary, report.by_jobs))
         self.write(f"Summary job for all folders: {describe(summary)}")
+        listings = count_listings(batch)
+        report.complaints.extend(listings.complain())
+        self.write(str(listings))
         result = Result(report, seconds, self.repair())
         after(result)
         return result

@@ -92,6 +92,8 @@ def ingest_hundred(batch: Batch, paths: tuple[Path, ...], groups: Groups) -> lis
     listing = list_in_catalogue.using(correlation_id=f"batch-{batch.pk}")
     for entry in entries:
         entry.job_id = listing.enqueue(document_id=entry.document_id).id
+        # Like a double click. The job is unique, so this returns the same job.
+        listing.enqueue(document_id=entry.document_id)
     CatalogueEntry.objects.bulk_update(entries, ["job_id"])
     rows: list[Document | CatalogueEntry] = [*documents, *entries]
     return [row.job_id for row in rows if row.job_id is not None]
