@@ -6,7 +6,7 @@ import pytest
 
 from tests.histories.database import BrokerOfHistories
 
-pytest.register_assert_rewrite("tests.histories.machine")
+pytest.register_assert_rewrite("tests.histories.machine", "tests.histories.limit_machine")
 
 
 @pytest.fixture

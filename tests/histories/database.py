@@ -91,7 +91,7 @@ class BrokerOfHistories:
         for name, seconds in QUEUES.items():
             rows.run("update pgbroker.queue set ageing_seconds = %s where name = %s", seconds, name)
         self.sessions = [self._session(rows) for _ in range(WORKERS)]
-        self._rows = rows
+        self.rows = rows
 
     def _session(self, rows: Rows) -> Session:
         names = tuple(QueueShare(name) for name in QUEUES)
@@ -106,7 +106,7 @@ class BrokerOfHistories:
             cursor.execute(_VACUUM)
 
     def set_clock(self, microseconds: int) -> None:
-        self._rows.run(
+        self.rows.run(
             "update history_clock set at = timestamptz 'epoch' + %s::bigint * interval '1 microsecond'", microseconds
         )
 
@@ -115,7 +115,7 @@ class BrokerOfHistories:
 
     def read_start(self, job_id: int) -> Any:
         """When a live job is available."""
-        return self._rows.one(
+        return self.rows.one(
             "select (extract(epoch from available_at) * 1000000)::bigint from pgbroker.job where id = %s", job_id
         )
 

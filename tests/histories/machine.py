@@ -32,10 +32,11 @@ from django_pgbroker.store.pause import pause_queue, resume_queue
 from django_pgbroker.store.promote import NO_FLOOR, promote_jobs
 from django_pgbroker.store.reclaim import find_claims_of_worker, reclaim_jobs
 from django_pgbroker.store.renew import renew_leases
-from django_pgbroker.worker.cycle import run_cycle
+from django_pgbroker.worker.cycle import PollResult, run_cycle
 from django_pgbroker.worker.fetching.poller import QueuePoller
+from tests.admission.claimers import keys_of
 from tests.factories import insert_job
-from tests.histories.database import JOB_TYPES, LEASE_SECONDS, NOON, QUEUES, WORKERS, BrokerOfHistories
+from tests.histories.database import JOB_TYPES, LEASE_SECONDS, NOON, QUEUES, WORKERS, BrokerOfHistories, Snapshot
 from tests.histories.model import SECOND, Model
 
 #: What a handler may come to, given its claim.
@@ -179,13 +180,16 @@ class Histories(RuleBasedStateMachine):
         job_type_ids = "{" + ",".join(map(str, known)) + "}"
         verdicts = self._judge(worker, endings)
         asked = [
-            QueuePoller(name, 1, self.broker.queues[name], 1, 1, job_type_ids=job_type_ids)
+            self._make_poller(name, job_type_ids)
             .poll(batch, 1.0, begin)
             ._replace(promote_floor=NO_FLOOR if promotes else None)
             for name, batch, begin, promotes in looks
         ]
 
-        report = run_cycle(session, verdicts, asked)
+        tokens = {verdict.lease_token for verdict in verdicts}
+        freed_keys = keys_of(claim for claim in self.claims[worker] if claim.lease_token in tokens)
+
+        report = run_cycle(session, verdicts, asked, freed_keys=freed_keys)
 
         stale = {verdict.job_id for verdict in sorted(verdicts) if not self.model.acknowledge(verdict)}
         assert report.acknowledged == (frozenset(), stale)
@@ -193,16 +197,22 @@ class Histories(RuleBasedStateMachine):
             queue_id = found.poll.poller.queue_id
             if found.promotion is not None:
                 self._compare_promotion(found.promotion, self.model.promote(queue_id, found.poll.batch))
-            expected = self.model.claimable(queue_id, known, found.poll.batch, found.poll.begin)
-            assert [claim.id for claim in found.claims if claim.has_begun] == expected.begun
-            assert [claim.id for claim in found.claims if not claim.has_begun] == expected.waiting
-            assert {claim.left_behind for claim in found.claims} <= {expected.left_behind}
+            self._check_claims(found, known)
             self._take_in(worker, found.claims)
+
+    def _make_poller(self, queue: str, job_type_ids: str) -> QueuePoller:
+        return QueuePoller(queue, 1, self.broker.queues[queue], 1, 1, job_type_ids=job_type_ids)
+
+    def _check_claims(self, found: PollResult, known: list[int]) -> None:
+        expected = self.model.claimable(found.poll.poller.queue_id, known, found.poll.batch, found.poll.begin)
+        assert [claim.id for claim in found.claims if claim.has_begun] == expected.begun
+        assert [claim.id for claim in found.claims if not claim.has_begun] == expected.waiting
+        assert {claim.left_behind for claim in found.claims} <= {expected.left_behind}
 
     def _judge(self, worker: int, endings: Endings) -> list[Verdict]:
         claims = self.claims[worker]
-        chosen = {claims[-1 - number % len(claims)]: ending for number, ending in endings} if claims else {}
-        verdicts = [VERDICTS[ending](claim) for claim, ending in chosen.items()]
+        chosen = {-1 - number % len(claims): ending for number, ending in endings} if claims else {}
+        verdicts = [VERDICTS[ending](claims[position]) for position, ending in chosen.items()]
         # One verdict a job: a worker holds only one claim of it.
         return list({verdict.job_id: verdict for verdict in verdicts}.values())
 
@@ -310,15 +320,21 @@ class Histories(RuleBasedStateMachine):
         if verb == "move":
             value = self.broker.queues[queue]
         report = call(chosen, queue)
-        assert set(report.ids) == self.model.operate(verb, chosen, value)
+        assert set(report.ids) == self._operate_on_model(verb, chosen, value)
         assert report.changed + report.refused == len(chosen)
 
+    def _operate_on_model(self, verb: str, ids: list[int], value: int) -> set[int]:
+        return self.model.operate(verb, ids, value)
+
     # ------------------------------------------------------------------------------------------------ after each step
+
+    def _read(self) -> Snapshot:
+        return self.broker.read()
 
     @invariant()
     def the_tables_equal_the_model(self) -> None:
         Histories.steps += 1
-        found = self.broker.read()
+        found = self._read()
         assert found.live == self.model.live_rows()
         assert found.archived == self.model.archived_rows()
         assert found.executions == self.model.execution_rows()
