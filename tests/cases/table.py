@@ -5,7 +5,6 @@ A case is named by its number in the collection, a test by its file and function
 
 from tests.cases.case import (
     DEPENDENCIES,
-    LIMITS,
     MODES,
     OPERATOR,
     TENANCY,
@@ -205,7 +204,13 @@ CASES: dict[str, Case] = {
             "cases/test_b051_b060_away.py::test_b060_a_minute_without_a_listener_is_a_minute_of_calm_polling",
         ),
     ),
-    "B061": Case("a dead worker's job keeps its slot", waits_for=LIMITS),
+    "B061": Case(
+        "a dead worker's job keeps its slot",
+        (
+            "cases/test_b061_b089_limits.py::test_b061_the_job_of_a_killed_worker_runs_again_and_the_next_one_follows",
+            "scenarios/test_limits.py::test_no_limit_is_exceeded_and_every_job_finishes",
+        ),
+    ),
     "B062": Case(
         "the heartbeat ends while the handler goes on",
         (
@@ -415,7 +420,13 @@ CASES: dict[str, Case] = {
         ),
         TENANCY,
     ),
-    "B089": Case("one tenant blocks all others", waits_for="fair queues"),
+    "B089": Case(
+        "one tenant blocks all others",
+        (
+            "cases/test_b061_b089_limits.py::"
+            "test_b089_a_lone_tenant_uses_every_slot_and_a_small_one_overtakes_its_backlog",
+        ),
+    ),
     "B090": Case(
         "retries march in step",
         (

@@ -1,0 +1,28 @@
+"""Limits pass state between the statements of one transaction, which must not reach the pool's next client."""
+
+import pytest
+
+from tests.maintenance.waiting import wait_until
+from tests.pooler.conftest import POOLED
+from tests.pooler.traces import CLEAN, count_session_locks, read_traces
+from tests.scenarios.limited.fixtures import limited, start_limited
+from tests.scenarios.limited.workload import ARGUMENTS, SETTINGS, Workload
+
+__all__ = ["limited", "start_limited"]
+
+pytestmark = pytest.mark.slow
+
+
+def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, story, rows, tmp_path):  # noqa: PLR0917
+    workload = Workload(limited, story, tmp_path)
+    workers = [start_limited(*ARGUMENTS, database=bouncer.database, **POOLED, **SETTINGS) for _ in range(2)]
+    for worker in workers:
+        worker.wait_until_ready()
+
+    workload.enqueue(70)
+    wait_until(lambda: not workload.count_unfinished(), "every job has finished", seconds=90)
+
+    workload.check()
+    assert list(read_traces(bouncer).values()) == [CLEAN] * bouncer.pool_size
+    assert count_session_locks(rows.gateway.connection) == 0
+    assert [each.output for each in workers if each.says("database_lost") or each.says("maintenance.failed")] == []

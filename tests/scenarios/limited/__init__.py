@@ -1,0 +1,1 @@
+"""An app with limited job types, which only the workers of the scenarios with limits install."""
