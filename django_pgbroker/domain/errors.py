@@ -126,6 +126,8 @@ class InvalidOption(PgbrokerError):
 
 
 class _KeyHeld(PgbrokerError):
+    code = "key_held"
+
     def __init__(self, message: str, job_id: int | None = None) -> None:
         super().__init__(message)
         self.job_id = job_id

@@ -1,16 +1,18 @@
 """Keep limits and fair queues moving when no worker's poll cycle does."""
 
+from collections import Counter
+
 from django_pgbroker.maintenance.duty import Duty, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.limits.admission import read_woken, send_wake_parked_jobs
 from django_pgbroker.store.limits.fair_queues import index_fair_heads
-from django_pgbroker.store.limits.keys import find_keys_with_room, prune_limit_keys
+from django_pgbroker.store.limits.keys import find_awaited_keys, prune_limit_keys, wake_misplaced_jobs
 
 
 class LimitSweeper(Duty):
     """Wake parked jobs whose key got room in another way than an acknowledgement.
 
-    For example, the job ahead of them was reclaimed, cancelled or expired, or an operator raised the limit.
+    For example, the job ahead of them was reclaimed, cancelled or expired, or an operator raised or replaced the limit.
     """
 
     name = "limit_sweeper"
@@ -25,13 +27,14 @@ class LimitSweeper(Duty):
 
     def tick(self, gateway: Gateway, batch: int) -> Swept:
         """Look at the next ``batch`` keys that have parked jobs."""
-        key_ids, self._after = find_keys_with_room(gateway, self._after, batch)
-        if not key_ids:
-            return Swept(0)
-        with gateway.pipelined_transaction():
-            cursor = send_wake_parked_jobs(gateway, key_ids)
-        woken = read_woken(cursor)
-        return Swept(sum(woken.values()), woken_queues=frozenset(woken))
+        key_ids, with_room = find_awaited_keys(gateway, self._after, batch)
+        self._after = key_ids[-1] if len(key_ids) == batch else 0
+        woken = Counter(wake_misplaced_jobs(gateway, key_ids, batch) if key_ids else ())
+        if with_room:
+            with gateway.pipelined_transaction():
+                cursor = send_wake_parked_jobs(gateway, with_room)
+            woken.update(read_woken(cursor))
+        return Swept(woken.total(), woken_queues=frozenset(woken))
 
 
 class LimitKeyPruner(Duty):

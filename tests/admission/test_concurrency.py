@@ -170,6 +170,35 @@ def test_a_limit_set_at_run_time_counts_the_jobs_that_already_run(declare, conne
     assert len(worker.claim()) == 4
 
 
+@pytest.mark.parametrize("running", [0, 1])
+def test_jobs_leave_the_limit_for_every_tenant_when_their_tenant_gets_its_own(declare, connect, running):
+    job = declare()(export)
+    worker = connect()
+    job.using(tenant="acme").enqueue_many([{}] * 4)
+    override(LimitScope.TENANT, "*", running)
+    assert len(worker.claim()) == running
+
+    override(LimitScope.TENANT, "acme", 3)
+
+    assert worker.sweep() == 4 - running
+    assert len(worker.claim()) == 3 - running
+    assert worker.sweep() == 0
+
+
+def test_jobs_leave_a_shared_limit_when_a_deploy_removes_it_from_their_type(declare, connect):
+    shared = Concurrency(1, name="shared")
+    other, job = declare("tests.other", concurrency=shared)(export), declare(concurrency=shared)(export)
+    first, waiting = other.enqueue(), job.enqueue()
+    assert connect().claim() == [first.id]
+
+    registry.forget(job.name)
+    declare()(export)
+    worker = connect()
+    worker.sweep()
+
+    assert worker.claim() == [waiting.id]
+
+
 def test_a_reclaimed_job_frees_its_slot(declare, connect, rows):
     job = declare(concurrency=1, max_attempts=1)(export)
     dead, worker = connect(), connect()

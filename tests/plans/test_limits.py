@@ -57,7 +57,7 @@ def test_rows_read_are_bounded_by_the_batch(scene, claim, mode):
     }  # fmt: skip
     cycle = [
         "lock_freed_keys", "wake_parked_jobs", claim, "lock_job_keys", "admit_jobs", "wake_parked_jobs",
-        "read_poll_status", "find_keys_with_room", "prune_limit_keys",
+        "read_poll_status", "find_awaited_keys", "wake_misplaced_jobs", "prune_limit_keys",
     ]  # fmt: skip
     gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
 

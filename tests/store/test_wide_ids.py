@@ -27,7 +27,7 @@ SEQUENCES = "select oid::regclass::text from pg_class where relnamespace = 'pgbr
 NARROW_COLUMNS = """
     select table_name || '.' || column_name from information_schema.columns
     where table_schema = 'pgbroker' and (column_name = 'id' or column_name ~ '(_id|_token|_on)$')
-        and column_name not in ('correlation_id', 'process_id') and data_type <> 'bigint'
+        and column_name not in ('correlation_id', 'process_id') and data_type not in ('bigint', 'uuid')
 """
 
 

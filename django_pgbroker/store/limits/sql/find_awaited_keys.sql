@@ -1,6 +1,6 @@
--- purpose: find keys whose parked jobs nobody has woken, among the next keys that have parked jobs
+-- purpose: list the next keys that have parked jobs
 -- params:  after bigint, batch bigint
--- returns: their IDs, and the last key looked at (null if there are no more)
+-- returns: their IDs in order, and the IDs of those that have room for a parked job
 -- moves:
 -- locks:   none
 -- index:   job_parked
@@ -21,6 +21,7 @@ seen as materialized (
     select id from waited_for where id > %(after)s::bigint limit %(batch)s::bigint
 )
 select
+    array(select id from seen),
     array(
         select id
         from (
@@ -28,5 +29,4 @@ select
         ) as usage
         where room >= next_cost
           and (not is_sequence or (select parked_on from pgbroker.job where job.id = head_id) = usage.id)
-    ),
-    (select max(id) from seen having count(*) = %(batch)s::bigint)
+    )
