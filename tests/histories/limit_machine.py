@@ -40,7 +40,7 @@ DECLARED = {
 }
 
 _DECLARED_MAXIMUMS = {PER_ACCOUNT: 2, "warehouse": 3}
-_LIMIT_NAMES = [*_DECLARED_MAXIMUMS, SEND, "queue:slow", "tenant:*", "tenant:acme"]
+_LIMIT_NAMES = ["queue:slow", "tenant:*", "tenant:acme", SEND, *_DECLARED_MAXIMUMS]
 _REDRIVES = ("retry", "redrive", "redrive with its attempts")
 
 _MOST_ROUNDS = 200
@@ -55,6 +55,7 @@ class Subject(NamedTuple):
     account: int
 
 
+limit_names = st.sampled_from(_LIMIT_NAMES)
 subjects = st.builds(Subject, st.sampled_from(list(DECLARED)), st.sampled_from(TENANTS), st.integers(1, 2))
 
 
@@ -74,12 +75,19 @@ class LimitHistories(Histories):
 
     # ------------------------------------------------------------------------------------------------ producers
 
-    @initialize(orders=st.lists(st.tuples(orders, subjects), min_size=6, max_size=14), fair=st.none() | queues)
-    def begin(self, orders: list[tuple[Order, Subject]], fair: str | None) -> None:
+    @initialize(
+        orders=st.lists(st.tuples(orders, subjects), min_size=6, max_size=14),
+        fair=st.none() | queues,
+        limits=st.dictionaries(limit_names, st.integers(1, 3), min_size=1),
+    )
+    def begin(self, orders: list[tuple[Order, Subject]], fair: str | None, limits: dict[str, int]) -> None:
         self.fair_queue = fair
         self.broker.rows.run("update pgbroker.queue set is_fair = (name = %s) is true", fair)
         for order, subject in orders:
             self.enqueue(order, subject)
+        self.claim(1, [(queue, 1, 1, False) for queue in QUEUES], JOB_TYPES)
+        for name, maximum in limits.items():
+            self.change_limit(name, maximum)
 
     @rule(order=orders, subject=subjects)
     def enqueue(self, order: Order, subject: Subject) -> None:
@@ -171,7 +179,9 @@ class LimitHistories(Histories):
 
     @rule()
     def prune_keys(self) -> None:
+        self.pass_time(LimitKeyPruner.interval_seconds)
         LimitKeyPruner().tick(self.broker.gateway, 1000)
+        self.claim_all_that_fit()
 
     @rule()
     def claim_all_that_fit(self) -> None:
@@ -212,7 +222,7 @@ class LimitHistories(Histories):
 
     # ------------------------------------------------------------------------------------------------ operators
 
-    @rule(name=st.sampled_from(_LIMIT_NAMES), maximum=st.sampled_from([0, 1, 1, 2, 2, 4, None]))
+    @rule(name=limit_names, maximum=st.sampled_from([0, 1, 1, 2, 2, 4, None]))
     def change_limit(self, name: str, maximum: int | None) -> None:
         if maximum is not None:
             set_limit(name, concurrency=maximum, actor="alice")
@@ -221,6 +231,14 @@ class LimitHistories(Histories):
             reset_limit(name, actor="alice")
             del self.maximums[name]
             self.maximums = _DECLARED_MAXIMUMS | self.maximums
+
+    @rule(subject=subjects)
+    def redrive_behind_the_next_job(self, subject: Subject) -> None:
+        """Cancel the oldest job of a key, let the others start, and bring it back."""
+        if waiting := [row.id for row in self._rows_of(subject) if row.state != JobState.RUNNING]:
+            self._operate("cancel", waiting[:1], "")
+            self.claim_all_that_fit()
+            self._operate("redrive", waiting[:1], "")
 
     def _operate_on_model(self, verb: str, ids: list[int], value: int) -> set[int]:
         changed: set[int] = set()

@@ -315,7 +315,9 @@ class Histories(RuleBasedStateMachine):
         known = sorted((self.model.live.keys() | self.model.archive.keys()) - running)
         if not known:
             return
-        chosen = sorted({known[-1 - number % len(known)] for number in numbers})
+        self._operate(verb, sorted({known[-1 - number % len(known)] for number in numbers}), queue)
+
+    def _operate(self, verb: str, chosen: list[int], queue: str) -> None:
         call, value = VERBS[verb]
         if verb == "move":
             value = self.broker.queues[queue]

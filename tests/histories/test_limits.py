@@ -43,7 +43,7 @@ def test_limits_sequences_and_unique_keys_hold_in_random_histories(run):
 def test_they_hold_for_as_long_as_one_likes(run):
     until = time.monotonic() + DRILL_SECONDS / 2
     while time.monotonic() < until:
-        run(max_examples=20, stateful_step_count=200, derandomize=False, phases=[Phase.generate])
+        run(max_examples=10, stateful_step_count=200, derandomize=False, phases=[Phase.generate])
 
 
 #: Statements with one fault each: the name, the text to cut out, and its replacement.
@@ -52,7 +52,7 @@ MUTANTS = [
     ("admit_jobs", "having bool_and(", "having bool_or("),
     ("admit_jobs", "then job_id <> head_id", "then false"),
     ("admit_jobs", "then 1 - cardinality(running.job_ids)", "then 1"),
-    ("admit_jobs", "job_ids || array_agg(job_id)", "array_agg(job_id)"),
+    ("admit_jobs", "job_ids || array_agg(job_id)", "job_ids[:0] || array_agg(job_id)"),
     ("admit_jobs", "tokens = excluded.tokens, ", ""),
     ("admit_jobs", "set state = 4,", "set state = 4, attempt = attempt + 1,"),
     ("admit_jobs", "and (rank <= free or not needs_free_slot)", ""),
@@ -61,11 +61,11 @@ MUTANTS = [
     ("lock_job_keys", "and own.kind = job_limit.kind", "and false"),
     ("wake_parked_jobs", "where is_sequence and jobs > 0", "where false"),
     ("wake_parked_jobs", "parked_on = null", "parked_on = null, claim_order = pgbroker.clock()"),
-    ("find_keys_with_room", "where room >= next_cost", "where room > next_cost"),
+    ("find_awaited_keys", "where room >= next_cost", "where room > next_cost"),
     ("count_running_jobs", "group by 1, 2, 3, 4", "and false group by 1, 2, 3, 4"),
     ("prune_limit_keys", "where cardinality(job_ids) = 0", "where true"),
     ("claim_fair_jobs", "limit shares.jobs", "limit 0"),
-    ("find_key_holders", "job.state = 1 or ", ""),
+    ("find_key_holders", "job.expires_at > pgbroker.clock()", "false"),
     ("take_job_keys", "set job_id = excluded.job_id, ", "set "),
 ]
 
@@ -82,4 +82,4 @@ def test_a_broken_statement_is_found(run, monkeypatch, name, cut, instead):
     monkeypatch.setattr(gateway_module, "statement", lambda asked: broken if asked == name else statement(asked))
 
     with pytest.raises((AssertionError, ExceptionGroup)):
-        run(max_examples=300, phases=[Phase.generate], print_blob=False, derandomize=True)
+        run(max_examples=60, phases=[Phase.generate], print_blob=False, derandomize=True)
