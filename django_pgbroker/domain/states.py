@@ -98,7 +98,7 @@ TRANSITIONS: dict[JobState, frozenset[JobState]] = {
     JobState.PENDING: frozenset({JobState.RUNNING, JobState.SCHEDULED, JobState.PARKED}) | _ENDS_UNRUN,
     JobState.SCHEDULED: frozenset({JobState.PENDING}) | _ENDS_UNRUN,
     JobState.BLOCKED: frozenset({JobState.PENDING, JobState.SCHEDULED}) | _ENDS_UNRUN,
-    JobState.PARKED: frozenset({JobState.PENDING}) | _ENDS_UNRUN,
+    JobState.PARKED: frozenset({JobState.PENDING, JobState.SCHEDULED}) | _ENDS_UNRUN,
     JobState.RUNNING: frozenset(
         {
             JobState.PENDING,

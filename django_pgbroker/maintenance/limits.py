@@ -27,12 +27,12 @@ class LimitSweeper(Duty):
 
     def tick(self, gateway: Gateway, batch: int) -> Swept:
         """Look at the next ``batch`` keys that have parked jobs."""
-        key_ids, with_room = find_awaited_keys(gateway, self._after, batch)
-        self._after = key_ids[-1] if len(key_ids) == batch else 0
-        woken = Counter(wake_misplaced_jobs(gateway, key_ids, batch) if key_ids else ())
-        if with_room:
+        keys = find_awaited_keys(gateway, self._after, batch)
+        self._after = keys.ids[-1] if len(keys.ids) == batch else 0
+        woken = Counter(wake_misplaced_jobs(gateway, keys, batch) if keys.ids else ())
+        if keys.with_room:
             with gateway.pipelined_transaction():
-                cursor = send_wake_parked_jobs(gateway, with_room)
+                cursor = send_wake_parked_jobs(gateway, keys.with_room)
             woken.update(read_woken(cursor))
         return Swept(woken.total(), woken_queues=frozenset(woken))
 

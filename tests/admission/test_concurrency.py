@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from django_pgbroker import Concurrency, JobState, cancel_job, pause_queue, release_jobs
+from django_pgbroker import Concurrency, Debounce, JobState, Unique, cancel_job, edit_job, pause_queue, release_jobs
 from django_pgbroker.domain.limits.rules import LimitScope
 from django_pgbroker.domain.states import Outcome, ParkedReason
 from django_pgbroker.models import Job, LimitKey
@@ -252,6 +252,52 @@ def test_jobs_of_a_paused_queue_do_not_take_the_turn_of_others(declare, connect)
 
     assert worker.finish() == ["other"]
     assert other.claim() == [waiting.id]
+
+
+def test_jobs_of_a_queue_without_workers_do_not_hold_up_others(declare, connect, move_clock):
+    job = declare(concurrency=1)(export)
+    gone, other = connect(), connect("other")
+    job.enqueue_many([{}] * 40)
+    gone.claim()
+    first, second = job.using(queue="other").enqueue_many([{}] * 2)
+    assert other.claim() == []
+    gone.finish()
+
+    move_clock("3 seconds")
+    other.sweep()
+
+    assert other.claim() == [first.id]
+    other.finish()
+    assert other.claim() == [second.id]
+
+
+@pytest.mark.parametrize("is_edited", [True, False])
+def test_a_parked_job_leaves_its_key_when_its_arguments_change(declare, connect, is_edited):
+    unique = Unique(key="{region}", on_conflict="replace")
+    job = declare(concurrency=Concurrency(1, key="{account_id}"), unique=unique)(export)
+    worker = connect()
+    *_, last = job.enqueue_many({"account_id": 1, "region": region} for region in ("eu", "us", "asia"))
+    worker.claim()
+
+    if is_edited:
+        edit_job(last.id, {"account_id": 2, "region": "asia"}, actor="ada")
+    else:
+        job.enqueue(2, "asia")
+
+    assert worker.claim() == [last.id]
+
+
+def test_a_debounced_job_that_is_parked_still_waits_after_a_repeat(declare, connect, move_clock):
+    job = declare(concurrency=1, debounce=Debounce(600))(export)
+    worker = connect()
+    job.enqueue_many([{"account_id": 1}, {"account_id": 2}])
+    move_clock("601 seconds")
+    worker.claim()
+
+    repeat = job.enqueue(2)
+    worker.finish()
+
+    assert (repeat.is_duplicate, repeat.status()) == (True, JobState.SCHEDULED)
 
 
 def test_releasing_a_parked_job_does_not_bypass_its_limit(declare, connect):

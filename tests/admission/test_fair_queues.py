@@ -10,6 +10,7 @@ from django_pgbroker.domain.states import Outcome
 from django_pgbroker.maintenance.limits import FairIndexer
 from django_pgbroker.models import Job
 from tests.admission.claimers import ids, override
+from tests.store.jobs import completed
 
 pytestmark = pytest.mark.oldest
 
@@ -84,6 +85,20 @@ def test_limits_apply_in_a_fair_queue(job, connect, settings):
     counts = Counter(claim.tenant_name for claim in worker.held)
     assert (counts["a"], counts.total()) == (1, 6)
     assert worker.claim() == []
+
+
+def test_tenants_share_the_queues_own_limit_by_weight(job, connect, settings):
+    settings.PGBROKER = {"QUEUES": {"default": {"fair": True, "concurrency": 1}}, "TENANTS": {"a": {"weight": 30}}}
+    worker = connect()
+    worker.session.gateway.connection.execute("select setseed(0)")
+    fill(job, a=200, b=200, c=200)
+
+    claims, counts = [], Counter()
+    for _ in range(200):
+        claims = worker.poll(10, verdicts=[completed(claim) for claim in claims])
+        counts.update(claim.tenant_name for claim in claims)
+
+    assert counts == pytest.approx({"a": 120, "b": 40, "c": 40}, abs=30)
 
 
 def test_jobs_enqueued_before_the_queue_became_fair_are_shared_too(job, connect, settings):

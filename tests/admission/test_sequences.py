@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from django_pgbroker import JobState, cancel_job, enqueue_many, redrive_jobs, run_jobs_now
+from django_pgbroker import JobState, cancel_job, enqueue_many, group, redrive_jobs, run_jobs_now
 from django_pgbroker.domain.states import Outcome
 from tests.admission.claimers import ids
 
@@ -98,3 +98,25 @@ def test_a_sequence_also_obeys_the_limits_of_its_jobs(declare, connect):
         worker.finish()
 
     assert [(len(each), each == sorted(each)) for each in order.values()] == [(3, True)] * 2
+
+
+def test_a_groups_callback_does_not_hold_up_its_members(declare, run_until_empty):
+    order = []
+
+    @declare(sequence_key="only")
+    def step(number):
+        order.append(number)
+
+    group(step.s(0), step.s(1), on_completed=step.s(2), on_failed=step.s(-1)).enqueue()
+
+    run_until_empty()
+    assert order == [0, 1, 2]
+
+
+def test_a_job_that_waits_for_a_dependency_holds_up_its_sequence(apply, declare, connect):
+    parent = declare("tests.parent", queue="other")(lambda: None)
+    worker = connect()
+    apply.using(depends_on=parent.enqueue()).enqueue()
+    apply.enqueue()
+
+    assert worker.claim() == []

@@ -54,6 +54,7 @@ def test_rows_read_are_bounded_by_the_batch(scene, claim, mode):
     params = {
         **scene.work.params["claim_jobs"], "after_tenant": 7, "phase": 0.5, "default_weight": 10, "after": 0,
         "key_ids": "{1,2,11,12}", "queue_ids": f"{{{scene.fields.shop.queue}}}", "idle_seconds": 0.0,
+        "unused_ids": "{13}",
     }  # fmt: skip
     cycle = [
         "lock_freed_keys", "wake_parked_jobs", claim, "lock_job_keys", "admit_jobs", "wake_parked_jobs",

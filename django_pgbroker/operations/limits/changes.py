@@ -152,6 +152,8 @@ def _changing(action: Action, name: str, actor: Actor, using: str | None) -> Ite
         stored = find_limits(run.gateway, name)
         if not (stored or _is_target(run.gateway, name)):
             hint = suggest(name, find_limit_targets(run.gateway))
+            if _split(name)[0] is LimitScope.TENANT:
+                hint = f"A tenant exists once it has a job or an entry in PGBROKER['TENANTS']. {hint}".rstrip()
             raise UnknownLimit(
                 f"Unknown limit {show_value(name)}. "
                 + (hint or "Use the name of a limit, a job type, 'queue:NAME', 'tenant:NAME' or 'tenant:*'.")

@@ -8,6 +8,7 @@
 -- index:   job_fair
 -- One index probe finds each of the next tenants that have work, whatever their backlog. Their weights are laid end to end
 -- and cut at equal distances, starting at the phase, so that each gets its exact share over several polls, even of one job.
+-- A limit may admit only the first few candidates. With exponential delays, a tenant is first in proportion to its share.
 with recursive {{ claim_gate }},
 ring (tenant_id, first_id) as (
     select id, id
@@ -32,14 +33,14 @@ weighted as materialized (
 ),
 shares as materialized (
     select
-        tenant_id, weight,
+        tenant_id, -ln(1 - random()) as delay,
         floor(%(scan)s::bigint * sum(weight) over up_to / sum(weight) over () + %(phase)s::float8)::bigint
             - floor(%(scan)s::bigint * (sum(weight) over up_to - weight) / sum(weight) over () + %(phase)s::float8)::bigint as jobs
     from weighted
     window up_to as (order by tenant_id)
 ),
 candidate as materialized (
-    select taken.*, row_number() over (partition by shares.tenant_id order by claim_order, id) / weight as turn
+    select taken.*, (row_number() over (partition by shares.tenant_id order by claim_order, id) - 1 + delay) / jobs as turn
     from shares
     cross join lateral (
         select {{ candidate_columns }}

@@ -1,6 +1,7 @@
 -- purpose: list the next keys that have parked jobs
 -- params:  after bigint, batch bigint
--- returns: their IDs in order, and the IDs of those that have room for a parked job
+-- returns: their IDs in order, the IDs of those that have room for a parked job, and of the limits among these that no
+--          claim has used for two seconds
 -- moves:
 -- locks:   none
 -- index:   job_parked
@@ -22,11 +23,10 @@ seen as materialized (
 )
 select
     array(select id from seen),
-    array(
-        select id
-        from (
-            {{ key_usage(limit_key.id = any (array(select id from seen))) }}
-        ) as usage
-        where room >= next_cost
-          and (not is_sequence or (select parked_on from pgbroker.job where job.id = head_id) = usage.id)
-    )
+    coalesce(array_agg(id), '{}'),
+    coalesce(array_agg(id) filter (where not is_sequence and used_at < pgbroker.clock() - interval '2 seconds'), '{}')
+from (
+    {{ key_usage(limit_key.id = any (array(select id from seen))) }}
+) as usage
+where room >= next_cost
+  and (not is_sequence or (select parked_on from pgbroker.job where job.id = head_id) = usage.id)

@@ -2,11 +2,11 @@
 -- params:  ids bigint[] (sorted, unique), and by the same position: arguments text[] (JSON), versions int[], waits float8[]
 --          (null: keep the start), max_waits float8[] (null: no limit)
 -- returns: the name of each job's queue
--- moves:   pending -> scheduled
+-- moves:   pending | parked -> scheduled
 -- locks:   the jobs' rows, which the caller holds, and their payloads
 -- index:   job_pkey, job_payload_pkey
 -- A pending job becomes scheduled even if it is due. A claim that took its snapshot before the caller's commit and reaches the
--- row after it would otherwise take the job with the old arguments.
+-- row after it would otherwise take the job with the old arguments. So does a job that is parked on a key, which may have changed.
 with payload as (
     update pgbroker.job_payload
     set arguments = (%(arguments)s::text[])[width_bucket(job_id, %(ids)s::bigint[])]::jsonb,
@@ -14,7 +14,9 @@ with payload as (
     where job_id = any (%(ids)s::bigint[])
 )
 update pgbroker.job as job
-set state = case when state = {{ job.pending }} then {{ job.scheduled }} else state end,
+set state = case when state = {{ job.pending }} or parked_on > 0 then {{ job.scheduled }} else state end,
+    parked_reason = case when parked_on < 0 then parked_reason end,
+    parked_on = case when parked_on < 0 then parked_on end,
     (available_at, claim_order) = (
         select greatest(job.available_at, start_at), job.claim_order + (greatest(job.available_at, start_at) - job.available_at)
         from width_bucket(job.id, %(ids)s::bigint[]) as position
