@@ -232,13 +232,18 @@ class LimitHistories(Histories):
             del self.maximums[name]
             self.maximums = _DECLARED_MAXIMUMS | self.maximums
 
-    @rule(subject=subjects)
-    def redrive_behind_the_next_job(self, subject: Subject) -> None:
-        """Cancel the oldest job of a key, let the others start, and bring it back."""
+    @rule(tenant=st.sampled_from(TENANTS))
+    def redrive_behind_the_next_job(self, tenant: str) -> None:
+        """Cancel the oldest waiting job of a sequence, let the next one start, and bring the first one back."""
+        subject, maximum = Subject(SEND, tenant, 3), self.maximums["warehouse"]
+        self.change_limit("warehouse", 100)
+        self.enqueue(Order(2, "fast", SEND, 0, 0, None, 1), subject)
         if waiting := [row.id for row in self._rows_of(subject) if row.state != JobState.RUNNING]:
             self._operate("cancel", waiting[:1], "")
             self.claim_all_that_fit()
             self._operate("redrive", waiting[:1], "")
+            self.claim_all_that_fit()
+        self.change_limit("warehouse", maximum)
 
     def _operate_on_model(self, verb: str, ids: list[int], value: int) -> set[int]:
         changed: set[int] = set()

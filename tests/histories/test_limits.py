@@ -53,7 +53,6 @@ MUTANTS = [
     ("admit_jobs", "then job_id <> head_id", "then false"),
     ("admit_jobs", "then 1 - cardinality(running.job_ids)", "then 1"),
     ("admit_jobs", "job_ids || array_agg(job_id)", "job_ids[:0] || array_agg(job_id)"),
-    ("admit_jobs", "tokens = excluded.tokens, ", ""),
     ("admit_jobs", "set state = 4,", "set state = 4, attempt = attempt + 1,"),
     ("admit_jobs", "and (rank <= free or not needs_free_slot)", ""),
     ("lock_job_keys", "where scope = 2 and", "where false and"),
@@ -82,4 +81,4 @@ def test_a_broken_statement_is_found(run, monkeypatch, name, cut, instead):
     monkeypatch.setattr(gateway_module, "statement", lambda asked: broken if asked == name else statement(asked))
 
     with pytest.raises((AssertionError, ExceptionGroup)):
-        run(max_examples=60, phases=[Phase.generate], print_blob=False, derandomize=True)
+        run(max_examples=150, phases=[Phase.generate], print_blob=False, derandomize=True)

@@ -1,6 +1,7 @@
 """Limits, sequences and rates hold while workers with every kind of executor are killed."""
 
 import os
+import time
 
 import pytest
 
@@ -14,6 +15,7 @@ __all__ = ["limited", "start_limited"]
 
 pytestmark = pytest.mark.slow
 
+_DRILL_SECONDS = float(os.environ.get("DRILL_SECONDS", "120"))
 _WAVE = 50
 
 # Leases are long, so that a worker that is alive never loses one on a busy machine.
@@ -21,13 +23,15 @@ _EXPIRE = """
 update pgbroker.job set lease_expires_at = now() - interval '1 s'
 where id in (select id from pgbroker.job where state = 1 and worker_id = any (%s) for no key update skip locked)
 """
+_BUSY = """
+select process_id from pgbroker.worker join pgbroker.job on worker_id = worker.id
+where state = 1 order by random() limit 1
+"""
 _WORKER = "select max(id) from pgbroker.worker where process_id = %s"
 
 
-@pytest.mark.parametrize(
-    "kills", [2, pytest.param(int(os.environ.get("DRILL_SECONDS", "120")) // 6, marks=pytest.mark.drill)]
-)
-def test_no_limit_is_exceeded_and_every_job_finishes(limited, start_limited, story, rows, tmp_path, kills):  # noqa: PLR0917
+@pytest.mark.parametrize("seconds", [0, pytest.param(_DRILL_SECONDS / 2, marks=pytest.mark.drill)])
+def test_no_limit_is_exceeded_and_every_job_finishes(limited, start_limited, story, rows, tmp_path, seconds):  # noqa: PLR0917
     workload = Workload(limited, story, tmp_path)
     workers = [start_limited(*ARGUMENTS, **SETTINGS) for _ in range(3)]
     killed = []
@@ -41,10 +45,13 @@ def test_no_limit_is_exceeded_and_every_job_finishes(limited, start_limited, sto
 
     for worker in workers:
         worker.wait_until_ready()
-    while Execution.objects.filter(outcome=Outcome.LOST).values("worker_id").distinct().count() < kills:
+    until = time.monotonic() + seconds
+    while len(killed) < 2 or time.monotonic() < until or not Execution.objects.filter(outcome=Outcome.LOST).exists():
         workload.enqueue(_WAVE)
         wait_until_left(workload.random.randrange(_WAVE // 2, _WAVE))
-        victim = workers.pop(workload.random.randrange(2)).wait_until_ready()
+        busy = rows.one(_BUSY)
+        workers.sort(key=lambda worker, busy=busy: worker.pid != busy)
+        victim = workers.pop(0).wait_until_ready()
         victim.kill()
         wait_until(lambda victim=victim: victim.has_closed_output, "its child processes have exited")
         killed.append(rows.one(_WORKER, victim.pid))
