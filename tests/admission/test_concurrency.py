@@ -188,15 +188,13 @@ def test_jobs_leave_the_limit_for_every_tenant_when_their_tenant_gets_its_own(de
 def test_jobs_leave_a_shared_limit_when_a_deploy_removes_it_from_their_type(declare, connect):
     shared = Concurrency(1, name="shared")
     other, job = declare("tests.other", concurrency=shared)(export), declare(concurrency=shared)(export)
-    first, waiting = other.enqueue(), job.enqueue()
+    first, _, waiting = other.enqueue(), other.enqueue(), job.enqueue()
     assert connect().claim() == [first.id]
 
     registry.forget(job.name)
     declare()(export)
-    worker = connect()
-    worker.sweep()
 
-    assert worker.claim() == [waiting.id]
+    assert connect().claim() == [waiting.id]
 
 
 def test_a_reclaimed_job_frees_its_slot(declare, connect, rows):

@@ -1,15 +1,16 @@
 -- purpose: remove the limits that the code no longer declares
 -- params:  limits jsonb (all that it declares), owner text, job_types text[] (all that it knows)
 -- returns: nothing
--- moves:
--- locks:   the rows that change
+-- moves:   parked -> pending
+-- locks:   the rows that change, skipping jobs that others hold
 -- index:
 -- A process only speaks for the job types that it knows. An operator's limit on a whole job type, queue or tenant stays.
 with given as materialized (
     {{ given_limits }}
 ),
 detached as (
-    select link.id, link.limit_id, job_limit.overridden_at is not null and job_limit.name = any (%(job_types)s::text[]) as is_kept
+    select link.id, link.limit_id, link.job_type_id,
+        job_limit.overridden_at is not null and job_limit.name = any (%(job_types)s::text[]) as is_kept
     from pgbroker.limit_job_type as link
     join pgbroker.job_limit on job_limit.id = link.limit_id
     join pgbroker.job_type on job_type.id = link.job_type_id
@@ -32,6 +33,21 @@ undeclared as (
 ),
 removed_links as (
     delete from pgbroker.limit_job_type where id in (select id from detached where not is_kept)
+),
+-- Their keys may stay full for other job types.
+woken as (
+    update pgbroker.job
+    set state = {{ job.pending }}, parked_reason = null, parked_on = null
+    where id = any (
+        array(
+            select id
+            from pgbroker.job
+            where state = {{ job.parked }} and parked_on > 0
+              and job_type_id in (select job_type_id from detached where not is_kept)
+              and exists (select from detached where not is_kept)
+            for no key update skip locked
+        )
+    )
 ),
 kept as (
     update pgbroker.job_limit
