@@ -212,6 +212,16 @@ def test_a_reclaimed_job_frees_its_slot(declare, connect, rows):
     assert worker.claim() == [second.id]
 
 
+def test_a_job_whose_lease_has_expired_before_is_not_prefetched(declare, connect):
+    job = declare(concurrency=5)(export)
+    worker = connect()
+    first, second, fresh = job.enqueue_many([{}] * 3)
+    Job.objects.exclude(pk=fresh.id).update(lapses=1)
+
+    assert [(claim.id, claim.has_begun) for claim in worker.poll(free=1)] == [(first.id, True), (fresh.id, False)]
+    assert (second.status(), worker.poller.needs_free_slot) == (JobState.PENDING, True)
+
+
 def test_an_outcome_for_a_lost_lease_does_not_free_the_slot_of_the_new_lease(declare, connect):
     job = declare(concurrency=1)(export)
     worker = connect()

@@ -1,6 +1,7 @@
 -- The keys that the jobs in the bigint[] $1 need, one row per job and key: job_id, position (in $1), key_id, limit_id (null
 -- for a sequence), tenant_id (null if tenants share the key), key and cost.
--- A tenant's own limit replaces the limit of the same kind for every tenant.
+-- A tenant's own limit replaces the limit of the same kind for every tenant. Each "exists" runs once and saves a
+-- probe per job.
 select
     job.id as job_id, wanted.position,
     coalesce({{ key_id(needed.limit_id, coalesce(needed.tenant_id, 0), needed.key) }}, job.sequence_id) as key_id,
@@ -25,10 +26,12 @@ cross join lateral (
     select id, null, '', 1
     from pgbroker.job_limit
     where scope = {{ scope.queue }} and target_id = job.queue_id
+      and exists (select from pgbroker.job_limit where scope = {{ scope.queue }})
     union all
     select id, job.tenant_id, '', 1
     from pgbroker.job_limit
     where scope = {{ scope.tenant }} and target_id = any (array[0, job.tenant_id]) and kind <> {{ limit.weight }}
+      and exists (select from pgbroker.job_limit where scope = {{ scope.tenant }})
       and (
           target_id = job.tenant_id
           or (

@@ -38,18 +38,22 @@ ranked as materialized (
         row_number() over (order by suspicion > 0 desc, lapses > 0 desc, turn, claim_order, id) as rank
     from (select * from candidate union all select * from probe) as found
 ),
+eligible as not materialized (
+    select * from ranked where (lapses = 0 or rank <= %(begin)s::bigint) and (suspicion = 0 or rank = 1)
+),
+left_behind as materialized (
+    select count(*) as jobs from ranked where lapses > 0 and rank > %(begin)s::bigint
+),
 claimed as (
     {{ lease_jobs(
-        select id
-        from ranked
-        where (lapses = 0 or rank <= %(begin)s::bigint) and (suspicion = 0 or rank = 1) and not is_limited
-          and rank <= %(batch)s::bigint + (select count(*) from probe),
+        select id from eligible where not is_limited and rank <= %(batch)s::bigint + (select count(*) from probe),
         case when suspicion = 0 and id = any (array(select id from ranked where rank <= %(begin)s::bigint)) then pgbroker.clock() end
     ) }}
 )
-{{ claimed_jobs((select count(*) from ranked where lapses > 0 and rank > %(begin)s::bigint), null) }}
+{{ claimed_jobs((select jobs from left_behind), null) }}
 where {{ hand_over(
-    array(select id from ranked where is_limited and (suspicion = 0 or rank = 1) order by rank),
+    array(select id from eligible where is_limited order by rank),
     %(batch)s::bigint - (select count(*) from claimed),
-    %(begin)s::bigint - (select count(started_at) from claimed)
+    %(begin)s::bigint - (select count(started_at) from claimed),
+    (select jobs from left_behind)
 ) }}

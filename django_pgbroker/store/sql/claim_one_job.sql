@@ -16,4 +16,4 @@ claimed as (
     {{ lease_jobs(select id from candidate where not is_limited, pgbroker.clock()) }}
 )
 {{ claimed_jobs(0, null) }}
-where {{ hand_over(array(select id from candidate where is_limited), 1, 1) }}
+where {{ hand_over(array(select id from candidate where is_limited), 1, 1, 0) }}

@@ -13,7 +13,7 @@ with held as materialized (
         {{ key_usage(limit_key.id = any ({{ passed('pgbroker.held_keys', bigint[]) }})) }}
     ) as usage
     left join lateral (
-        select * from ({{ parked_jobs(usage.id) }} limit 1) as parked where usage.kind = {{ limit.rate }}
+        select * from ({{ parked_jobs(usage.id) }} limit 1) as parked where usage.kind = {{ limit.rate }} offset 0
     ) as first on true
 ),
 demand as materialized (
@@ -39,13 +39,14 @@ fitting as materialized (
     select
         job_id, row_number() over (order by min(position)) as rank,
         array_agg(key_id) filter (where kind <> {{ limit.rate }}) as key_ids,
-        bool_or(kind = {{ limit.rate }}) or (select lapses > 0 from pgbroker.job where job.id = job_id) as needs_free_slot
+        bool_or(kind = {{ limit.rate }}) as needs_free_slot
     from demand
     group by job_id
     having bool_and(is_held and not is_out_of_turn and room - cost_ahead >= price)
 ),
 slots as materialized (
-    select given[1] as total, given[2] as free from (select {{ passed('pgbroker.slots', bigint[]) }} as given) as passed_on
+    select given[1] as total, given[2] as free, given[3] as left_behind
+    from (select {{ passed('pgbroker.slots', bigint[]) }} as given) as passed_on
 ),
 admitted as materialized (
     select job_id, key_ids, rank <= free as has_free_slot
@@ -99,7 +100,7 @@ leased as (
 claimed as (
     select leased.*, key_ids from leased full join admitted on job_id = leased.id
 )
-{{ claimed_jobs(0, key_ids) }}
+{{ claimed_jobs((select left_behind from slots), key_ids) }}
 where (
     select set_config(
         'pgbroker.held_keys',

@@ -8,7 +8,13 @@
 with held as materialized (
     select *, least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), 1000)::bigint as jobs
     from (
-        {{ key_usage(limit_key.id = any ({{ passed('pgbroker.held_keys', bigint[]) }})) }}
+        {{ key_usage(
+            limit_key.id = any ({{ passed('pgbroker.held_keys', bigint[]) }})
+            and (
+                job_limit.scope = {{ scope.queue }} or wake_at is not null
+                or (select id from ({{ parked_jobs(limit_key.id) }} limit 1) as parked) is not null
+            )
+        ) }}
     ) as usage
 ),
 first_in_line as materialized (
