@@ -13,7 +13,7 @@ cross join lateral (
 cross join lateral (
     select
         limit_id, case when is_per_tenant then job.tenant_id end as tenant_id,
-        format(key_pattern, variadic array(select given ->> name from jsonb_array_elements_text(key_arguments) as name)) as key,
+        format(key_pattern, variadic array(select given ->> jsonb_array_elements_text(key_arguments))) as key,
         case when jsonb_typeof(given -> cost_argument) = 'number' then
             round(least(greatest((given -> cost_argument)::numeric, 0), 1e9), 6)
         else cost end::float8 as cost

@@ -33,9 +33,7 @@ left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_i
 cross join lateral (select job_limit.maximum / (job_limit.per_seconds + 0.02) as rate) as bucket
 cross join lateral (
     select array(
-        select job_id
-        from unnest(limit_key.job_ids) as job_id
-        where (select state from pgbroker.job where job.id = job_id) = {{ job.running }}
+        select job.id from pgbroker.job where job.id = any (limit_key.job_ids) and lease_token is not null
     ) as job_ids
     offset 0
 ) as running

@@ -24,8 +24,9 @@ _SHORT_FACTOR = 0.1
 #: Jobs that would wait longer than this are released, because another worker may have a free slot.
 _PATIENCE_SECONDS = 1.0
 
-#: Weight of the newest measurement in the mean.
+#: Weight of the newest measurement in the mean. It rises with the number of calls, and this many replace the mean.
 _SMOOTHING = 0.3
+_RELIABLE_CALLS = 100
 
 #: The lower bound of handler time, which accounts for the worker's own overhead.
 _SHORTEST_SECONDS = 0.00001
@@ -81,7 +82,7 @@ class Fetcher:
         """Update the mean handler time from ``calls`` calls that took ``run_seconds`` in total."""
         newest = max(run_seconds / calls, _SHORTEST_SECONDS)
         known = newest if self._handler_seconds is None else self._handler_seconds
-        self._handler_seconds = known + _SMOOTHING * (newest - known)
+        self._handler_seconds = known + max(_SMOOTHING, min(calls / _RELIABLE_CALLS, 1)) * (newest - known)
 
     def is_too_long(self, backlog_size: int) -> bool:
         """Return whether the last job of the backlog would start too late."""

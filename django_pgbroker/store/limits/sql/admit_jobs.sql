@@ -85,7 +85,7 @@ saved as (
         key_id, '',
         job_ids || array_agg(job_id) filter (where is_admitted and kind <> {{ limit.rate }}),
         case when kind = {{ limit.rate }} then room_left end,
-        coalesce((array_agg(price order by position) filter (where not is_admitted and not is_out_of_turn))[1], next_cost)
+        coalesce((min(array[position, price]) filter (where not is_admitted and not is_out_of_turn))[2], next_cost)
     from decided
     group by key_id, kind, job_ids, room_left, next_cost
     on conflict (id) do update

@@ -31,9 +31,9 @@ created as (
 select (select count(*) from wanted) - (select count(*) from locked) - (select count(*) from created)
 from (
     select
-        set_config('pgbroker.needed_by', coalesce(array_agg(job_id order by position, key_id), '{}')::text, true),
-        set_config('pgbroker.needed_keys', coalesce(array_agg(key_id order by position, key_id), '{}')::text, true),
-        set_config('pgbroker.needed_costs', coalesce(array_agg(cost order by position, key_id), '{}')::text, true),
+        set_config('pgbroker.needed_by', coalesce(array_agg(job_id), '{}')::text, true),
+        set_config('pgbroker.needed_keys', coalesce(array_agg(key_id), '{}')::text, true),
+        set_config('pgbroker.needed_costs', coalesce(array_agg(cost), '{}')::text, true),
         set_config('pgbroker.held_keys', array(select id from locked union all select id from created)::text, true)
-    from needed
+    from (select job_id, key_id, cost from needed order by position offset 0) as ordered
 ) as handed_over
