@@ -91,6 +91,17 @@ def test_only_very_short_jobs_are_prefetched_under_a_limit(handler_seconds, plai
     assert [(poll.admits, poll.batch) for poll in fetcher.plan(0, 60.0)] == [(False, plain)]
 
 
+def test_other_job_types_pass_a_backlog_when_polls_are_planned_before_the_last_result_is_read():
+    poller = QueuePoller("default", 1, 1, 0.01, 5.0, job_type_ids="{7,8}")
+    parking = PollStatus(False, 2000, None, parked=2000, parked_type_ids=frozenset({7}))
+
+    for poll in [poller.poll(10, 0.0), poller.poll(10, 0.0)]:
+        poller.learn(poll, [], None, 0.0, parking)
+
+    polls = [poller.poll(10, 0.0), poller.poll(10, 0.0)]
+    assert [(poll.job_type_ids, poll.scan) for poll in polls] == [("{0,8}", 10), ("{7,8}", 2000)]
+
+
 def test_running_a_job_by_hand_takes_a_slot_or_changes_nothing(declare, connect):
     job = declare("tests.work", concurrency=1)(lambda: None)
     worker = connect()

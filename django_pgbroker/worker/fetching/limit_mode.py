@@ -25,8 +25,7 @@ class LimitMode:
         self._admits_until = -math.inf
         self._token_at = math.inf
         self._parked = 0
-        #: The job types that the next poll leaves out, so that other jobs need not wait until a backlog is parked.
-        self.skipped_type_ids: frozenset[int] = frozenset()
+        self._skipped_type_ids: frozenset[int] = frozenset()
         self._is_fair = is_fair
         self._turn = FairTurn(after_tenant=0, phase=random.random())  # noqa: S311 - no secret
 
@@ -42,7 +41,12 @@ class LimitMode:
 
     def scan(self, batch: int) -> int:
         """Return how many jobs to look at in order to claim ``batch``."""
-        return batch if self.skipped_type_ids else max(batch, min(self._parked * _SCAN_GROWTH, _LARGEST_SCAN))
+        return max(batch, min(self._parked * _SCAN_GROWTH, _LARGEST_SCAN))
+
+    def take_skipped_types(self) -> frozenset[int]:
+        """Return the job types that one poll leaves out, so that other jobs need not wait until a backlog is parked."""
+        skipped, self._skipped_type_ids = self._skipped_type_ids, frozenset()
+        return skipped
 
     def next_turn(self) -> FairTurn | None:
         """Return where the next claim starts, or ``None`` if the queue is not fair."""
@@ -56,15 +60,13 @@ class LimitMode:
         """Whether the last poll of the head parked jobs, so that there may be more behind them."""
         return self._parked > 0
 
-    def learn(self, status: PollStatus, claims: Sequence[ClaimedJob], now: float) -> float:
+    def learn(self, status: PollStatus, claims: Sequence[ClaimedJob], now: float, *, has_skipped: bool) -> float:
         """Record the result of a poll, and return when a token is due for one of the queue's jobs."""
         self._is_fair = status.is_fair
-        if self.skipped_type_ids:
-            self.skipped_type_ids = frozenset()
-        else:
+        if not has_skipped:
             self._parked = status.parked
             if status.parked > _LARGEST_SCAN / 2 and not status.is_fair:
-                self.skipped_type_ids = status.parked_type_ids
+                self._skipped_type_ids = status.parked_type_ids
         self._token_at = math.inf if status.token_seconds is None else now + status.token_seconds
         if status.limited:
             self.expect_limited_jobs(now)

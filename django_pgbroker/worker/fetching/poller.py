@@ -161,7 +161,7 @@ class QueuePoller:
         floor = self._claim_floor.choose(now, is_idle=self._is_idle, has_news=has_news)
         is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
         promote_floor = self._choose_promote_floor(now) if is_promotion_due else None
-        admits, fair_turn = self.limits.admits(now), self.limits.next_turn()
+        admits, fair_turn, skipped = self.limits.admits(now), self.limits.next_turn(), self.limits.take_skipped_types()
         return Poll(
             self,
             batch,
@@ -171,9 +171,9 @@ class QueuePoller:
             promote_floor,
             is_woken,
             admits=admits,
-            scan=self.limits.scan(batch),
+            scan=batch if skipped else self.limits.scan(batch),
             fair_turn=fair_turn,
-            skipped_type_ids=self.limits.skipped_type_ids,
+            skipped_type_ids=skipped,
             # A poll that fills its batch has left no job to an admission.
             reads_status=bool(admits or fair_turn or self._was_short or is_promotion_due),
         )
@@ -214,7 +214,8 @@ class QueuePoller:
             self.wake(now)
 
     def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> None:
-        self.next_poll_at = min(self.next_poll_at, self.limits.learn(status, claims, now))
+        token_at = self.limits.learn(status, claims, now, has_skipped=bool(poll.skipped_type_ids))
+        self.next_poll_at = min(self.next_poll_at, token_at)
         self.needs_free_slot = self.needs_free_slot or status.without_slot > 0
         is_wrong_poll = status.is_fair != bool(poll.fair_turn) or (status.limited and not poll.admits)
         # A fair claim comes back short when a tenant has fewer jobs than its share.
