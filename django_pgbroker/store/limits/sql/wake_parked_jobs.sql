@@ -5,13 +5,14 @@
 -- locks:   job rows, skipping rows that others hold; the transaction holds the keys
 -- index:   limit_key_pkey, job_parked
 -- A woken job holds nothing. If another job takes the room first, it is parked again and keeps its place.
+-- Usage is read only for keys that have parked jobs or a timer, or that are empty, as the key of a queue's limit is.
 with held as materialized (
     select *, least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), 1000)::bigint as jobs
     from (
         {{ key_usage(
             limit_key.id = any ({{ passed('pgbroker.held_keys', bigint[]) }})
             and (
-                job_limit.scope = {{ scope.queue }} or wake_at is not null
+                key = '' or wake_at is not null
                 or (select id from ({{ parked_jobs(limit_key.id) }} limit 1) as parked) is not null
             )
         ) }}
