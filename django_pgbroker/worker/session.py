@@ -115,7 +115,7 @@ class Session:
     def expect_limited_jobs(self, queue_ids: Container[int], now: float) -> None:
         """Poll these queues in the cycle that frees their jobs' keys, so that it claims the jobs that it wakes."""
         for poller in self.pollers:
-            if poller.queue_id in queue_ids:
+            if poller.queue_id in queue_ids and poller.limits.has_seen_limited_jobs:
                 poller.limits.expect_limited_jobs(now)
                 poller.next_poll_at = now
 

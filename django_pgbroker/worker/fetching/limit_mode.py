@@ -29,6 +29,10 @@ class LimitMode:
         self._is_fair = is_fair
         self._turn = FairTurn(after_tenant=0, phase=random.random())  # noqa: S311 - no secret
 
+    @property
+    def has_seen_limited_jobs(self) -> bool:
+        return self._admits_until > -math.inf
+
     def expect_limited_jobs(self, now: float) -> None:
         self._admits_until = now + _ADMIT_SECONDS
 
