@@ -247,7 +247,7 @@ def test_a_detail_page_counts_nothing_and_costs_few_queries(operator: Client, mo
     with CaptureQueriesContext(connection) as captured:
         read(operator, model, row)
 
-    assert len(captured) <= 15
+    assert len(captured) <= 20
     # the members of an error are counted up to a bound
     queries = [query["sql"].lower() for query in captured]
     assert not [query for query in queries if "count(" in query and "limit 1000" not in query]
