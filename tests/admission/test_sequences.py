@@ -120,3 +120,15 @@ def test_a_job_that_waits_for_a_dependency_holds_up_its_sequence(apply, declare,
     apply.enqueue()
 
     assert worker.claim() == []
+
+
+def test_the_first_job_of_a_sequence_can_probe_a_circuit_breaker(declare, connect, gateway):
+    job = declare("tests.guarded", sequence_key="only")(lambda: None)
+    worker = connect()
+    first, _ = job.enqueue_many([{}] * 2)
+    queue_id = worker.poller.queue_id
+    params = {"breaker_id": 0, "queue_id": queue_id, "job_type_ids": "{}", "batch": 2, "head": 10, "excluded": "{}"}
+
+    assert gateway.fetch("choose_probes", params) == [(first.id, "default")]
+    params = {"ids": f"{{{first.id}}}", "since": "2000-01-01", "queue_id": None, "is_overdue": False}
+    assert gateway.fetch("judge_probes", params) == [(first.id, "waiting")]

@@ -1,6 +1,5 @@
 -- The usage of the rows of limit_key that match the condition $1. A key whose limit was removed has endless room.
 -- kind is 0 for a sequence. room is the number of free slots or tokens, and burst the most that one job has to wait for.
--- head_id is the first unfinished job of a sequence. A blocked callback doesn't count: it is older than its group's members.
 -- A bucket holds 20 ms of tokens beyond its burst, so that a late poll loses none, and the period is 20 ms longer to pay
 -- for them. abs() keeps a clock that was set back from freezing the bucket.
 select
@@ -16,17 +15,7 @@ select
         else 'infinity'
     end::float8 as room,
     limit_id is null as is_sequence,
-    -- With "=", the planner could walk the primary key instead.
-    case when limit_id is null then
-        (
-            select job.id
-            from pgbroker.job
-            where sequence_id between limit_key.id and limit_key.id
-              and (unmet = 0 or (select count(callback) from pgbroker.job_dependency where job_id = job.id) = 0)
-            order by sequence_id, job.id
-            limit 1
-        )
-    end as head_id,
+    case when limit_id is null then {{ sequence_head(limit_key.id) }} end as head_id,
     used_at
 from pgbroker.limit_key
 left join lateral (select * from pgbroker.job_limit where job_limit.id = limit_id offset 0) as job_limit on true

@@ -23,8 +23,6 @@ select
             when live.queue_id is distinct from coalesce(%(queue_id)s::bigint, live.queue_id) then 'gone'
             when live.state = {{ job.pending }} and (
                 %(is_overdue)s::boolean
-                or live.limit_ids is not null
-                or live.sequence_id is not null
                 or (select paused_at from pgbroker.queue where queue.id = live.queue_id) is not null
                 or (select quarantined_at from pgbroker.job_type where job_type.id = live.job_type_id) is not null
             ) then 'gone'
@@ -41,7 +39,7 @@ select
     end
 from unnest(%(ids)s::bigint[]) as probe (id)
 left join lateral (
-    select id, state, queue_id, job_type_id, limit_ids, sequence_id
+    select id, state, queue_id, job_type_id
     from pgbroker.job
     where job.id = probe.id
     offset 0
