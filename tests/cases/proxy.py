@@ -10,6 +10,7 @@ from typing import Any
 from django.db import connections
 
 from tests.maintenance.waiting import wait_until
+from tests.ports import reserved_port
 from tests.scenarios.processes import database_of_this_run
 
 _SIZE = 65_536
@@ -53,8 +54,9 @@ class Proxy:
     """Listens on loopback and forwards to the server of the test database."""
 
     def __init__(self) -> None:
-        self._listening = socket.create_server(("127.0.0.1", 0))
-        self.port: int = self._listening.getsockname()[1]
+        self._reservation = contextlib.ExitStack()
+        self.port = self._reservation.enter_context(reserved_port())
+        self._listening = socket.create_server(("127.0.0.1", self.port))
         params = connections["default"].get_connection_params()
         self._host, self._server_port = params.get("host") or "localhost", int(params.get("port") or 5432)
         self.flows: list[Flow] = []
@@ -94,6 +96,7 @@ class Proxy:
         for flow in self.flows:
             flow.passes.set()
             flow.close()
+        self._reservation.close()
 
     def _accept(self) -> None:
         with contextlib.suppress(OSError):

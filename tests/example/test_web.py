@@ -9,6 +9,7 @@ from pytest_django.fixtures import Settings
 
 from example_project.documents.children import Children
 from example_project.documents.web import ANY, HOST, PortTaken, answers, choose_port, is_free, start_web_server
+from tests.ports import reserved_port
 
 pytestmark = pytest.mark.slow
 
@@ -19,12 +20,15 @@ def taken() -> Iterator[int]:
         yield listener.getsockname()[1]
 
 
-def test_a_free_port_is_taken_as_it_is() -> None:
-    with socket.create_server((HOST, 0)) as listener:
-        port = listener.getsockname()[1]
+@pytest.fixture
+def free() -> Iterator[int]:
+    with reserved_port() as port:
+        yield port
 
-    assert is_free(port)
-    assert choose_port(port) == port
+
+def test_a_free_port_is_taken_as_it_is(free: int) -> None:
+    assert is_free(free)
+    assert choose_port(free) == free
 
 
 def test_any_other_port_will_do_when_one_is_in_use(taken: int, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -42,12 +46,11 @@ def test_a_port_named_by_the_environment_is_never_replaced(taken: int, monkeypat
 
 
 def test_a_port_that_was_taken_meanwhile_is_replaced(
-    environment: dict[str, str], taken: int, settings: Settings, monkeypatch: pytest.MonkeyPatch
+    environment: dict[str, str], free: int, settings: Settings, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("DATABASE_URL", environment["DATABASE_URL"])
     monkeypatch.delenv("PORT", raising=False)
-    with socket.create_server((HOST, 0)) as listener:
-        settings.PORT = listener.getsockname()[1]
+    settings.PORT = free
     thieves: list[socket.socket] = []
     with Children() as children:
 

@@ -36,24 +36,24 @@ server_login_retry = 1
 
 
 class Bouncer:
-    """Listens on a free port of loopback; may be killed and started again on the same port.
+    """Listens on loopback; may be killed and started again on the same port.
 
     Args:
         folder: for its configuration and its log.
+        port: from ``reserved_port()``.
         pool_size: how many server connections all clients share.
 
     Attributes:
         direct: the test database without it, as Django's settings want it.
     """
 
-    def __init__(self, folder: Path, pool_size: int) -> None:
+    def __init__(self, folder: Path, port: int, pool_size: int) -> None:
         self._folder = folder
         self._program = find_program()
         self._process: subprocess.Popen[bytes] | None = None
         self.pool_size = pool_size
         self.direct = database_of_this_run()
-        with socket.create_server(("127.0.0.1", 0)) as free:
-            self.port: int = free.getsockname()[1]
+        self.port = port
         (folder / "pgbouncer.ini").write_text(self._configure())
 
     def _configure(self) -> str:

@@ -2,7 +2,7 @@
 
 import json
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -13,6 +13,7 @@ from django_pgbroker.runtime.announcer import close_announcer
 from tests.admin.conftest import operator
 from tests.maintenance.connections import rows
 from tests.pooler.bouncer import Bouncer
+from tests.ports import reserved_port
 from tests.scenarios.conftest import Story, story
 from tests.scenarios.history import check_history
 from tests.scenarios.processes import ManageProcess
@@ -27,12 +28,14 @@ POOLED = {"TRANSACTION_POOLER": True}
 def bounce(broker_database: None, tmp_path: Path) -> Iterator[Callable[[int], Bouncer]]:
     """Starts PgBouncer with a pool of a size; it is killed at the end."""
     started: list[Bouncer] = []
+    ports = ExitStack()
 
     def bounce(pool_size: int) -> Bouncer:
-        started.append(Bouncer(tmp_path, pool_size))
+        started.append(Bouncer(tmp_path, ports.enter_context(reserved_port()), pool_size))
         return started[-1].start()
 
-    yield bounce
+    with ports:
+        yield bounce
     for bouncer in started:
         bouncer.kill()
         print(f"--- PgBouncer\n{bouncer.log}")  # noqa: T201 - shown by pytest where a test fails

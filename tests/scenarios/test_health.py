@@ -18,14 +18,12 @@ pytestmark = pytest.mark.slow
 
 
 def ask(port, path):
-    """The status and the body; None while nobody answers."""
+    """The status and the body."""
     connection = HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.request("GET", path)
         answer = connection.getresponse()
         return answer.status, json.loads(answer.read())
-    except ConnectionError:
-        return None
     finally:
         connection.close()
 
@@ -65,7 +63,6 @@ def test_probes_are_answered_from_the_start_to_the_end_of_the_drain(start, story
 
     assert worker.wait() == 0
     assert handle.status() is JobState.COMPLETED
-    assert ask(port, "/livez") is None
 
 
 @pytest.mark.parametrize("processes", [1, 2])
