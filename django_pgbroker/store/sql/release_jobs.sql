@@ -6,6 +6,6 @@
 -- index:   job_pkey
 -- 'state = 4' would lure the planner into the index of all parked jobs.
 update pgbroker.job
-set state = {{ job.pending }}, parked_reason = null, parked_on = null
+set {{ unpark }}
 where id = any (%(ids)s::bigint[]) and state > {{ job.blocked }}
 returning id

@@ -132,7 +132,7 @@ chosen as materialized (
 ),
 let_through as (
     update pgbroker.job
-    set state = {{ job.pending }}, parked_reason = null, parked_on = null, max_attempts = least(max_attempts + 1, 1000)
+    set {{ unpark }}, max_attempts = least(max_attempts + 1, 1000)
     where id = any (array(select id from chosen))
     returning id, queue_id
 )

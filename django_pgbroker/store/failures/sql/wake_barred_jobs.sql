@@ -23,7 +23,7 @@ with free as materialized (
 ),
 woken as (
     update pgbroker.job
-    set state = {{ job.pending }}, parked_reason = null, parked_on = null
+    set {{ unpark }}
     where id = any (array(select id from free))
     returning queue_id
 )

@@ -37,7 +37,7 @@ removed_links as (
 -- Their keys may stay full for other job types.
 woken as (
     update pgbroker.job
-    set state = {{ job.pending }}, parked_reason = null, parked_on = null
+    set {{ unpark }}
     where id = any (
         array(
             select id

@@ -21,7 +21,7 @@ misplaced as materialized (
 ),
 woken as (
     update pgbroker.job
-    set state = {{ job.pending }}, parked_reason = null, parked_on = null
+    set {{ unpark }}
     where id = any (array(select id from misplaced))
     returning queue_id
 )

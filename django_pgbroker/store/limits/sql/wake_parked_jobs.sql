@@ -31,7 +31,7 @@ first_in_line as materialized (
 ),
 woken as (
     update pgbroker.job
-    set state = {{ job.pending }}, parked_reason = null, parked_on = null
+    set {{ unpark }}
     where id = any (array(select id from first_in_line))
     returning queue_id
 ),
