@@ -3,6 +3,7 @@
 from collections import Counter
 from unittest.mock import Mock
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -226,3 +227,15 @@ def test_a_backlog_stalls_from_when_it_was_last_empty_and_not_from_the_last_fini
     clock.now += 2
     feeder.measure([], Mock())
     pool.take_back.assert_called_once()
+
+
+@pytest.mark.parametrize("already_waiting", [0, 1])
+def test_a_slow_poll_counts_as_a_stall_only_for_jobs_that_were_already_waiting(monkeypatch, already_waiting):
+    clock, pool = ManualClock(), Mock(backlog_size=already_waiting, take_back=Mock(return_value=[]))
+    monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
+    feeder = PoolFeeder(pool, fetcher())
+    clock.now += 2
+    feeder.give([make_claim()])
+    pool.backlog_size += 1
+    feeder.measure([], Mock())
+    assert pool.take_back.call_count == already_waiting

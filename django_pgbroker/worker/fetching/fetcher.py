@@ -163,6 +163,12 @@ class PoolFeeder:
         #: When a handler last finished, or the backlog was last empty.
         self._moved_at = time.monotonic()
 
+    def give(self, claims: Sequence[ClaimedJob]) -> None:
+        """Hand jobs to the pool. The time that their poll took does not count towards a stall."""
+        if not self.pool.backlog_size:
+            self._moved_at = time.monotonic()
+        self.pool.give(claims)
+
     def measure(self, verdicts: Iterable[Verdict], in_flight: InFlightJobs) -> None:
         run_microseconds = [verdict.run_microseconds for verdict in verdicts if verdict.outcome]
         self.measure_calls(len(run_microseconds), sum(run_microseconds), in_flight)
@@ -250,7 +256,7 @@ class Dispatcher:
     def give(self, claims: Sequence[ClaimedJob]) -> None:
         """Hand over the claims of one poll, which all run in the same pool."""
         if claims:
-            self._feeders[self._kind_of(claims[0])].pool.give(claims)
+            self._feeders[self._kind_of(claims[0])].give(claims)
 
     def measure(self, verdicts: Sequence[Verdict]) -> None:
         if self._only:
