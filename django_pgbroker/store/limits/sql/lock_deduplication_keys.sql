@@ -1,6 +1,6 @@
 -- purpose: lock keys, and create the rows that are missing; a second statement reads them, with a snapshot from after the wait
 -- params:  keys text[] (unique)
--- returns: nothing
+-- returns: nothing; the row count is the number of keys created
 -- moves:
 -- locks:   the keys' rows in ID order; a transaction that has locked or created one is waited for
 -- index:   job_key_pkey
