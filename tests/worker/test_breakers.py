@@ -5,7 +5,7 @@ import threading
 import pytest
 from django.db import connection
 
-from django_pgbroker import Cancel, CircuitBreaker, Retry, Snooze
+from django_pgbroker import Cancel, CircuitBreaker, RateLimit, Retry, Snooze
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.gatekeeper import Gatekeeper
@@ -67,15 +67,19 @@ def test_failures_in_a_row_open_the_breaker_and_what_it_guards_waits_without_a_l
     assert set(Job.objects.values_list("attempt", flat=True)) == {0}
 
 
-def test_a_breaker_whose_trial_succeeds_closes_and_the_rest_is_done(declare, start, keep_gates):
-    is_down = [True]
+@pytest.mark.parametrize(
+    "options", [{}, {"sequence_key": "all"}, {"concurrency": 1}, {"rate_limit": RateLimit(20, per=1, burst=1)}], ids=str
+)
+def test_a_breaker_whose_trial_succeeds_closes_and_the_rest_is_done(declare, start, keep_gates, options):
+    is_down, done = [True], []
 
-    @declare(breaker=CircuitBreaker(failures=2, open_for=1), max_attempts=5)
-    def charge():
+    @declare(breaker=CircuitBreaker(failures=2, open_for=1), max_attempts=5, **options)
+    def charge(number):
         if is_down[0]:
             raise ConnectionError("refused")
+        done.append(number)
 
-    handles = [charge.enqueue() for _ in range(5)]
+    handles = [charge.enqueue(number) for number in range(5)]
     keep_gates()
     start(concurrency=1)
     wait_until(BreakerChange.objects.exists, "the breaker opens")
@@ -85,6 +89,7 @@ def test_a_breaker_whose_trial_succeeds_closes_and_the_rest_is_done(declare, sta
     moves = BreakerChange.objects.order_by("id").values_list("from_state", "to_state")
     assert list(moves)[:1] == [(0, 1)]
     assert list(moves)[-2:] == [(1, 2), (2, 0)]
+    assert (done if "sequence_key" in options else sorted(done)) == [0, 1, 2, 3, 4]
 
 
 def test_a_trial_that_fails_opens_it_again_and_costs_the_job_no_attempt(declare, start, keep_gates):
