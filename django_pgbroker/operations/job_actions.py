@@ -171,7 +171,8 @@ def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _ac
     before = store.edit_job(gateway, job.id, arguments, version, is_dead_letter=job.state.is_finished)
     if before is None:
         return Outcome([], {}, unchanged="payload no longer exists")
-    return Outcome([job.id], {"arguments": json.loads(arguments)}, before={"arguments": json.loads(before)})
+    after = {"arguments": json.loads(arguments)}
+    return Outcome([job.id], after, before={"arguments": json.loads(before)}, woken=_queues_of(held))
 
 
 def _check_keys(gateway: CallerGateway, job: HeldJob, arguments: str) -> str | None:

@@ -6,9 +6,10 @@ from contextlib import ExitStack
 import pytest
 from django.db import connection, transaction
 
-from django_pgbroker import Debounce, EnqueueConflict, Unique, redrive_jobs
+from django_pgbroker import Debounce, EnqueueConflict, JobState, Unique, edit_job, redrive_jobs
 from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
 from django_pgbroker.models import Job
+from django_pgbroker.store.one_job import claim_one_job
 from tests.enqueue.jobs import arguments_of, claim, move_to
 from tests.maintenance.waiting import wait_until
 from tests.operations.beside import beside
@@ -66,14 +67,24 @@ def test_a_job_is_not_claimed_before_its_repeat_commits(make, gateway, options):
         assert claim(gateway, job) == []
 
 
-@pytest.mark.parametrize("options", REPLACING)
-def test_a_claim_with_an_older_snapshot_does_not_get_the_old_arguments(make, gateway, gate, options):
+@pytest.mark.parametrize("by_id", [False, True])
+@pytest.mark.parametrize("options", [*REPLACING, {}], ids=["replace", "debounce", "edit"])
+def test_a_claim_with_an_older_snapshot_does_not_get_the_old_arguments(make, gateway, gate, options, by_id):
     index = make(**options)
     index.enqueue(v="old")
     job = Job.objects.get()
-    with gate.held(gateway, lambda: claim(gateway, job)) as claimed:
-        assert index.enqueue(v="new").is_duplicate
-    assert [each for each in claimed.result() if json.loads(each.arguments) != {"v": "new"}] == []
+
+    def take():
+        taken = [claim_one_job(gateway, job.id, 1, 60)] if by_id else claim(gateway, job)
+        return [json.loads(each.arguments) for each in taken if each]
+
+    with gate.held(gateway, take) as raced:
+        if options:
+            assert index.enqueue(v="new").is_duplicate
+            Job.objects.update(state=JobState.PENDING)  # another worker promotes it
+        else:
+            edit_job(job.id, {"v": "new"}, actor="ada", reason="typo")
+    assert raced.result() + take() == [{"v": "new"}]
 
 
 def test_a_repeat_during_a_claim_creates_a_new_job(make, gateway, rows):

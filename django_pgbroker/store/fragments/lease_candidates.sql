@@ -34,7 +34,7 @@ probe as materialized (
 ),
 ranked as materialized (
     select
-        id, lapses, suspicion, is_limited,
+        id, row_version, lapses, suspicion, is_limited,
         row_number() over (order by suspicion > 0 desc, lapses > 0 desc, turn, claim_order, id) as rank
     from (select * from candidate union all select * from probe) as found
 ),
@@ -46,7 +46,9 @@ left_behind as materialized (
 ),
 claimed as (
     {{ lease_jobs(
-        select id from eligible where not is_limited and rank <= %(batch)s::bigint + (select count(*) from probe),
+        ctid = any (array(
+            select row_version from eligible where not is_limited and rank <= %(batch)s::bigint + (select count(*) from probe)
+        )),
         case when suspicion = 0 and id = any (array(select id from ranked where rank <= %(begin)s::bigint)) then pgbroker.clock() end
     ) }}
 )

@@ -1,6 +1,6 @@
 -- purpose: take one pending job by its id, in a paused queue too, with a lease and a fencing token; it begins at once
 -- params:  id bigint, lease_seconds float8, worker_id bigint
--- returns: a ClaimedJob; no row when it is not pending, has expired, is locked, or is left to admit_jobs
+-- returns: a ClaimedJob; no row when it is not pending, has expired, is locked or just changed, or is left to admit_jobs
 -- moves:   pending -> running
 -- locks:   the job row, skipped if another holds it
 -- index:   job_pkey
@@ -13,7 +13,7 @@ with candidate as materialized (
     for no key update skip locked
 ),
 claimed as (
-    {{ lease_jobs(select id from candidate where not is_limited, pgbroker.clock()) }}
+    {{ lease_jobs(ctid = (select row_version from candidate where not is_limited), pgbroker.clock()) }}
 )
 {{ claimed_jobs(0, null) }}
 where {{ hand_over(array(select id from candidate where is_limited), 1, 1, 0) }}

@@ -4,7 +4,8 @@
 -- moves:   parked -> pending
 -- locks:   the payload's row; the caller holds the job's
 -- index:   job_payload_pkey, job_pkey
--- A job that is parked on a key is woken, because its new arguments may need other keys.
+-- A job that is parked on a key is woken, because its new arguments may need other keys. Any other job is rewritten
+-- unchanged, so that a claim with an older snapshot skips it (see lease_jobs).
 with before as materialized (
     select job_id, arguments::text as arguments
     from pgbroker.job_payload
@@ -17,7 +18,10 @@ edited as (
 ),
 woken as (
     update pgbroker.job
-    set state = {{ job.pending }}, parked_reason = null, parked_on = null
+    set {{ unpark }}
     where id = %(id)s::bigint and parked_on > 0
+),
+touched as (
+    update pgbroker.job set priority = priority where id = %(id)s::bigint and (parked_on > 0) is not true
 )
 select arguments from before

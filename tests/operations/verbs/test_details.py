@@ -165,6 +165,12 @@ def test_edited_arguments_are_checked_stored_and_audited_with_those_before(is_de
     assert (entry.before["arguments"], entry.after["arguments"]) == ({"left": 1}, {"left": 5})
 
 
+def test_an_edit_wakes_the_workers_of_its_queue(heard):
+    job = JobFactory(job_type__name="tests.any", queue__name="mail")
+    edit_job(job.pk, {}, actor="ada")
+    assert heard() == {"mail"}
+
+
 def test_arguments_that_nothing_can_check_are_not_edited(settings):
     unknown = JobFactory(job_type__name="nobody.knows")
     with pytest.raises(UnknownJobType):

@@ -93,7 +93,7 @@ saved as (
 ),
 leased as (
     {{ lease_jobs(
-        select job_id from admitted,
+        id = any (array(select job_id from admitted)),
         case when suspicion = 0 and id in (select job_id from admitted where has_free_slot) then pgbroker.clock() end
     ) }}
 ),

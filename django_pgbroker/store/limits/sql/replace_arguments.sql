@@ -5,8 +5,7 @@
 -- moves:   pending | parked -> scheduled
 -- locks:   the jobs' rows, which the caller holds, and their payloads
 -- index:   job_pkey, job_payload_pkey
--- A pending job becomes scheduled even if it is due. A claim that took its snapshot before the caller's commit and reaches the
--- row after it would otherwise take the job with the old arguments. So does a job that is parked on a key, which may have changed.
+-- A pending job becomes scheduled, and is promoted when it is due. So does a job that is parked on a key, which may have changed.
 with payload as (
     update pgbroker.job_payload
     set arguments = (%(arguments)s::text[])[width_bucket(job_id, %(ids)s::bigint[])]::jsonb,
