@@ -20,10 +20,10 @@ def record_claims(monkeypatch: Any) -> list[bool]:
     from_head = []
     learn = QueuePoller.learn
 
-    def learn_and_record(lane: QueuePoller, look: Poll, claims: Any, promotion: Any, now: float) -> None:
+    def learn_and_record(lane: QueuePoller, look: Poll, claims: Any, *rest: Any) -> None:
         if claims:
             from_head.append(look.floor == NO_FLOOR)
-        learn(lane, look, claims, promotion, now)
+        learn(lane, look, claims, *rest)
 
     monkeypatch.setattr(QueuePoller, "learn", learn_and_record)
     return from_head
