@@ -10,8 +10,8 @@ from contextlib import contextmanager
 def reserved_port() -> Iterator[int]:
     """Yield a port that refuses connections until a server binds it with ``SO_REUSEADDR``.
 
-    Linux gives a port that is bound to no one who asks for any port, such as a parallel test. Other systems don't let
-    the server share it, so there the port is only known to have been free.
+    On Linux the port stays bound, so the kernel can't assign it to a parallel test. Other systems don't let the server
+    share a bound port, so there it is released at once.
     """
     with socket.socket() as holder:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
