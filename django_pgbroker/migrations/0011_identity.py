@@ -14,6 +14,7 @@ class Migration(migrations.Migration):
         SchemaChange(
             "0011_identity",
             migration="0011_identity",
+            locks=["job", "worker"],  # Locking job keeps claims away from lease_token_seq, which LOCK can't lock.
             state_operations=[
                 migrations.AddField("worker", "registration", models.UUIDField(blank=True, null=True)),
                 migrations.CreateModel(

@@ -14,6 +14,7 @@ class Migration(migrations.Migration):
         SchemaChange(
             "0012_suspects",
             migration="0012_suspects",
+            locks=["job", "worker", "schedule"],
             state_operations=[
                 migrations.AddField("job", "suspicion", models.SmallIntegerField(default=0)),
                 migrations.AddField("worker", "reclaimed_at", models.DateTimeField(blank=True, null=True)),

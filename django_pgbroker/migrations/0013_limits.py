@@ -18,6 +18,7 @@ class Migration(migrations.Migration):
         SchemaChange(
             "0013_limits",
             migration="0013_limits",
+            locks=["job", "queue"],
             state_operations=[
                 migrations.AddField("queue", "is_fair", models.BooleanField(default=False)),
                 migrations.CreateModel(

@@ -22,6 +22,29 @@ _REVERSE = ".reverse.sql"
 #: Waiting longer for a table lock would stall every claim that queues up behind the waiter.
 LOCK_TIMEOUT = "set local lock_timeout = '3s'"
 
+#: Never waits for one table while it holds another. That could deadlock, and PostgreSQL might abort the application's
+#: transaction instead of the migration. Each attempt waits for a different table.
+_LOCK_TABLES = """do $$
+declare
+    tables text[] := '{%s}';
+    deadline timestamptz := clock_timestamp() + current_setting('lock_timeout')::interval;
+begin
+    loop
+        begin
+            execute 'lock table ' || tables[1];
+            execute 'lock table ' || array_to_string(tables, ', ') || ' nowait';
+            return;
+        exception when lock_not_available then
+            if clock_timestamp() > deadline then
+                raise;
+            end if;
+        end;
+        tables := tables[2:] || tables[1];
+        perform pg_sleep(random() * 0.01);
+    end loop;
+end
+$$"""
+
 #: One migrator at a time and database. Taken before the lock timeout, which would count for it too.
 MIGRATE_LOCK = int.from_bytes(b"pgbroker")
 
@@ -37,9 +60,12 @@ class SchemaChange(RunSQL):
         file: name of the files without their suffixes.
         migration: name of the migration that holds this operation.
         state_operations: what Django's state is to know of the change.
+        locks: The existing tables that the change locks, if there is more than one.
     """
 
-    def __init__(self, file: str, migration: str, state_operations: Sequence[Operation] = ()) -> None:
+    def __init__(
+        self, file: str, migration: str, state_operations: Sequence[Operation] = (), locks: Sequence[str] = ()
+    ) -> None:
         super().__init__(
             sql=(_FOLDER / f"{file}.sql").read_text(encoding="utf-8"),
             reverse_sql=(_FOLDER / f"{file}{_REVERSE}").read_text(encoding="utf-8"),
@@ -48,6 +74,7 @@ class SchemaChange(RunSQL):
         self.file = file
         self.migration = migration
         self.number = int(migration[:4])
+        self.locks = locks
 
     def describe(self) -> str:
         """What ``migrate --plan`` says."""
@@ -62,7 +89,7 @@ class SchemaChange(RunSQL):
     ) -> None:
         """Apply the change, unless the database is another one or it was applied meanwhile."""
         if self._is_due(app_label, schema_editor, applied=False) and not self._is_in_schema(schema_editor):
-            run_ddl(schema_editor, str(self.sql))
+            run_ddl(schema_editor, str(self.sql), self.locks)
             write_version(schema_editor, self.number)
             if not schema_editor.collect_sql:
                 add_permissions(app_label, schema_editor.connection.alias)
@@ -76,7 +103,7 @@ class SchemaChange(RunSQL):
     ) -> None:
         """Undo the change, unless the database is another one or it was undone meanwhile."""
         if self._is_due(app_label, schema_editor, applied=True):
-            run_ddl(schema_editor, str(self.reverse_sql))
+            run_ddl(schema_editor, str(self.reverse_sql), self.locks)
             if self.number > 1:
                 write_version(schema_editor, self.number - 1)
 
@@ -104,9 +131,11 @@ class SchemaChange(RunSQL):
         return recorded is applied
 
 
-def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str) -> None:
+def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str, locks: Sequence[str] = ()) -> None:
     """Run a script under a lock timeout, as one string without parameters so that ``%`` means itself."""
     schema_editor.execute(LOCK_TIMEOUT, params=None)
+    if locks:
+        schema_editor.execute(_LOCK_TABLES % ",".join(f"pgbroker.{table}" for table in locks), params=None)
     # With OPTIONS["prepare_threshold"] = 0, psycopg would prepare the script, which fails for several statements.
     schema_editor.connection.ensure_connection()
     raw = schema_editor.connection.connection
