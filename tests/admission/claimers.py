@@ -22,12 +22,14 @@ class Claimer:
         [self.poller] = self.session.pollers
         self.status = None
         self.woken = []
+        self.busy = frozenset()
 
     def poll(self, batch=10, *, free=None, verdicts=(), keys=()):
         """Run one poll cycle and return its claims."""
         self.poller.limits.expect_limited_jobs(0.0)
         poll = self.poller.poll(batch, 0.0, free)._replace(promote_floor=float("-inf"))
-        [found] = run_cycle(self.session, verdicts, [poll], freed_keys=keys).found
+        report = run_cycle(self.session, verdicts, [poll], freed_keys=keys)
+        [found], self.busy = report.found, report.acknowledged.busy
         self.poller.learn(poll, found.claims, found.promotion, 0.0, found.status)
         self.status = found.status
         return found.claims

@@ -137,7 +137,9 @@ def test_workers_that_free_and_claim_the_same_keys_never_deadlock_or_exceed_a_li
         held = []
 
         def is_drained():
-            held[:] = worker.poll(5, verdicts=[completed(claim) for claim in held], keys=keys_of(held))
+            claims = worker.poll(5, verdicts=[completed(claim) for claim in held], keys=keys_of(held))
+            # A rival's claim can lock a row that it lost the race for. Retry those jobs, as a real worker does.
+            held[:] = [claim for claim in held if claim.id in worker.busy] + claims
             of_account, total, has_jobs = worker.session.gateway.connection.execute(count).fetchone()
             assert of_account <= 2
             assert total <= 9
