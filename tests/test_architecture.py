@@ -36,6 +36,8 @@ FLOORS = {
     "checks": 6,
     "apps": 6,
     "bench": 6,
+    "backend": 6,
+    "testing": 6,
 }
 EDGES = {part for part, floor in FLOORS.items() if floor == 6}
 
