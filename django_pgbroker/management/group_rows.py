@@ -41,7 +41,7 @@ def encode_group(each: GroupOverview) -> dict[str, Any]:
         "failed": counts.failed,
         "cancelled": counts.cancelled,
         "expired": counts.expired,
-        "is_counted": counts.is_complete,
+        "is_counted": counts.is_exact,
         "is_unsealed": each.is_unsealed,
         "is_overdue": each.is_overdue,
         "parent": group.parent_id,

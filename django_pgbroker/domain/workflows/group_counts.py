@@ -1,5 +1,6 @@
 """What the members of a run group have come to, and what its policy asks of them, in words."""
 
+import warnings
 from math import ceil
 from typing import NamedTuple
 
@@ -16,7 +17,7 @@ class GroupCounts(NamedTuple):
         cancelled: The number of cancelled members.
         expired: The number of expired members.
         culprit_id: The ID of the first job that failed, if known.
-        is_complete: `False` if there are too many recent changes for the counts to include them all yet.
+        is_complete: The deprecated name of `is_exact`.
     """
 
     members: int = 0
@@ -26,6 +27,11 @@ class GroupCounts(NamedTuple):
     expired: int = 0
     culprit_id: int | None = None
     is_complete: bool = True
+
+    @property
+    def is_exact(self) -> bool:
+        """`False` if there are too many recent changes for the counts to include them all yet."""
+        return self[-1]
 
     @property
     def ended(self) -> int:
@@ -48,6 +54,33 @@ class GroupCounts(NamedTuple):
         others = (("dead", self.failed), ("cancelled", self.cancelled), ("expired", self.expired))
         told = [f"{count:,} {word}" for word, count in others if count]
         return ", ".join([f"{self.completed:,} of {self.members:,} completed", *told])
+
+
+class GroupProgress(GroupCounts):
+    """The member counts of a run group and whether it has finished, as returned by `RunGroupHandle.progress()`."""
+
+    # Not a field of the tuple, whose length and keys are public.
+    is_sealed: bool = False
+
+    @property
+    def is_finished(self) -> bool:
+        """Whether the group is sealed and all its members have finished, successfully or not."""
+        return self.is_sealed and self.is_exact and self.open == 0
+
+    @property
+    def is_complete(self) -> bool:
+        """The deprecated name of `is_exact`."""
+        warnings.warn(
+            "progress().is_complete is deprecated. Use is_finished to check whether all members have finished, or "
+            "is_exact to check whether the counts are up to date.",
+            DeprecationWarning,
+            stacklevel=2,
+        )
+        return self.is_exact
+
+    def __repr__(self) -> str:
+        names = (*self._fields[:-1], "is_exact", "is_finished")
+        return f"GroupProgress({', '.join(f'{name}={getattr(self, name)}' for name in names)})"
 
 
 def describe_need(policy: CompletionPolicy, threshold: float | None, members: int) -> str:

@@ -83,7 +83,7 @@ def estimate_members(change: JobChange, group_ids: Sequence[int]) -> tuple[int, 
     """
     counts = count_group_members(change.gateway, group_ids, _MOST_UNFOLDED).values()
     found = sum(each.open if change.verb is CANCEL_GROUP else each.ended - each.completed for each in counts)
-    return found, all(each.is_complete for each in counts)
+    return found, all(each.is_exact for each in counts)
 
 
 def _walk_live(gateway: CallerGateway, group_id: int) -> Iterator[list[int]]:

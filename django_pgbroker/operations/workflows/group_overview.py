@@ -65,7 +65,7 @@ class GroupOverview:
     @property
     def sentence(self) -> str:
         """As ``3 of 5 completed, needs all``."""
-        at_least = "" if self.counts.is_complete else "at least "
+        at_least = "" if self.counts.is_exact else "at least "
         return f"{at_least}{self.counts.sentence}, {self.need}"
 
     @property

@@ -16,7 +16,7 @@ from django_pgbroker.domain.errors import (
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.workflows.dependencies import TargetKind
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.domain.workflows.group_counts import GroupCounts
+from django_pgbroker.domain.workflows.group_counts import GroupProgress
 from django_pgbroker.domain.workflows.parent_results import MOST_RESULTS, ParentResults, collect_results
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue import enqueue
@@ -111,24 +111,29 @@ class RunGroupHandle:
         """Async version of `status()`."""
         return await sync_to_async(self.status, thread_sensitive=True)()
 
-    def progress(self) -> GroupCounts:
+    def progress(self) -> GroupProgress:
         """Return the current member counts.
 
         Returns:
             An object with the counts `members`, `open`, `completed`, `failed`, `cancelled` and `expired`, and the
-                `percent` of members that have finished.
+                `percent` of members that have finished. `is_finished` is true when the group is sealed and no member is
+                open. `is_exact` is false while the counts lag behind a large burst of changes.
 
         Raises:
             GroupNotFound: The run group does not exist.
             BrokerDatabaseError: A database error occurred.
         """
         with self._reading() as gateway:
+            # Read the seal first, or the counts could miss a member that was added just before it.
+            is_sealed = any(found.is_sealed for found in find_run_groups(gateway, group_id=self.id))
             counts = count_group_members(gateway, [self.id], MOST_UNFOLDED).get(self.id)
         if counts is None:
             raise self._describe_missing()
-        return counts
+        progress = GroupProgress(*counts)
+        progress.is_sealed = is_sealed
+        return progress
 
-    async def aprogress(self) -> GroupCounts:
+    async def aprogress(self) -> GroupProgress:
         """Async version of `progress()`."""
         return await sync_to_async(self.progress, thread_sensitive=True)()
 
