@@ -103,9 +103,14 @@ class Overview:
     quarantined_errors: tuple[str, ...] = ()
 
 
+def name_served(workers: Iterable[WorkerOverview]) -> set[str]:
+    """Return the queues that have a live worker."""
+    return {name for worker in workers if worker.presence is not Presence.LOST for name in worker.queues}
+
+
 def name_unserved(queues: Iterable[QueueOverview], workers: Iterable[WorkerOverview]) -> frozenset[str]:
     """The queues with pending jobs that no live worker serves."""
-    served = {name for worker in workers if worker.presence is not Presence.LOST for name in worker.queues}
+    served = name_served(workers)
     return frozenset(queue.name for queue in queues if queue.pending and queue.name not in served)
 
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable, Mapping
 
 from django_pgbroker.domain.records import Gates, Orders
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 def register_worker(
@@ -101,7 +101,7 @@ def end_backend(gateway: Gateway, process_id: int) -> None:
         gateway.execute("end_backend", {"process_id": process_id})
 
 
-def find_left_types(gateway: Gateway, queue_id: int) -> list[str]:
+def find_left_types(gateway: Gateway | CallerGateway, queue_id: int) -> list[str]:
     """The job types of pending jobs in a queue, among the first thousand."""
     return sorted(name for (name,) in gateway.fetch("find_left_types", {"queue_id": queue_id}))
 

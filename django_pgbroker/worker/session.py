@@ -180,9 +180,6 @@ def open_session(options: WorkerOptions) -> Session:
     worker_id, epoch_seconds = register(gateway)
     clock.learn(epoch_seconds)
     wake_known_jobs(gateway, _WAKE_BATCH)
-    if not type_ids:
-        message = "No job types are registered. Check that each app with a jobs.py is in INSTALLED_APPS."
-        telemetry.warning("worker.no_job_types", message, worker=worker_id)
     telemetry.info("worker.started", "Worker started.", worker=worker_id, name=options.name, job_types=len(type_ids))
     return Session(options, gateway, worker_id, directory, pollers, clock, breakers, registration, register)
 

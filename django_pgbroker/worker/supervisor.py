@@ -1,6 +1,6 @@
 """Start, restart and stop the worker processes of ``pgbroker_worker --processes``.
 
-The supervisor opens no connection, and each worker is a new interpreter. It stops workers through a control pipe and
+The supervisor holds no connection, and each worker is a new interpreter. It stops workers through a control pipe and
 not with signals, because a service manager may signal all processes too, and a second signal means abort.
 """
 

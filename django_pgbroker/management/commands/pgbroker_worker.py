@@ -5,7 +5,8 @@ import os
 import sys
 import threading
 from argparse import SUPPRESS, ArgumentParser
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import replace
 from typing import Any, NamedTuple, NoReturn
 
@@ -25,11 +26,13 @@ from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.management.reloading import DRAIN_SECONDS, ReloadingSupervisor
 from django_pgbroker.management.start import check_connections, check_database
 from django_pgbroker.management.title import set_title
+from django_pgbroker.management.worker_report import checking_setup, report_job_types
 from django_pgbroker.runtime.announcer import flush_announcements
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.stopping import exit_after, ignore_signals
 from django_pgbroker.worker.budget import DUTY_PROCESSES
 from django_pgbroker.worker.green_threads import refuse_green_threads
+from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
 from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns, parse_queues
 from django_pgbroker.worker.supervisor import MOST_PROCESSES, ORDERED_AWAY, Supervisor, follow_control_pipe
@@ -59,11 +62,12 @@ class Command(PrintableCommand):
 
     help = (
         "Run jobs from one or more queues. On SIGTERM or Ctrl-C, the worker finishes its running jobs and exits. A "
-        "second signal returns them to the queue immediately. Example: manage.py pgbroker_worker --queues "
-        "default,critical:5 --concurrency 20"
+        "second signal returns them to the queue immediately. Use -v 2 to log each job. Example: manage.py "
+        "pgbroker_worker --queues default,critical:5 --concurrency 20"
     )
     _argv: Sequence[str] | None = None
     _health: HealthPlace | None = None
+    _is_verbose = False
 
     def add_arguments(self, parser: ArgumentParser) -> None:
         """Declare the options."""
@@ -165,10 +169,14 @@ class Command(PrintableCommand):
             if probe:
                 return
             self._health = read_health_place(process.number if process else 1, **options)
+            self._is_verbose = options["verbosity"] >= 2
             check_database(worker_options.database)
             if process:
                 has_duties = process.number <= DUTY_PROCESSES and not no_maintenance
-                status = self._run_worker(worker_options, process, with_maintenance=has_duties)
+                # A supervisor reports for its workers, except with --reload, where only the worker has the new code.
+                status = self._run_worker(
+                    worker_options, process, with_maintenance=has_duties, reports=options["reload"]
+                )
             elif options["reload"]:
                 status = self._run_reloading(worker_options, processes, with_maintenance=not no_maintenance)
             elif processes is None:
@@ -198,6 +206,11 @@ class Command(PrintableCommand):
         if warning := budget.warning():
             self.stderr.write(self.style.WARNING(f"pgbroker {who} {options.name}: {warning}"))
 
+    def _reporting(self, options: WorkerOptions, disconnect: Callable[[], None]) -> AbstractContextManager[None]:
+        report_job_types(options, self.stdout.write, is_verbose=self._is_verbose)
+        self.stdout.flush()
+        return checking_setup(options, disconnect)
+
     def _run_supervisor(self, options: WorkerOptions, processes: int, *, with_maintenance: bool) -> int:
         if not 1 <= processes <= MOST_PROCESSES:
             raise CommandError(f"--processes must be between 1 and {MOST_PROCESSES}, got {processes}.")
@@ -212,7 +225,8 @@ class Command(PrintableCommand):
             lambda number, control_pipe: [*command, "--process", f"{number}/{processes}:{control_pipe}"],
             until_empty=options.until_empty,
         )
-        status = supervisor.run()
+        with self._reporting(options, _close_connections):
+            status = supervisor.run()
         self.stdout.write(f"pgbroker supervisor {options.name} stopped.")
         return status
 
@@ -226,7 +240,9 @@ class Command(PrintableCommand):
         self.stdout.write(f"pgbroker worker {options.name} stopped.")
         return status
 
-    def _run_worker(self, options: WorkerOptions, place: Place | None, *, with_maintenance: bool) -> int:
+    def _run_worker(
+        self, options: WorkerOptions, place: Place | None, *, with_maintenance: bool, reports: bool = True
+    ) -> int:
         who = f"pgbroker worker {place.number}/{place.processes}" if place else "pgbroker worker"
         capacity = options.capacity
         queues = ",".join(share.name for share in options.queues)
@@ -246,6 +262,8 @@ class Command(PrintableCommand):
         with (
             answering(self._health, worker.health, self._show_health),
             worker.stopping.on_signals(escalates=place is None),
+            self._reporting(options, connections.close_all) if reports else nullcontext(),
+            job_log.enabled() if self._is_verbose else nullcontext(),
         ):
             if runner:
                 runner.start()

@@ -81,8 +81,13 @@ def examine_failing_schedules(subject: Subject) -> Finding:
 
 def examine_declared_schedules(subject: Subject) -> Finding:
     """Whether the database has the schedules that the code of this process declares, as it declares them."""
+    return compare_declared_schedules(subject.database)
+
+
+def compare_declared_schedules(database: str) -> Finding:
+    """Compare the schedules in this process's code with the database. Workers also run this check at startup."""
     settings = get_settings()
-    if subject.database != settings.database:
+    if database != settings.database:
         return Finding(Level.OK, "Schedules declared in code are stored in another database.")
     try:
         declared = list_declared()
@@ -91,7 +96,7 @@ def examine_declared_schedules(subject: Subject) -> Finding:
             Level.WARNING, f"Schedules cannot be synced: {error}", "Fix the schedule declaration in your code."
         )
     owner = settings.schedule_owner
-    faults = list(_compare(declared, _find_known(subject.database, declared, owner), owner))
+    faults = list(_compare(declared, _find_known(database, declared, owner), owner))
     figures = {"declared": len(declared), "faults": [each._asdict() for each in faults]}
     if not faults:
         told = (

@@ -28,6 +28,7 @@ from django_pgbroker.signals import (
     job_succeeded,
 )
 from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory, StopRequests
 
 _ENDINGS = {
@@ -52,11 +53,15 @@ _PHRASES = {
 
 
 def send_started(job_type: JobType, get_context: Callable[[], JobContext]) -> None:
+    if job_log.is_enabled:
+        job_log.started(get_context())
     if job_started.receivers:
         job_started.send_robust(job_type, **_describe_running(get_context()))
 
 
 async def asend_started(job_type: JobType, get_context: Callable[[], JobContext]) -> None:
+    if job_log.is_enabled:
+        job_log.started(get_context())
     if job_started.receivers:
         await job_started.asend_robust(job_type, **_describe_running(get_context()))
 
@@ -89,9 +94,11 @@ def send_outcome_signals(
         if verdict.job_id in refused:
             calls += _choose_lost_hook(verdict, claim, directory)
             continue
-        if verdict.outcome is Outcome.COMPLETED and not has_receivers:
+        if verdict.outcome is Outcome.COMPLETED and not (has_receivers or job_log.is_enabled):
             continue
         is_cancelled = _is_cancelled(stops.find(claim.lease_token))
+        if job_log.is_enabled and verdict.outcome is Outcome.COMPLETED:
+            job_log.returned(verdict, claim, directory, is_cancelled=is_cancelled)
         if has_receivers:
             calls += _choose(verdict, claim, directory, is_cancelled=is_cancelled)
         if not is_cancelled:

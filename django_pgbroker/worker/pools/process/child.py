@@ -12,7 +12,7 @@ import threading
 import traceback
 from collections import deque
 from collections.abc import Callable
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from datetime import datetime
 from importlib import import_module
 from queue import SimpleQueue
@@ -34,6 +34,7 @@ from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks
 from django_pgbroker.worker.handlers.interruption import StatementCanceller, release_logging_locks
+from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, find_deadline
 from django_pgbroker.worker.pools.base import pop_all
 from django_pgbroker.worker.pools.process.protocol import (
@@ -174,7 +175,8 @@ class Child:
             exit_after(_EXIT_SECONDS, 1)
             raise SystemExit(1) from None
         self._send(pack(Frame.READY))
-        self._work(config)
+        with job_log.enabled() if config.logs_jobs else nullcontext():
+            self._work(config)
         connections.close_all()
         exit_after(_EXIT_SECONDS, 0)
 

@@ -58,6 +58,7 @@ class ChildConfig(NamedTuple):
     result_limit_bytes: int
     memory_limit_mb: int | None
     max_jobs: int | None
+    logs_jobs: bool = False
 
 
 def pack(frame: Frame, content: bytes = b"") -> bytes:

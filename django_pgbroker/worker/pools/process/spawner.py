@@ -19,6 +19,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.domain.stops import Stop
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
+from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.pools.process.protocol import (
     ChildConfig,
@@ -270,4 +271,5 @@ def make_child_config(directory: Directory, settings: Settings) -> ChildConfig:
         result_limit_bytes=settings.result_limit_bytes,
         memory_limit_mb=settings.child_memory_limit_mb,
         max_jobs=settings.child_max_jobs,
+        logs_jobs=job_log.is_enabled,
     )

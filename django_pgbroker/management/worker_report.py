@@ -1,0 +1,98 @@
+"""What ``pgbroker_worker`` reports when it starts: its job types, and warnings about the project's setup."""
+
+import textwrap
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.names import OWN_JOB_TYPES
+from django_pgbroker.operations.databases import committing
+from django_pgbroker.operations.doctor.finding import Level
+from django_pgbroker.operations.doctor.schedules import compare_declared_schedules
+from django_pgbroker.operations.doctor.startup import find_unserved_queues
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.worker.options import WorkerOptions
+
+_MOST_LISTED = 20
+
+#: Workers that start together have this long to register before their queues count as unserved.
+_GRACE_SECONDS = 3.0
+
+#: How long an ``--until-empty`` worker waits for the checks before it exits.
+_EXIT_SECONDS = 2.0
+
+
+def report_job_types(options: WorkerOptions, write: Callable[[str], object], *, is_verbose: bool) -> None:
+    """Print and log the project's job types that the worker runs, and warn if the project has none."""
+    names = sorted({registry.get(name).name for name in options.job_type_names()} - OWN_JOB_TYPES)
+    if names:
+        text = f"Job types ({len(names):,}): {', '.join(names) if is_verbose else _list_some(names)}."
+        if len(names) > _MOST_LISTED and not is_verbose:
+            text += " Use -v 2 to list them all."
+        write(textwrap.fill(text, 100, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False))
+    queues = [share.name for share in options.queues]
+    telemetry.info("worker.configured", "Loaded the job types.", queues=_Names(queues), job_types=_Names(names))
+    if OWN_JOB_TYPES.issuperset(registry.names()):
+        modules = ["jobs"]
+        places = ", ".join(repr(name) if "." in name else f"{name}.py in each installed app" for name in modules)
+        telemetry.warning(
+            "worker.no_job_types",
+            f"No job types were found. Searched {places or 'no modules'}. Check that your app is in INSTALLED_APPS. If "
+            "your jobs are in another module, such as tasks.py, add it to PGBROKER['JOB_MODULES'].",
+        )
+
+
+@contextmanager
+def checking_setup(options: WorkerOptions, disconnect: Callable[[], None]) -> Iterator[None]:
+    """Run the setup checks once in a background thread, so that they cannot delay or stop the worker."""
+    ended = threading.Event()
+
+    def run() -> None:
+        if ended.wait(_GRACE_SECONDS) and not options.until_empty:
+            return
+        for check in (_check_queues, _check_schedules):
+            try:
+                with committing(options.database):
+                    check(options)
+            except Exception as error:
+                telemetry.debug("worker.check_failed", f"A startup check failed: {describe_error(error)}")
+        disconnect()
+
+    thread = threading.Thread(target=run, name="pgbroker-setup-checks", daemon=True)
+    thread.start()
+    try:
+        yield
+    finally:
+        ended.set()
+        if options.until_empty:
+            thread.join(_EXIT_SECONDS)
+
+
+def _check_queues(options: WorkerOptions) -> None:
+    if queues := find_unserved_queues(options.database, [share.name for share in options.queues]):
+        telemetry.warning(
+            "worker.unserved_queues",
+            f"No running worker serves the {'queue' if len(queues) == 1 else 'queues'} {_list_some(queues)}. Run "
+            f"`manage.py pgbroker_worker --queues {','.join(queues[:_MOST_LISTED])}`, or change --queues here.",
+            queues=_Names(queues),
+        )
+
+
+def _check_schedules(options: WorkerOptions) -> None:
+    finding = compare_declared_schedules(options.database)
+    if finding.level is not Level.OK:
+        telemetry.warning("schedule.out_of_sync", f"{finding.summary} {finding.remedy}")
+
+
+def _list_some(names: Sequence[str]) -> str:
+    more = len(names) - _MOST_LISTED
+    return ", ".join(names[:_MOST_LISTED]) + (f" and {more:,} more" if more > 0 else "")
+
+
+class _Names(list[str]):
+    """A log field that is shortened in the message and complete in structured logs."""
+
+    def __str__(self) -> str:
+        return f"[{_list_some(self)}]"

@@ -1,0 +1,65 @@
+"""Log the start and completion of each job, for ``pgbroker_worker -v 2``. Failures are always logged."""
+
+import logging
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.link import Directory
+
+
+class JobLog:
+    """Callers check ``is_enabled`` first. A logging handler that raises never affects a job."""
+
+    is_enabled = False
+
+    @contextmanager
+    def enabled(self) -> Iterator[None]:
+        """Log jobs in this process. Use standard error if the project has no logging handler for INFO messages."""
+        logger, console = telemetry.logger, logging.StreamHandler()
+        former_level = logger.level
+        handled_from = min((handler.level for handler in _find_handlers(logger)), default=logging.CRITICAL + 1)
+        if handled_from > logging.INFO:
+            console.addFilter(lambda record: record.levelno < handled_from)
+            logger.addHandler(console)
+        logger.setLevel(min(logger.getEffectiveLevel(), logging.INFO))
+        self.is_enabled = True
+        try:
+            yield
+        finally:
+            self.is_enabled = False
+            logger.setLevel(former_level)
+            logger.removeHandler(console)
+
+    def started(self, ctx: JobContext) -> None:
+        message = f"{ctx.job_type} started (attempt {ctx.attempt} of {ctx.max_attempts})."
+        with suppress(Exception):
+            telemetry.info(
+                "job.started", message, job=ctx.id, job_type=ctx.job_type, queue=ctx.queue, attempt=ctx.attempt
+            )
+
+    def returned(self, verdict: Verdict, claim: ClaimedJob, directory: Directory, *, is_cancelled: bool) -> None:
+        """Log the committed outcome of a handler that returned."""
+        name, seconds = directory.job_types[claim.job_type_id].name, verdict.run_microseconds / 1_000_000
+        fields = {
+            "job": claim.id,
+            "job_type": name,
+            "queue": directory.queues[claim.queue_id],
+            "attempt": claim.attempt,
+        }
+        with suppress(Exception):
+            if is_cancelled:
+                telemetry.info("job.cancelled", f"{name} was cancelled while it ran.", **fields)
+            else:
+                telemetry.info("job.completed", f"{name} completed in {seconds:.3f}s.", **fields)
+
+
+def _find_handlers(logger: logging.Logger) -> Iterator[logging.Handler]:
+    yield from (handler for handler in logger.handlers if not isinstance(handler, logging.NullHandler))
+    if logger.propagate and logger.parent:
+        yield from _find_handlers(logger.parent)
+
+
+job_log = JobLog()

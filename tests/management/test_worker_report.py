@@ -1,0 +1,132 @@
+"""The worker's startup report and ``-v 2``."""
+
+import json
+import logging
+import threading
+from datetime import UTC, datetime
+
+import pytest
+from django.core.management import call_command
+
+from django_pgbroker import JobState, job, pause_queue, sync_schedules, telemetry
+from django_pgbroker.domain.names import OWN_JOB_TYPES
+from django_pgbroker.management import worker_report
+from django_pgbroker.registry import registry
+from tests import factories
+from tests.messages import mentions
+
+pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("broker_database")]
+
+
+@pytest.fixture
+def run(monkeypatch, caplog, settings):
+    """Remove the project's job types, and return a function that runs a worker and returns an event's records."""
+    settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1}
+    monkeypatch.setattr(worker_report, "_EXIT_SECONDS", 60)
+    caplog.set_level(logging.DEBUG, "django_pgbroker")
+
+    def run(event, *arguments):
+        caplog.clear()
+        call_command("pgbroker_worker", "--until-empty", "--no-maintenance", *arguments)
+        return [record for record in caplog.records if getattr(record, "event", "").startswith(event)]
+
+    with monkeypatch.context() as patch:
+        patch.setattr(registry, "_by_name", {name: registry.get(name) for name in OWN_JOB_TYPES})
+        yield run
+
+
+def declare(name="shop.a", **options):
+    return job(name, **options)(lambda: None)
+
+
+def test_hundreds_of_job_types_are_shortened_for_people_and_complete_in_json(run, capsys):
+    names = [declare(f"shop.n{number:03}", aliases=[f"old.n{number}"]).name for number in range(300)]
+    declare("other.excluded")
+
+    [record] = run("worker.configured", "--types", "shop.*")
+    assert json.loads(json.dumps(record.fields)) == {"queues": ["default"], "job_types": names}
+    for text in (capsys.readouterr().out, record.getMessage()):
+        assert mentions(text, names[0], 280)
+        assert names[-1] not in text
+    run("worker.configured", "-v", "2")
+    assert mentions(capsys.readouterr().out, *names)
+
+
+def test_a_project_without_job_types_learns_where_the_worker_looked(run):
+    [record] = run("worker.no_job_types")
+    assert mentions(record.getMessage(), "jobs.py", "JOB_MODULES")
+    declare()
+    assert not run("worker.no_job_types")
+
+
+def test_unserved_queues(run):
+    declare("shop.routed", queue="routed")
+    handler = declare()
+    for queue in ("waiting", "served", "paused", "abandoned"):
+        handler.using(queue=queue).enqueue()
+    factories.QueueFactory(name="unused")
+    factories.WorkerFactory(queues={"served": 1}, heartbeat_seconds=600)
+    factories.WorkerFactory(queues={"abandoned": 1}, heartbeat_at=datetime(2020, 1, 1, tzinfo=UTC))
+    pause_queue("paused", actor="ada")
+
+    [record] = run("worker.unserved_queues")
+    assert record.fields["queues"] == ["abandoned", "routed", "waiting"]
+    assert not run("worker.unserved_queues", "--queues", "default,abandoned,routed,waiting")
+
+
+def test_schedules_that_are_out_of_sync(run, settings):
+    settings.PGBROKER = {"SCHEDULES": {"nightly": {"job": declare().name, "cron": "@daily"}}}
+    [record] = run("schedule.out_of_sync")
+    assert mentions(record.getMessage(), "pgbroker_schedules sync")
+    sync_schedules()
+    assert not run("schedule.out_of_sync")
+
+
+def test_a_check_that_hangs_or_fails_does_not_hold_up_jobs(run, monkeypatch):
+    is_checking, has_run = threading.Event(), threading.Event()
+
+    def hang(*_):
+        is_checking.set()
+        raise RuntimeError(f"has_run={has_run.wait(30)}")
+
+    @job("shop.a")
+    def handler():
+        is_checking.wait(30)
+        has_run.set()
+
+    monkeypatch.setattr(worker_report, "_GRACE_SECONDS", 0)
+    monkeypatch.setattr(worker_report, "find_unserved_queues", hang)
+    handle = handler.enqueue()
+
+    [record] = run("worker.check_failed")
+    assert "has_run=True" in record.getMessage()
+    assert handle.status() is JobState.COMPLETED
+
+
+def test_verbosity_2_logs_each_start_and_outcome(run):
+    async def coroutine(): ...
+
+    chunked = job("shop.chunk", chunk=5, arguments=dict)(lambda jobs: None)
+    handlers = [declare(), declare("shop.atomic", atomic=True), job("shop.async")(coroutine), chunked, chunked]
+    outcomes = {handler.enqueue().id: "job.completed" for handler in handlers}
+    outcomes[job("shop.fails", max_attempts=1)(lambda: 1 / 0).enqueue().id] = "job.dead"
+
+    records = run("job.", "-v", "2")
+    for job_id, outcome in outcomes.items():
+        assert [record.event for record in records if record.fields["job"] == job_id] == ["job.started", outcome]
+    handlers[0].enqueue()
+    assert not run("job.")
+
+
+@pytest.mark.parametrize("level", [None, logging.INFO, logging.WARNING])
+def test_each_line_is_printed_once_with_any_logging_handler(run, monkeypatch, capsys, level):
+    handler = logging.StreamHandler()
+    handler.setLevel(level or 0)
+    monkeypatch.setattr(telemetry.logger, "handlers", [handler] if level else [])
+    monkeypatch.setattr(telemetry.logger, "propagate", False)
+    telemetry.logger.setLevel(logging.WARNING)
+    job("shop.fails", max_attempts=1)(lambda: 1 / 0).enqueue()
+
+    run("job.", "-v", "2")
+    printed = capsys.readouterr().err
+    assert (printed.count("job.started"), printed.count("job.dead")) == (1, 1)
