@@ -4,6 +4,7 @@ from datetime import UTC, datetime, timedelta
 from typing import TypeGuard
 
 from django_pgbroker.domain.errors import show_value
+from django_pgbroker.domain.plain import plain
 
 _SHORTEST_SNOOZE_SECONDS = 1
 
@@ -15,8 +16,8 @@ class Directive(Exception):
     """
 
     def __init__(self, reason: object = "") -> None:
-        super().__init__(reason)
-        self.reason = reason
+        self.reason: object = plain(reason)
+        super().__init__(self.reason)
 
 
 class Retry(Directive):

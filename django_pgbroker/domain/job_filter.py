@@ -9,6 +9,7 @@ from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
 from django_pgbroker.domain.options import read_text, read_time
+from django_pgbroker.domain.plain import make_fields_plain, plain
 from django_pgbroker.domain.states import JobState
 
 _TIMES = ("created_after", "created_before", "finished_after", "finished_before")
@@ -59,6 +60,7 @@ class JobFilter:
     finished_before: datetime | None = None
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         """Check all values.
 
         Raises:
@@ -66,7 +68,7 @@ class JobFilter:
                 fingerprint that is none or is asked for of other jobs than dead letters.
             InvalidName: a name that no queue, job type or tenant can have.
         """
-        object.__setattr__(self, "states", tuple(self.states))
+        object.__setattr__(self, "states", tuple(map(plain, self.states)))
         self.chosen_states  # noqa: B018 - raises for a word that is no state
         for name, check in (
             ("queue", check_queue_name),

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from difflib import get_close_matches
 
 from django_pgbroker.domain.errors import InvalidName, show_value
+from django_pgbroker.domain.plain import plain
 
 DEFAULT_TENANT = "default"
 
@@ -31,6 +32,7 @@ def check_job_type_name(name: object) -> str:
     Raises:
         InvalidName: it may not.
     """
+    name = plain(name)
     if type(name) is str and _JOB_TYPE.fullmatch(name):
         return name
     raise InvalidName(
@@ -47,6 +49,7 @@ def check_queue_name(name: object) -> str:
     Raises:
         InvalidName: it may not.
     """
+    name = plain(name)
     if type(name) is str and _QUEUE.fullmatch(name):
         return name
     raise InvalidName(
@@ -61,6 +64,7 @@ def check_tenant_name(name: object) -> str:
     Raises:
         InvalidName: it may not.
     """
+    name = plain(name)
     if type(name) is str and 0 < len(name) <= _TENANT_LENGTH and name.isprintable() and name == name.strip():
         return name
     raise InvalidName(
@@ -72,10 +76,10 @@ def suggest(name: str, known: Iterable[str]) -> str:
     """A sentence with the known names that resemble ``name``, or with all of them when there are few; may be empty."""
     name = name[:_LONGEST_COMPARED]
     names = sorted(known)
-    plain = {other.casefold(): other for other in names}
+    folded = {other.casefold(): other for other in names}
     close = get_close_matches(name, names, n=3, cutoff=0.6)
     if not close:
-        close = [plain[other] for other in get_close_matches(name.casefold(), plain, n=3, cutoff=0.6)]
+        close = [folded[other] for other in get_close_matches(name.casefold(), folded, n=3, cutoff=0.6)]
     if close:
         return f"Did you mean {' or '.join(map(repr, close))}?"
     if names and len(names) <= 10:

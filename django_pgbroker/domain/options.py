@@ -6,9 +6,11 @@ from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple, TypedDict
 from uuid import UUID
 
+from django_pgbroker.domain.celery_hints import JOB_HINTS
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.plain import make_fields_plain, plain
 
 type Duration = timedelta | float
 type Moment = datetime | timedelta | float
@@ -28,7 +30,6 @@ _OTHER_WORDS = {
     "db": "using",
     "dependencies": "depends_on",
     "eta": "run_at",
-    "max_retries": "max_attempts",
     "priority_level": "priority",
     "queue_name": "queue",
     "run_group": "group",
@@ -82,6 +83,7 @@ class JobOptions:
     idempotency_key: str | int | UUID | None = None
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         if self.delay is not None and self.run_at is not None:
             raise InvalidOption("delay and run_at cannot be used together.")
         if self.expires is None and self.deadline is None:
@@ -106,7 +108,12 @@ def describe_unknown(name: str, known: Iterable[str]) -> str:
     """
     options = sorted(known)
     meant = _OTHER_WORDS.get(name)
-    hint = f"Did you mean {meant!r}?" if meant in options else suggest(name, options)
+    if meant in options:
+        hint = f"Did you mean {meant!r}?"
+    elif name in JOB_HINTS and "max_attempts" in options:  # Run groups and tenants have other options.
+        hint = JOB_HINTS[name]
+    else:
+        hint = suggest(name, options)
     return f"Unknown option {show_value(name)}. {hint or 'Choices are: ' + ', '.join(map(repr, options)) + '.'}"
 
 
@@ -187,7 +194,7 @@ def read_seconds(name: str, value: Any, low: int, high: int) -> int:
         raise InvalidOption(
             f"{name} must be a whole number of seconds between {low:,} and {high:,}, got {show_value(value)}."
         )
-    return int(number)
+    return int(plain(number))
 
 
 def read_whole(name: str, value: Any, low: int, high: int) -> int:
@@ -200,11 +207,11 @@ def read_whole(name: str, value: Any, low: int, high: int) -> int:
         return value
     if not _is_whole(value) or not low <= value <= high:
         raise InvalidOption(f"{name} must be an integer between {low:,} and {high:,}, got {show_value(value)}.")
-    return int(value)
+    return int(plain(value))
 
 
 def _is_whole(number: object) -> bool:
-    return type(number) is int or (type(number) is float and number.is_integer())
+    return type(plain(number)) is int or (type(number) is float and number.is_integer())
 
 
 def read_text(name: str, value: Any) -> str | None:
@@ -253,7 +260,7 @@ def _check_after(name: str, limit: Any, begin: Any) -> None:
 def read_number(meant: int | str) -> int | None:
     """The id that a number, or a text such as ``7`` or ``#7``, stands for; ``None`` where nothing can have it."""
     if isinstance(meant, int):
-        return meant if 0 < meant <= LARGEST_ID else None
+        return plain(meant) if 0 < meant <= LARGEST_ID else None
     text = meant.removeprefix("#").lstrip("0")
     is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= LARGEST_ID
     return int(text) if is_number else None

@@ -17,3 +17,11 @@ def plain(value: Any) -> Any:
     if issubclass(kind, int):
         return int.__int__(value)
     return value
+
+
+def make_fields_plain(instance: object) -> None:
+    """Apply ``plain()`` to every field of a frozen dataclass. Call it first in ``__post_init__()``."""
+    fields = vars(instance)
+    for name, value in fields.items():
+        if value is not None:
+            fields[name] = plain(value)

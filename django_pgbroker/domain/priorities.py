@@ -4,6 +4,7 @@ from collections.abc import Mapping
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.plain import plain
 
 LOWEST_PRIORITY = -100
 HIGHEST_PRIORITY = 100
@@ -19,6 +20,7 @@ def resolve_priority(priority: int | str, levels: Mapping[str, int]) -> int:
     Raises:
         InvalidOption: no such level, no whole number, or out of bounds.
     """
+    priority = plain(priority)
     if isinstance(priority, str):
         if priority not in levels:
             raise InvalidOption(

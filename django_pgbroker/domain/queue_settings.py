@@ -11,6 +11,7 @@ from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breake
 from django_pgbroker.domain.limits.rules import MOST_RUNNING, RateLimit, blaming, read_count, read_plain_rate
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import LARGEST_ID
+from django_pgbroker.domain.plain import plain
 
 #: 200 steps of priority times this is 6.3 years: ``claim_order`` stays a date that PostgreSQL and Python can hold.
 LONGEST_AGEING_SECONDS = 1_000_000
@@ -62,13 +63,13 @@ def _read_queue(name: str, options: Any, ageing: int) -> QueueSettings:
             raise ConfigurationError(
                 f"Unknown option {option!r} in PGBROKER['QUEUES'][{name!r}]. Choices are: {known}."
             )
-    seconds = options.get("ageing_seconds", ageing)
+    seconds = plain(options.get("ageing_seconds", ageing))
     if type(seconds) is not int or not 0 <= seconds <= LONGEST_AGEING_SECONDS:
         raise _bad(
             seconds,
             f"[{name!r}]['ageing_seconds'] must be an integer between 0 and {LONGEST_AGEING_SECONDS:,}",
         )
-    share = options.get("retry_share")
+    share = plain(options.get("retry_share"))
     if share is not None and (type(share) not in (int, float) or not 0.01 <= share <= 1):
         raise _bad(share, f"[{name!r}]['retry_share'] must be a number between 0.01 and 1")
     owner = f"PGBROKER['QUEUES'][{name!r}]['breaker']"

@@ -34,7 +34,7 @@ def add_words(parser: CommandParser) -> None:
         ("cron", str, "EXPR", "Run on this five-field cron expression, such as '0 7 * * mon-fri'."),
         ("every", read_span, "DURATION", "Run at this fixed interval, such as 6h."),
         ("at", str, "TIME", "Run once at this time, such as 2026-12-24T18:00+01:00."),
-        ("tz", str, "ZONE", "Use this time zone, such as Europe/Berlin or UTC."),
+        ("tz", str, "ZONE", "Use this time zone, such as Europe/Berlin. A new cron schedule defaults to TIME_ZONE."),
         ("misfire", str, "POLICY", f"Set the policy for missed occurrences: {', '.join(MisfirePolicy)}."),
         ("overlap", str, "POLICY", f"Set the policy for overlapping occurrences: {', '.join(Overlap)}."),
         ("definition", read_object, "JSON", "Set any other schedule options. The flags above take precedence."),

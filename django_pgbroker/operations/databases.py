@@ -6,6 +6,7 @@ from django.db import connections
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: Keys of a database's settings, and the connection options that can take their place.
@@ -21,6 +22,7 @@ def open_caller_gateway(alias: str) -> CallerGateway:
     Raises:
         ConfigurationError: there is no such alias, or it is not PostgreSQL.
     """
+    alias = plain(alias)
     if alias not in connections.settings:
         hint = suggest(alias, connections.settings)
         raise ConfigurationError(f"The database {show_value(alias)} is not defined in DATABASES. {hint}".rstrip())

@@ -12,6 +12,7 @@ from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidOption, UnknownQueue
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.options import Instant, Moment, read_moment, read_whole
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
@@ -76,7 +77,7 @@ def pause_queue(
         pause_queue("emails", actor="ops", reason="Mail server maintenance", until=timedelta(hours=1))
         ```
     """
-    end = _read_end(until)
+    queue, end = plain(queue), _read_end(until)
 
     def change(gateway: CallerGateway, acting: Actor) -> bool:
         return pause.pause_queue(gateway, queue, acting.name, acting.source, acting.reason, end)
@@ -91,6 +92,7 @@ def resume_queue(
 
     Arguments and exceptions are the same as for `pause_queue()`, except for `until`.
     """
+    queue = plain(queue)
 
     def change(gateway: CallerGateway, acting: Actor) -> bool:
         return pause.resume_queue(gateway, queue, acting.name, acting.source, acting.reason)
@@ -131,7 +133,7 @@ def set_queue(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Batches that were already committed stay changed.
     """
-    seconds = read_ageing(ageing_seconds)
+    queue, seconds = plain(queue), read_ageing(ageing_seconds)
     acting = read_actor(actor, source, reason)
 
     def change(gateway: CallerGateway, acting: Actor) -> bool:
@@ -163,7 +165,7 @@ def read_ageing(value: object) -> int:
 def _change(
     action: Action, change: Callable[[CallerGateway, Actor], bool], queue: str, acting: Actor, using: str | None
 ) -> bool:
-    check_queue_name(queue)
+    queue = check_queue_name(queue)
     with performing(action, acting, using, f"change queue {queue!r}", queue=queue) as run:
         is_changed = change(run.gateway, acting)
         if not is_changed and queue not in (names := find_queue_names(run.gateway)):

@@ -110,7 +110,7 @@ def pause_queue_on_worker(
     Raises:
         QueueNotServed: The worker does not serve this queue. See `drain_worker()` for other exceptions.
     """
-    check_queue_name(queue)
+    queue = check_queue_name(queue)
 
     def change(now: Standing) -> Standing:
         return replace(_require_served(now, queue), paused_queues=tuple(sorted({*now.paused_queues, queue})))
@@ -131,7 +131,7 @@ def resume_queue_on_worker(
 
     Arguments and exceptions are the same as for `pause_queue_on_worker()`.
     """
-    check_queue_name(queue)
+    queue = check_queue_name(queue)
 
     def change(now: Standing) -> Standing:
         return replace(_require_served(now, queue), paused_queues=tuple(sorted({*now.paused_queues} - {queue})))

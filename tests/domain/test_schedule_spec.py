@@ -163,7 +163,6 @@ def test_whatever_the_table_has_is_read_or_refused_by_the_one_error(value):
 @pytest.mark.parametrize(
     ("changes", "field", "said"),
     [
-        ({"tz": None}, "tz", "Europe/Berlin"),
         ({"tz": "EST"}, "tz", "America"),
         ({"cron": None}, "cron, every, at", "every"),
         ({"every": 60}, "cron, every, at", "every"),

@@ -186,7 +186,7 @@ def test_a_definition_is_tried_and_nothing_is_stored():
     ("words", "told"),
     [
         (("--cron", "61 2 * * *", "--tz", "UTC"), ["minute", 61]),
-        (("--cron", "1 2 * * *"), ["tz", "Europe/Berlin"]),
+        (("--cron", "1 2 * * *", "--tz", "Berlin"), ["tz", "Europe/Berlin"]),
         (("--cron", "1 2 * * *", "--tz", "UTC", "--every", "2h"), ["cron, every, at"]),
         (("--cron", "1 2 * * *", "--tz", "UTC", "--misfire", "hope"), ["misfire", "hope"]),
         (("--cron", "1 2 * * *", "--tz", "UTC", "--definition", '{"color": 1}'), ["color"]),

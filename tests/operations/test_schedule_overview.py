@@ -240,7 +240,7 @@ def test_a_preview_of_what_ends_shows_what_there_is():
     assert ([each.instant for each in ended.past], ended.to_come) == ([NOON - n * HOUR for n in (3, 2, 1)], [])
 
 
-@pytest.mark.parametrize("words", [{"cron": "61 * * * *"}, {"tz": None}, {"colour": "red"}, {"job": None}])
+@pytest.mark.parametrize("words", [{"cron": "61 * * * *"}, {"tz": "Berlin"}, {"colour": "red"}, {"job": None}])
 def test_a_preview_of_what_cannot_be_names_the_word(words):
     with pytest.raises(InvalidSchedule) as raised:
         preview_schedule({**HOURLY, **words})

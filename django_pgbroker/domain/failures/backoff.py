@@ -6,6 +6,7 @@ from datetime import timedelta
 from typing import Protocol, runtime_checkable
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
+from django_pgbroker.domain.plain import make_fields_plain, plain
 
 LONGEST_DELAY_SECONDS = 365 * 24 * 3600.0
 LONGEST_CAP_SECONDS = 256.0
@@ -58,6 +59,7 @@ class Exponential:
     jitter: bool = True
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         _check_seconds("Exponential.base_seconds", self.base_seconds)
         _check_seconds("Exponential.cap_seconds", self.cap_seconds)
         if not _is_number(self.factor) or not 1 <= self.factor <= 1000:
@@ -103,6 +105,7 @@ class Decorrelated:
     cap_seconds: float = LONGEST_CAP_SECONDS
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         _check_seconds("Decorrelated.base_seconds", self.base_seconds)
         _check_seconds("Decorrelated.cap_seconds", self.cap_seconds)
         _check_below_cap("Decorrelated.base_seconds", self.base_seconds, self.cap_seconds)
@@ -131,6 +134,7 @@ class Constant:
     jitter: float = 0.2
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         _check_seconds("Constant.seconds", self.seconds)
         _check_jitter("Constant.jitter", self.jitter)
 
@@ -158,6 +162,7 @@ class Linear:
     jitter: float = 0.2
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         _check_seconds("Linear.step_seconds", self.step_seconds)
         _check_seconds("Linear.cap_seconds", self.cap_seconds)
         _check_jitter("Linear.jitter", self.jitter)
@@ -188,6 +193,7 @@ class Delays:
     jitter: float = 0.2
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         if not isinstance(self.seconds, list | tuple) or not 1 <= len(self.seconds) <= MOST_DELAYS:
             raise ConfigurationError(
                 f"Delays requires a list of 1 to {MOST_DELAYS} delays in seconds, got {show_value(self.seconds)}."
@@ -195,7 +201,7 @@ class Delays:
         for position, seconds in enumerate(self.seconds):
             _check_seconds(f"Delays.seconds[{position}]", seconds)
         _check_jitter("Delays.jitter", self.jitter)
-        object.__setattr__(self, "seconds", tuple(self.seconds))
+        object.__setattr__(self, "seconds", tuple(map(plain, self.seconds)))
 
     def delay_seconds(self, attempt: int, random: Callable[[], float]) -> float:
         """Return the number of seconds to wait after the given attempt fails."""

@@ -8,6 +8,7 @@ from typing import Any, NamedTuple
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import Duration, read_duration, read_whole
+from django_pgbroker.domain.plain import make_fields_plain
 
 MOST_FAILURES = 100_000
 MOST_PROBES = 100
@@ -53,6 +54,7 @@ class CircuitBreaker:
     resource: str | None = None
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         try:
             read_whole("failures", self.failures, 1, MOST_FAILURES)
             read_whole("probes", self.probes, 1, MOST_PROBES)

@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from typing import Any
 
 from django_pgbroker.domain.errors import ConfigurationError, show_value
+from django_pgbroker.domain.plain import plain
 
 type ErrorName = type[BaseException] | str
 
@@ -67,6 +68,7 @@ def read_error_name(place: str, value: object) -> ErrorName:
     Raises:
         ConfigurationError: it is neither.
     """
+    value = plain(value)
     if isinstance(value, type) and issubclass(value, BaseException):
         return value
     if isinstance(value, str) and len(value) <= _LONGEST_NAME:

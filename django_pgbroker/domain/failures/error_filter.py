@@ -6,6 +6,7 @@ from datetime import datetime
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.options import read_text, read_time
+from django_pgbroker.domain.plain import make_fields_plain
 
 
 @dataclass(frozen=True)
@@ -39,6 +40,7 @@ class ErrorFilter:
     since: datetime | None = None
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         """Check all values.
 
         Raises:

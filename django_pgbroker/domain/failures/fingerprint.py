@@ -9,6 +9,7 @@ from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.message_shape import shape_message
 from django_pgbroker.domain.failures.reworded import original_text
 from django_pgbroker.domain.failures.stack_memory import StackMemory
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.text import bounded_str
 
 #: The innermost functions tell faults apart; further out is the frame of whoever called them.
@@ -63,6 +64,7 @@ def read_fingerprint(value: object) -> int:
     Raises:
         InvalidOption: nothing has such a fingerprint.
     """
+    value = plain(value)
     number = value if isinstance(value, int) and not isinstance(value, bool) else 0
     if isinstance(value, str) and len(value) == 16 and set(value) <= set("0123456789abcdefABCDEF"):
         number = int(value, 16)

@@ -9,6 +9,7 @@ from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
 from django_pgbroker.domain.failures.error_classes import spell_error_name
 from django_pgbroker.domain.failures.retry_by_error import ByError, Computed, Substitute, read_policy, wait_after
+from django_pgbroker.domain.plain import plain
 
 MOST_PREVIEWED = 1000
 
@@ -40,6 +41,7 @@ def preview_delays(policy: object, attempts: int) -> list[DelayBounds]:
     Raises:
         ConfigurationError: The policy is invalid or `attempts` is out of range.
     """
+    attempts = plain(attempts)
     if type(attempts) is not int or not 1 <= attempts <= MOST_PREVIEWED:
         raise ConfigurationError(
             f"attempts must be an integer between 1 and {MOST_PREVIEWED:,}, got {show_value(attempts)}."

@@ -4,10 +4,12 @@ from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
 from django_pgbroker.domain.arguments import HandlerSignature
+from django_pgbroker.domain.celery_hints import suggest_rate_limit
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import Concurrency, LimitKind, LimitScope, RateLimit
 from django_pgbroker.domain.limits.tenant_settings import TenantSettings
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.queue_settings import QueueSettings
 
 type ConcurrencyOption = int | Concurrency | list[int | Concurrency] | tuple[int | Concurrency, ...]
@@ -57,7 +59,7 @@ def read_job_limits(
     job_type: str, signature: HandlerSignature, concurrency: object, rate_limit: object
 ) -> tuple[Limit, ...]:
     """Return the limits that ``@job`` declares. Raises ``ConfigurationError`` if one is invalid."""
-    counts = [Concurrency(each) if type(each) is int else each for each in _as_list(concurrency)]
+    counts = [Concurrency(each) if type(each) is int else each for each in map(plain, _as_list(concurrency))]
     if not all(isinstance(each, Concurrency) for each in counts):
         raise ConfigurationError(
             f"concurrency must be an integer, a Concurrency or a list of them, got {show_value(concurrency)}."
@@ -66,7 +68,7 @@ def read_job_limits(
     if not all(isinstance(each, RateLimit) for each in rates):
         raise ConfigurationError(
             f"rate_limit must be a RateLimit, such as RateLimit(100, per=60), or a list of them, got "
-            f"{show_value(rate_limit)}."
+            f"{show_value(rate_limit)}. {suggest_rate_limit(rate_limit)}".rstrip()
         )
     limits: dict[tuple[str, LimitKind], Limit] = {}
     for rule in (*counts, *rates):

@@ -9,6 +9,7 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidName, Inval
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.names import check_job_type_name
 from django_pgbroker.domain.options import Duration, read_duration, read_whole
+from django_pgbroker.domain.plain import make_fields_plain
 
 #: A key's row lists its running jobs, and each claim for the key checks all of them.
 MOST_RUNNING = 10_000
@@ -64,6 +65,7 @@ class Concurrency:
     per_tenant: bool = False
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         with blaming("Concurrency"):
             read_whole("limit", self.limit, 1, MOST_RUNNING)
             _check_sharing(self)
@@ -100,6 +102,7 @@ class RateLimit:
     per_tenant: bool = False
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         with blaming("RateLimit"):
             read_whole("limit", self.limit, 1, LARGEST_RATE)
             read_whole("burst", self.burst, 1, LARGEST_RATE)

@@ -7,6 +7,7 @@ from typing import Any, Unpack
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, InvalidSchedule, show_value
 from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
+from django_pgbroker.domain.plain import make_fields_plain
 from django_pgbroker.domain.schedules.declared_words import ScheduleWords
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule, read_schedule_name
 
@@ -46,6 +47,7 @@ class JobSchedule:
     tenant: str = DEFAULT_TENANT
 
     def __post_init__(self) -> None:
+        make_fields_plain(self)
         for word in ("job", "run_group"):
             if word in self.words:
                 raise InvalidSchedule(
@@ -67,7 +69,7 @@ class JobSchedule:
 def cron(
     expression: str,
     *,
-    tz: str | tzinfo,
+    tz: str | tzinfo | None = None,
     name: str | None = None,
     tenant: str = DEFAULT_TENANT,
     **words: Unpack[ScheduleWords],
@@ -76,7 +78,8 @@ def cron(
 
     Args:
         expression: A cron expression with five fields, or an alias such as `"@daily"`.
-        tz: The time zone of the expression, as an IANA name, `"UTC"` or a `ZoneInfo`.
+        tz: The time zone of the expression, as an IANA name, `"UTC"` or a `ZoneInfo`. Defaults to Django's `TIME_ZONE`
+            setting.
         name: The schedule's name. Defaults to the name of the job type.
         tenant: The tenant that owns the schedule.
         **words: Other schedule options, such as `arguments`, `queue`, `jitter`, `misfire` and `overlap`. The schedule

@@ -8,6 +8,7 @@ from typing import Any
 from django_pgbroker.domain.errors import InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import LONGEST_TEXT, read_required_text
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.schedules.job_plan import JOB_WORDS, JobPlan, read_job
 from django_pgbroker.domain.workflows.completion import Completion, at_least, read_completion, share
 from django_pgbroker.domain.workflows.dependencies import read_policy
@@ -108,7 +109,7 @@ def _read_member(name: object, given: object) -> TemplateJob:
         on_failure = read_policy(words.pop("on_failure", "cancel")).label
     except PgbrokerError as error:
         raise InvalidSchedule(_FIELD, f"Job {named!r}: {error}") from None
-    return TemplateJob(named, _read_plan(named, words), tuple(dict.fromkeys(several)), on_failure)
+    return TemplateJob(named, _read_plan(named, words), tuple(dict.fromkeys(map(plain, several))), on_failure)
 
 
 def _read_plan(name: str, given: object) -> JobPlan:
@@ -126,7 +127,7 @@ def _read_words(place: str, given: object, known: tuple[str, ...]) -> dict[str, 
         if word not in known:
             hint = suggest(show_value(word).strip("'"), known) or f"Choices are: {', '.join(map(repr, known))}."
             raise InvalidSchedule(_FIELD, f"{place}Unknown option {show_value(word)}. {hint}")
-    return dict(given)
+    return {word: plain(value) for word, value in given.items()}
 
 
 def _put_in_order(members: Mapping[str, TemplateJob]) -> tuple[TemplateJob, ...]:

@@ -7,15 +7,18 @@ from datetime import UTC, datetime, timedelta
 from typing import Any
 from zoneinfo import ZoneInfo
 
+from django_pgbroker.domain.celery_hints import SCHEDULE_HINTS
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, InvalidSchedule, PgbrokerError, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import read_required_text
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.schedules.choices import read_choice
 from django_pgbroker.domain.schedules.group_template import GroupTemplate, read_template
 from django_pgbroker.domain.schedules.job_plan import JOB_WORDS, JobPlan, read_job
 from django_pgbroker.domain.schedules.misfire import MisfireRule
 from django_pgbroker.domain.schedules.overlap import Overlap
 from django_pgbroker.domain.schedules.recurrence import Recurrence
+from django_pgbroker.domain.schedules.time_zones import UTC_NAME, DefaultZone
 
 _INSTANTS = ("at", "anchor", "start", "end")
 _SPANS = ("every", "jitter", "grace", "catch_up_window")
@@ -85,9 +88,13 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
     for word in given:
         if word not in WORDS:
             shown = show_value(word).strip("'")
-            hint = suggest(shown, WORDS) or "See docs/reference/schedules.md for the available options."
+            hint = (
+                SCHEDULE_HINTS.get(shown)
+                or suggest(shown, WORDS)
+                or "See docs/reference/schedules.md for the available options."
+            )
             raise InvalidSchedule(shown, f"Unknown schedule option. {hint}")
-    values = {word: value for word, value in given.items() if value is not None}
+    values = {word: plain(value) for word, value in given.items() if value is not None}
     for word in _INSTANTS:
         if word in values:
             values[word] = _read_instant(word, values[word])
@@ -95,7 +102,7 @@ def read_schedule(given: Mapping[str, Any]) -> ScheduleSpec:
         if word in values:
             values[word] = _read_span(word, values[word])
     if "tz" not in values:
-        raise InvalidSchedule("tz", "A time zone is required, such as 'Europe/Berlin' or 'UTC'.")
+        values["tz"] = DefaultZone.name() if "cron" in values else UTC_NAME
     if isinstance(values["tz"], ZoneInfo) or values["tz"] is UTC:
         values["tz"] = str(values["tz"])
     try:
@@ -136,6 +143,9 @@ def read_stored(definition: str) -> ScheduleSpec:
         loaded = json.loads(definition)
     except (ValueError, RecursionError) as error:
         raise InvalidSchedule("definition", f"The stored definition cannot be read ({type(error).__name__}).") from None
+    if isinstance(loaded, dict) and loaded.get("tz") is None:
+        # Schedulers with different settings must agree on the run times.
+        raise InvalidSchedule("tz", "The stored definition has no time zone. Edit the schedule to set one.")
     return read_schedule(loaded)
 
 

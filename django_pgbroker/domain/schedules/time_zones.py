@@ -1,12 +1,33 @@
 """Which time zones a schedule may have: places of the IANA database, and UTC. Used wherever one enters a schedule."""
 
+from collections.abc import Callable
 from difflib import get_close_matches
 from functools import cache, lru_cache
 from zoneinfo import ZoneInfo, available_timezones
 
 from django_pgbroker.domain.errors import InvalidSchedule, show_value
+from django_pgbroker.domain.plain import plain
 
 UTC_NAME = "UTC"
+
+
+class DefaultZone:
+    """The time zone of a cron schedule that has no ``tz``."""
+
+    #: Returns the ``TIME_ZONE`` setting. A higher layer sets it, because this one cannot import Django.
+    read_setting: Callable[[], object]
+
+    @classmethod
+    def name(cls) -> str:
+        setting = plain(cls.read_setting())
+        try:
+            return find_zone(UTC_NAME if setting == "Etc/UTC" else setting).key
+        except InvalidSchedule:
+            raise InvalidSchedule(
+                "tz",
+                f"Schedules cannot use the TIME_ZONE setting {show_value(setting)} because it is not a location. "
+                "Set tz on the schedule, such as tz='Europe/Berlin' or tz='UTC'.",
+            ) from None
 
 
 @lru_cache(maxsize=1024)

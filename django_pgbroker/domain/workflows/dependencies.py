@@ -15,6 +15,7 @@ from django_pgbroker.domain.options import (
     read_moment,
     read_required_text,
 )
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
 
 #: Edges of one job; beyond it one edge on a run group says the same.
@@ -252,7 +253,7 @@ def _read_target(target: object) -> tuple[Target, Moment | None]:
         return _read_reference(target)
     if isinstance(target, str):
         return Target(TargetKind.TEXT, name=read_required_text("A name in depends_on", target)), None
-    if type(target) is int:
+    if type(plain(target)) is int:
         return Target(TargetKind.JOB, _read_id("A job ID in depends_on", target)), None
     raise InvalidOption(
         "depends_on items must be job or run group handles, job IDs, names, references or Dependency objects, got "
@@ -261,7 +262,7 @@ def _read_target(target: object) -> tuple[Target, Moment | None]:
 
 
 def _read_reference(reference: Mapping[Any, Any]) -> tuple[Target, Moment | None]:
-    match {str(name): value for name, value in reference.items()}:
+    match {str(plain(name)): value for name, value in reference.items()}:
         case {"kind": "job", "id": job_id, **rest} if not rest:
             return Target(TargetKind.JOB, _read_id("id in depends_on", job_id)), None
         case {"kind": "job", "key": key, **rest} if not rest:
@@ -306,6 +307,7 @@ def _read_deferred(given: object, target: Target) -> bool:
 
 
 def _read_id(name: str, value: object) -> int:
+    value = plain(value)
     if type(value) is int and 0 < value <= LARGEST_ID:
         return value
     raise InvalidOption(f"{name} must be a positive integer, got {show_value(value)}.")

@@ -8,6 +8,7 @@ from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidOption, UnknownBreaker, show_value
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.runtime.announcer import announce_on_commit
@@ -60,6 +61,7 @@ def close_breaker(
 
 
 def _steer(action: Action, name: object, acting: Actor, using: str | None) -> bool:
+    name = plain(name)
     if not isinstance(name, str) or not 0 < len(name) <= LONGEST_NAME or not name.isprintable():
         raise InvalidOption(
             "A circuit breaker name must have the form 'type:NAME', 'queue:NAME' or 'resource:NAME', got "

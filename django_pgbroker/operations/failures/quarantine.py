@@ -120,7 +120,7 @@ def release_error(
 
 
 def _decide_type(action: Action, name: str, acting: Actor, using: str | None) -> bool:
-    check_job_type_name(name)
+    name = check_job_type_name(name)
     with performing(action, acting, using, f"change the quarantine of job type {name!r}") as run:
         rows = {each: hold_job_type(run.gateway, each) for each in _list_names(name)}
         if rows[name] is None:

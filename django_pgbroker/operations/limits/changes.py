@@ -21,6 +21,7 @@ from django_pgbroker.domain.limits.rules import (
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import Duration, read_whole
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.runtime.announcer import announce_on_commit
@@ -77,6 +78,7 @@ def set_limit(
         set_limit("tenant:acme", concurrency=5, weight=20, actor="ops")
         ```
     """
+    name = plain(name)
     values = []
     if concurrency is not None:
         values.append(LimitValue(LimitKind.CONCURRENCY, read_whole("concurrency", concurrency, 0, MOST_RUNNING)))
@@ -114,6 +116,7 @@ def reset_limit(
     Returns:
         `False` if the limit was not overridden, otherwise `True`.
     """
+    name = plain(name)
     kinds = [each for each in LimitKind if kind in (None, each.label)]
     if not kinds:
         raise InvalidOption(f"kind must be 'concurrency', 'rate' or 'weight', got {show_value(kind)}.")

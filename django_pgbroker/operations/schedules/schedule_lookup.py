@@ -24,7 +24,7 @@ def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | Non
     if isinstance(meant, bool) or not isinstance(meant, int | str):
         raise InvalidOption(f"Expected a schedule ID or name, got {show_value(meant)}.")
     if tenant is not None:
-        check_tenant_name(tenant)
+        tenant = check_tenant_name(tenant)
     number = read_number(meant)
     found: list[FoundSchedule] = []
     if isinstance(meant, str) and not (meant.startswith("#") and number):

@@ -7,6 +7,7 @@ from typing import Any
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption, show_value
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.schedules.declared_schedules import JobSchedule
 from django_pgbroker.domain.schedules.recurrence import MOST_LISTED, Occurrence
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule, read_stored
@@ -62,6 +63,7 @@ def preview_schedule(
         InvalidSchedule: The definition is invalid.
         ScheduleNotFound: The schedule does not exist.
     """
+    count = plain(count)
     if type(count) is not int or not 1 <= count <= MOST_LISTED:
         raise InvalidOption(f"count must be an integer between 1 and {MOST_LISTED:,}, got {show_value(count)}.")
     if now is not None and (not isinstance(now, datetime) or now.utcoffset() is None):

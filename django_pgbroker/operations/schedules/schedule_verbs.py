@@ -46,7 +46,7 @@ def create_schedule(
 
     Args:
         name: A name that is unique within the tenant, up to 200 characters.
-        definition: A dict with `job` or `run_group`, one of `cron`, `every` and `at`, and `tz`. The schedule reference
+        definition: A dict with `job` or `run_group`, and one of `cron`, `every` and `at`. The schedule reference
             lists all keys.
         actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
         is_enabled: Whether the schedule starts enabled.

@@ -25,7 +25,7 @@ def resolve_group(gateway: CallerGateway, meant: int | str, tenant: str | None =
     if isinstance(meant, bool) or not isinstance(meant, int | str):
         raise InvalidOption(f"Expected a run group ID or name, got {show_value(meant)}.")
     if tenant and not issubclass(type(tenant), str):  # Any string is looked up, and may raise GroupNotFound.
-        check_tenant_name(tenant)
+        tenant = check_tenant_name(tenant)
     number = read_number(meant)
     found: list[FoundGroup] = []
     if isinstance(meant, str) and not (meant.startswith("#") and number):
