@@ -6,6 +6,8 @@ You can import every name in this package before Django's app registry is ready.
 from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
 from django_pgbroker.domain.errors import (
     AmbiguousDependency,
+    ArgumentTypeWarning,
+    CannotWait,
     ConfigurationError,
     CyclicDependency,
     DependencyRefused,
@@ -43,6 +45,7 @@ from django_pgbroker.domain.errors import (
     UnknownLimit,
     UnknownQueue,
     VerbRefused,
+    WaitTimeout,
     WorkerNotFound,
 )
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
@@ -54,6 +57,7 @@ from django_pgbroker.domain.failures.retry_preview import DelayBounds, preview_d
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.limits.deduplication import Debounce, Unique
 from django_pgbroker.domain.limits.rules import Concurrency, RateLimit
+from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, cron, every, once
 from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence
 from django_pgbroker.domain.states import JobState
@@ -134,11 +138,13 @@ __all__ = [
     "ActionRefused",
     "ActionReport",
     "AmbiguousDependency",
+    "ArgumentTypeWarning",
     "Backfill",
     "BrokerDatabaseError",
     "ByError",
     "Cancel",
     "CancelResult",
+    "CannotWait",
     "Chain",
     "Chord",
     "ChunkJob",
@@ -189,6 +195,7 @@ __all__ = [
     "NotPermitted",
     "PayloadTooLarge",
     "PgbrokerError",
+    "Progress",
     "QueueChange",
     "QueueFull",
     "QueueNotServed",
@@ -216,6 +223,7 @@ __all__ = [
     "UnknownQueue",
     "VerbRefused",
     "VerbReport",
+    "WaitTimeout",
     "WorkerNotFound",
     "aenqueue",
     "aenqueue_many",

@@ -14,6 +14,7 @@ from django_pgbroker.domain.failures.classification import ErrorRules, read_erro
 from django_pgbroker.domain.failures.error_classes import ErrorName, read_error_names
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings, read_tenants
 from django_pgbroker.domain.names import check_queue_name, suggest
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings, read_queues
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule, read_schedules_setting
@@ -50,6 +51,11 @@ class Settings:
         "default",
         "The alias in `DATABASES` of the database that stores jobs. A job commits together with your own writes "
         "only if they use this alias.",
+    )
+    job_modules: tuple[str, ...] = _setting(
+        ("jobs",),
+        "The modules that define job types. A name without a dot is imported from every installed app that has it. A "
+        "dotted path is imported as it is.",
     )
     queues: Mapping[str, QueueSettings] | None = _setting(
         None,
@@ -106,6 +112,11 @@ class Settings:
         0, LONGEST_AGEING_SECONDS,
     )  # fmt: skip
     payload_limit_bytes: int = _setting(65_536, "The maximum size of a job's arguments as UTF-8 JSON.", 256, 16_777_216)
+    payload_storage: str | None = _setting(
+        None,
+        "The alias in `STORAGES` of a private storage for arguments that exceed `PAYLOAD_LIMIT_BYTES`. If `None`, they "
+        "are rejected.",
+    )
     idempotency_seconds: int = _setting(
         86_400, "How long after a job is enqueued its `idempotency_key` returns the same job.", 1, 366 * 86_400
     )
@@ -280,7 +291,7 @@ def read_settings(given: Any, databases: Iterable[str]) -> Settings:
     for key in given:
         if key not in known:
             raise ConfigurationError(f"Unknown key {key!r} in PGBROKER. {suggest(str(key), known)}".rstrip())
-    checked = {known[key].name: _check_value(key, known[key], value) for key, value in given.items()}
+    checked = {known[key].name: _check_value(key, known[key], plain(value)) for key, value in given.items()}
     ageing = checked.get("ageing_seconds", Settings.ageing_seconds)
     for key, read in _READERS.items():
         if key in given:
@@ -320,14 +331,14 @@ def _bad(key: str, value: object, rule: str) -> ConfigurationError:
 def _read_routes(value: Any, _: int) -> Mapping[str, str]:
     if not isinstance(value, Mapping) or not all(isinstance(pattern, str) and pattern for pattern in value):
         raise _bad("ROUTES", value, "must be a dict that maps job types or patterns to queues")
-    return MappingProxyType({pattern: _queue("ROUTES", queue) for pattern, queue in value.items()})
+    return MappingProxyType({plain(pattern): _queue("ROUTES", queue) for pattern, queue in value.items()})
 
 
 def _read_levels(value: Any, _: int) -> Mapping[str, int]:
     if not isinstance(value, Mapping) or not all(isinstance(name, str) and name for name in value):
         raise _bad("PRIORITY_LEVELS", value, "must be a dict that maps names to integers")
     try:
-        return MappingProxyType({name: resolve_priority(number, {}) for name, number in value.items()})
+        return MappingProxyType({plain(name): resolve_priority(number, {}) for name, number in value.items()})
     except InvalidOption as error:
         raise ConfigurationError(f"PGBROKER['PRIORITY_LEVELS']: {error}") from None
 
@@ -340,6 +351,15 @@ def _read_middleware(value: Any, _: int) -> tuple[str, ...]:
             f"PGBROKER['MIDDLEWARE'] contains {min(repeated)!r} more than once. Remove the duplicate."
         )
     return tuple(value)
+
+
+def _read_job_modules(value: Any, _: int) -> tuple[str, ...]:
+    if not isinstance(value, list | tuple) or not all(
+        isinstance(name, str) and all(map(str.isidentifier, name.split("."))) and not name.endswith(".py")
+        for name in value
+    ):
+        raise _bad("JOB_MODULES", value, "must be a list of module names, such as ['jobs', 'tasks', 'shop.billing']")
+    return tuple(map(plain, value))
 
 
 def _read_schedules(value: Any, _: int) -> tuple[DeclaredSchedule, ...]:
@@ -368,6 +388,11 @@ def _check_aliases(chosen: Settings, databases: Iterable[str]) -> None:
                 f"PGBROKER[{key!r}] refers to {alias!r}, which is not defined in DATABASES. "
                 f"{suggest(alias, databases)}".rstrip()
             )
+    if chosen.payload_storage is not None and chosen.payload_storage not in django_settings.STORAGES:
+        raise ConfigurationError(
+            f"PGBROKER['PAYLOAD_STORAGE'] refers to {chosen.payload_storage!r}, which is not defined in STORAGES. "
+            "Add a private storage with that alias."
+        )
     if chosen.transaction_pooler and chosen.listen_database == chosen.database:
         raise ConfigurationError(
             f"PGBROKER['LISTEN_DATABASE'] cannot be {chosen.listen_database!r} when 'TRANSACTION_POOLER' is True, "
@@ -433,6 +458,7 @@ def _forget_settings(*, setting: str, **_: object) -> None:
 _READERS = {
     "QUEUES": read_queues,
     "TENANTS": lambda value, _: read_tenants(value),
+    "JOB_MODULES": _read_job_modules,
     "ROUTES": _read_routes,
     "PRIORITY_LEVELS": _read_levels,
     "MIDDLEWARE": _read_middleware,

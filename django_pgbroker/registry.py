@@ -1,22 +1,34 @@
 """The job types that this process knows, by name. Filled by ``@job``, read by enqueue and by the workers."""
 
 import inspect
+import json
+import os
+import warnings
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from importlib import import_module
+from pathlib import Path
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction
 from django.utils.module_loading import autodiscover_modules
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.arguments import (
     ANY_ARGUMENTS,
     CONTEXT_ARGUMENT,
     HandlerSignature,
     bind_arguments,
-    inspect_signature,
     read_signature,
 )
-from django_pgbroker.domain.errors import ConfigurationError, DuplicateJobType, InvalidName, UnknownJobType, show_value
+from django_pgbroker.domain.errors import (
+    ArgumentTypeWarning,
+    ConfigurationError,
+    DuplicateJobType,
+    InvalidName,
+    UnknownJobType,
+    show_value,
+)
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
@@ -37,6 +49,10 @@ from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.names import check_job_type_name, suggest
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
+from django_pgbroker.domain.typed.annotations import KnownClasses
+from django_pgbroker.domain.typed.decoding import decode
+from django_pgbroker.domain.typed.handler_types import HandlerTypes, Upcaster
+from django_pgbroker.domain.wrappers import inspect_signature
 
 type Hook = Callable[[JobFailure], object]
 type ErrorNames = ErrorName | Collection[ErrorName]
@@ -46,6 +62,8 @@ HOOKS = ("on_failure", "on_dead", "on_lost")
 
 #: As many jobs as one call of a chunked handler may take.
 LARGEST_CHUNK = 1_000
+
+_OWN_FILES = (f"{Path(__file__).parent}{os.sep}",)
 
 
 @dataclass(frozen=True, eq=False)
@@ -66,6 +84,7 @@ class JobType:
         retry_on, no_retry_on: classes of errors, or dotted names, that are retried, and that are not.
         on_failure, on_dead, on_lost: functions that are told of it by a ``JobFailure``, after the commit.
         version: of the arguments' shape.
+        upcasters: functions that convert the arguments of older versions.
         store_result: whether the handler's answer is kept.
         is_atomic: whether the handler's transaction holds the acknowledge too.
         executor: where the handler runs; ``None`` leaves it to the queue, and else to what kind of function it is.
@@ -113,6 +132,8 @@ class JobType:
     sequence_key: str | None = None
     unique: bool | Unique = False
     debounce: Debounce | None = None
+    upcasters: Mapping[int, Upcaster] = field(default_factory=dict)
+    types: HandlerTypes = field(init=False)
     deduplication: Deduplication | None = field(init=False, default=None)
     limits: tuple[Limit, ...] = field(init=False)
     sequence: KeyTemplate | None = field(init=False, default=None)
@@ -149,6 +170,8 @@ class JobType:
         self._read_failure_options()
         with blaming(f"Job type {self.name!r}"):
             self._read_limits()
+            types = HandlerTypes(self.arguments or self.handler, self.signature, self.version, self.upcasters)
+        object.__setattr__(self, "types", types)
 
     def __repr__(self) -> str:
         return f"<job type {self.name!r}>"
@@ -244,13 +267,22 @@ class JobType:
         where = f" ({code.co_filename}:{code.co_firstlineno})" if code else ""
         return f"{self.handler.__module__}.{getattr(self.handler, '__qualname__', repr(self.handler))}{where}"
 
-    def bind(self, args: Sequence[object], kwargs: Mapping[str, object]) -> dict[str, object]:
+    def bind(self, args: Sequence[object], kwargs: Mapping[str, object], *, warn: bool = True) -> dict[str, object]:
         """The arguments by name.
 
         Raises:
             InvalidArguments: they do not fit the handler's signature.
         """
-        return bind_arguments(self.name, self.signature, args, kwargs)
+        bound = bind_arguments(self.name, self.signature, args, kwargs)
+        if warn and self.types.typed_parameters:
+            for mismatch in self.types.find_mismatches(bound):
+                message = f"Job type {self.name!r}: {mismatch} Convert the value or change the annotation."
+                warnings.warn(message, ArgumentTypeWarning, skip_file_prefixes=_OWN_FILES)
+        return bound
+
+    def bind_stored(self, arguments: Mapping[str, object], *, warn: bool = True) -> dict[str, object]:
+        """Like ``bind()``, but also accept the stored form, which is how types are given in JSON."""
+        return self.bind((), self.types.restore(arguments), warn=warn)
 
 
 class Registry:
@@ -258,6 +290,15 @@ class Registry:
 
     def __init__(self) -> None:
         self._by_name: dict[str, JobType] = {}
+        #: The classes that results may contain. A job can return the results of other job types.
+        self.classes = KnownClasses(self._list_hints)
+
+    def _list_hints(self) -> list[Any]:
+        return [hint for job_type in self.all() for hint in job_type.types.hints().values()]
+
+    def load_result(self, text: str) -> Any:
+        """Return a handler's return value for its stored JSON text."""
+        return decode(json.loads(text), "result", self.classes)
 
     def register[T: JobType](self, job_type: T) -> T:
         """Add a job type and return it.
@@ -281,6 +322,7 @@ class Registry:
         if job_type.limits:
             check_shared_limits(job_type.limits, self.limits())
         self._by_name.update(dict.fromkeys(names, job_type))
+        self.classes = KnownClasses(self._list_hints)
         return job_type
 
     def _check_resource(self, job_type: JobType) -> None:
@@ -345,7 +387,8 @@ registry = Registry()
 
 def discover() -> None:
     """Import the module ``jobs`` of every installed app, so that its job types are registered."""
-    autodiscover_modules("jobs")
+    for name in get_settings().job_modules:
+        (import_module if "." in name else autodiscover_modules)(name)
 
 
 def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryPolicy:

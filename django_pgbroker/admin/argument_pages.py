@@ -30,6 +30,7 @@ from django_pgbroker.operations.enqueue_form import list_fields
 from django_pgbroker.operations.job_verbs import clone_job, edit_job
 from django_pgbroker.presenters.text import job_label
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.payloads import load_arguments
 
 TEMPLATE = "django_pgbroker/admin/arguments.html"
 
@@ -150,8 +151,15 @@ def _answer_about_one(  # noqa: PLR0917
         }
         screen.message_user(request, words, messages.ERROR)
         return HttpResponseRedirect(screen.page_url(pk))
-    stored = _stored_arguments(job)
-    fields = list_fields(job_type, stored)
+    stored, version = _stored_arguments(job)
+    try:
+        arguments = load_arguments(job_type, json.dumps(stored), version, lenient=True)
+    except Exception as error:  # An upcaster or a storage failed. An edit can still repair the job.
+        arguments = job_type.types.restore(stored, lenient=True)
+        if CONFIRMED not in request.POST:
+            words = _("The arguments could not be loaded, so the form shows them as they are stored. %(error)s")
+            screen.message_user(request, words % {"error": f"{type(error).__name__}: {error}"}, messages.WARNING)
+    fields = list_fields(job_type, arguments)
     heading = _("Edit the arguments of %(target)s") if action is EDIT_JOB else _("Clone %(target)s")
     title = heading % {"target": screen.phrase_of(job)}
     context: dict[str, Any] = {
@@ -209,10 +217,9 @@ def mark_of(arguments: dict[str, Any]) -> str:
     return hashlib.sha256(json.dumps(arguments, sort_keys=True).encode()).hexdigest()
 
 
-def _stored_arguments(job: Any) -> dict[str, Any]:
-    if hasattr(job, "arguments"):
-        return dict(job.arguments)
+def _stored_arguments(job: Any) -> tuple[dict[str, Any], int | None]:
     try:
-        return dict(job.payload.arguments)
+        payload = job if hasattr(job, "arguments") else job.payload
     except ObjectDoesNotExist:
-        return {}
+        return {}, None
+    return dict(payload.arguments), payload.version

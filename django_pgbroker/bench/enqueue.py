@@ -121,7 +121,7 @@ def _split(jobs: int, batch: int) -> list[int]:
 
 
 def _enqueue(alias: str, arguments: list[dict[str, str]], many: bool, job_type: str = JOB_TYPE) -> None:
-    producer = Producer(registry.get(job_type), alias=alias)
+    producer: Producer[..., None] = Producer(registry.get(job_type), alias=alias)
     with _commit(alias, len(arguments), many):
         if many:
             producer.enqueue_many(arguments)

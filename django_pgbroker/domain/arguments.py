@@ -1,7 +1,6 @@
 """Fit the arguments of a job to its handler's signature, so that a wrong call fails where it is made."""
 
 import inspect
-import sys
 import types
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
@@ -10,15 +9,17 @@ from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import OPTION_NAMES
+from django_pgbroker.domain.payload import RESERVED_KEYS
 from django_pgbroker.domain.plurals import counted
-
-if sys.version_info >= (3, 14):
-    from annotationlib import Format
+from django_pgbroker.domain.typed.annotations import is_typed
+from django_pgbroker.domain.wrappers import find_parameters, inspect_signature
 
 CONTEXT_ARGUMENT = "ctx"
 
 #: The reason where a required argument was not given.
 MISSING = "This argument is required."
+
+_RESERVED = RESERVED_KEYS | {CONTEXT_ARGUMENT}
 
 _JSON_KINDS = (str, int, float, bool, list, dict, type(None))
 
@@ -41,12 +42,14 @@ class HandlerSignature:
         positional: the names of those that may be given by position.
         is_open: whether it takes arguments of any other name.
         takes_context: whether the worker gives it the job's context.
+        other_annotations: those of ``**kwargs`` and the return value.
     """
 
     parameters: tuple[Parameter, ...]
     positional: tuple[str, ...]
     is_open: bool
     takes_context: bool
+    other_annotations: tuple[tuple[str, object], ...] = ()
 
     @property
     def names(self) -> list[str]:
@@ -65,18 +68,18 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
         ConfigurationError: Python cannot tell the signature, or a parameter cannot be given by name as the worker does.
     """
     try:
-        signature = inspect_signature(handler)
+        parameters, returned = find_parameters(handler), inspect_signature(handler).return_annotation
     except (TypeError, ValueError) as error:
         raise ConfigurationError(
             f"Could not read the signature of {handler!r}: {error}. Wrap it in a function."
         ) from error
-    for parameter in signature.parameters.values():
+    for parameter in parameters:
         if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.VAR_POSITIONAL):
             raise ConfigurationError(
                 f"Parameter {parameter} of {handler.__module__}.{getattr(handler, '__qualname__', handler)} "
                 "can't be passed by keyword. Handlers can't have positional-only parameters or *args."
             )
-    given = [parameter for name, parameter in signature.parameters.items() if name != CONTEXT_ARGUMENT]
+    given = [parameter for parameter in parameters if parameter.name != CONTEXT_ARGUMENT]
     named = [parameter for parameter in given if parameter.kind is not parameter.VAR_KEYWORD]
     return HandlerSignature(
         parameters=tuple(
@@ -87,7 +90,11 @@ def read_signature(handler: Callable[..., Any]) -> HandlerSignature:
         ),
         positional=tuple(each.name for each in named if each.kind is not each.KEYWORD_ONLY),
         is_open=len(named) < len(given),
-        takes_context=CONTEXT_ARGUMENT in signature.parameters,
+        takes_context=len(given) < len(parameters),
+        other_annotations=(
+            ("return", returned),
+            *(("**", each.annotation) for each in given if each.kind is each.VAR_KEYWORD),
+        ),
     )
 
 
@@ -112,8 +119,9 @@ def bind_arguments(
         )
     bound = dict(zip(positional, args, strict=False)) if args else {}
     for name, value in kwargs.items():
-        if name == CONTEXT_ARGUMENT:
-            raise InvalidArguments(job_type, name, "This name is reserved for the job context.")
+        if name in _RESERVED:
+            owner = "the job context" if name == CONTEXT_ARGUMENT else "the stored form of arguments"
+            raise InvalidArguments(job_type, name, f"This name is reserved for {owner}.")
         if name in bound:
             raise InvalidArguments(job_type, name, "This argument was passed both by position and by keyword.")
         bound[name] = value
@@ -160,20 +168,10 @@ def _fits(value: object, annotation: object) -> bool:
     if origin is Literal:
         return value in get_args(annotation)
     kind = type(None) if annotation is None else origin or annotation
-    if kind not in _JSON_KINDS or type(value) not in _JSON_KINDS:
+    if kind not in _JSON_KINDS or not (type(value) in _JSON_KINDS or is_typed(type(value))):
         return True
     if kind is float:
         return isinstance(value, int | float) and not isinstance(value, bool)
     if kind is int:
-        return type(value) is int
+        return isinstance(value, int) and not isinstance(value, bool)
     return isinstance(value, kind)
-
-
-def inspect_signature(handler: Callable[..., Any]) -> inspect.Signature:
-    """As ``inspect.signature``, also where annotations name what is not there at run time."""
-    try:
-        return inspect.signature(handler, eval_str=True)
-    except Exception:
-        if sys.version_info >= (3, 14):
-            return inspect.signature(handler, annotation_format=Format.FORWARDREF)
-        return inspect.signature(handler)

@@ -94,8 +94,12 @@ class InvalidArguments(PgbrokerError):
         return f"Invalid {which} for job type {self.job_type!r}. {self.reason}"
 
 
+class ArgumentTypeWarning(RuntimeWarning):
+    """An argument does not have its annotated type, such as a string for a `Decimal`. It is passed on unchanged."""
+
+
 class InvalidPayload(PgbrokerError):
-    """A value cannot be stored as JSON without changing it.
+    """A value cannot be stored without changing it, or a stored value cannot be restored.
 
     Attributes:
         path: The location of the value, such as `arguments.items[3].price`.
@@ -291,6 +295,18 @@ class JobNotFinished(PgbrokerError):
     """The job has no result yet because it is still waiting or running."""
 
     code = "job_not_finished"
+
+
+class WaitTimeout(JobNotFinished, TimeoutError):
+    """The job did not finish within the timeout of `JobHandle.wait()`. The job itself is not affected."""
+
+    code = "wait_timeout"
+
+
+class CannotWait(PgbrokerError):
+    """`JobHandle.wait()` was called in a transaction that could never see the job finish."""
+
+    code = "cannot_wait"
 
 
 class ResultNotStored(PgbrokerError):

@@ -1,12 +1,12 @@
-"""Strict JSON for arguments and results: what goes in comes out unchanged, or is refused with its path.
+"""Strict JSON: what goes in comes out unchanged, or is refused with its path.
 
-The rules are the table in docs/reference/payload.md. Used by enqueue and by the worker's verdicts.
+``domain/typed`` extends this for arguments and results. The rules are in docs/reference/payload.md.
 """
 
 import json
 import math
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
 from enum import Enum
 from json.encoder import encode_basestring
@@ -17,9 +17,16 @@ from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
 from django_pgbroker.domain.text import abridge, bounded_repr
 
 DEFAULT_LIMIT_BYTES = 65_536
+#: The limit for arguments that go to a storage.
+LARGEST_PAYLOAD_BYTES = 100 * 1024 * 1024
 DEEPEST_LEVEL = 100
 #: About 4,200 digits; Python itself refuses to read back more than 4,300.
 LARGEST_INTEGER_BITS = 14_000
+
+TYPES_KEY = "pgbroker.types"
+VALUE_KEY = "pgbroker.value"
+FILE_KEY = "pgbroker.file"
+RESERVED_KEYS = frozenset({TYPES_KEY, VALUE_KEY, FILE_KEY})
 
 _LARGEST_PLAIN = 1 << 64
 _SMALLEST_PLAIN = -_LARGEST_PLAIN
@@ -60,16 +67,6 @@ def encode_arguments(arguments: Mapping[str, object], limit: int = DEFAULT_LIMIT
         PayloadTooLarge: the text is longer than ``limit``.
     """
     return _encode_within(arguments if type(arguments) is dict else dict(arguments), "arguments", limit)
-
-
-def encode_result(value: object, limit: int = DEFAULT_LIMIT_BYTES) -> str:
-    """The result of a handler as JSON text, by the same rules; ``None`` is the JSON null.
-
-    Raises:
-        InvalidPayload: a value is no strict JSON; its path begins with ``result``.
-        PayloadTooLarge: the text is longer than ``limit`` bytes.
-    """
-    return _encode_within(value, "result", limit)
 
 
 def encode_memory(value: object, path: str, limit: int = DEFAULT_LIMIT_BYTES) -> str:
@@ -115,6 +112,20 @@ def sanitise_text(text: str, limit: int) -> str:
 
 def _encode_within(value: object, root: str, limit: int) -> str:
     """Both passes stop at the limit, so the work depends on the limit and not on the value."""
+    if (text := encode_plain(value, limit)) is not None:
+        return text
+    encoder = Encoder(root, limit)
+    encoder.add(value, root, ())
+    return "".join(encoder.pieces)
+
+
+def member_path(path: str, key: str) -> str:
+    """Return the path of a dict's member, for errors."""
+    return f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{_show(key)}]"
+
+
+def encode_plain(value: object, limit: int) -> str | None:
+    """Return JSON text for the most common values, or ``None`` if the value needs an ``Encoder``."""
     text = _join_plain(value, DEEPEST_LEVEL, limit)
     if text is not None and r"\u0000" not in text:
         if text.isascii():
@@ -122,9 +133,7 @@ def _encode_within(value: object, root: str, limit: int) -> str:
                 return text
         elif _is_unicode(text) and len(text.encode("utf-8")) <= limit:
             return text
-    encoder = _Encoder(root, limit)
-    encoder.add(value, root, ())
-    return "".join(encoder.pieces)
+    return None
 
 
 def _join_plain(value: object, levels: int, room: int) -> str | None:
@@ -183,7 +192,7 @@ def _is_unicode(text: str) -> bool:
     return True
 
 
-class _Encoder:
+class Encoder:
     """The slow path, which accepts every valid value and reports the path of an invalid one."""
 
     def __init__(self, root: str, limit: int) -> None:
@@ -192,7 +201,8 @@ class _Encoder:
         self._limit = limit
         self._size = 0
 
-    def add(self, value: Any, path: str, ancestors: tuple[int, ...]) -> None:
+    def add(self, value: Any, path: str, ancestors: tuple[int, ...]) -> Any:
+        """Write a value. Return the types that ``add_other()`` reported in it, or ``None`` for plain JSON."""
         # Not isinstance(): a lazy object claims the class of the value that it wraps.
         kind = type(value)
         if encode := _SCALARS.get(kind):
@@ -200,31 +210,47 @@ class _Encoder:
         elif _is_string(kind):
             self._write(_encode_text(value, path, self._limit))
         elif kind in (list, dict, MappingProxyType) or issubclass(kind, JsonList):
-            if id(value) in ancestors:
-                raise InvalidPayload(path, "The value contains itself. Remove the circular reference.")
-            if len(ancestors) >= DEEPEST_LEVEL:
-                raise InvalidPayload(
-                    abridge(path, 200), f"The value is nested more than {DEEPEST_LEVEL} levels deep. Flatten it."
-                )
             add_parts = self._add_list if issubclass(kind, list) else self._add_dict
-            add_parts(value, path, (*ancestors, id(value)))
+            return add_parts(value, path, self.enter(value, path, ancestors))
         else:
-            raise InvalidPayload(path, _explain(value))
+            return self.add_other(value, path, ancestors)
+        return None
 
-    def _add_list(self, items: list[object], path: str, ancestors: tuple[int, ...]) -> None:
+    def add_other(self, value: Any, path: str, ancestors: tuple[int, ...]) -> Any:
+        """Reject a value that is not JSON. A subclass can write it and return its type instead."""
+        raise InvalidPayload(path, _explain(value))
+
+    def enter(self, value: object, path: str, ancestors: tuple[int, ...]) -> tuple[int, ...]:
+        """Return the ancestors of a container's items."""
+        if id(value) in ancestors:
+            raise InvalidPayload(path, "The value contains itself. Remove the circular reference.")
+        if len(ancestors) >= DEEPEST_LEVEL:
+            raise InvalidPayload(
+                abridge(path, 200), f"The value is nested more than {DEEPEST_LEVEL} levels deep. Flatten it."
+            )
+        return (*ancestors, id(value))
+
+    def _add_list(self, items: Sequence[object], path: str, ancestors: tuple[int, ...]) -> list[Any] | None:
+        types = []
         for index, item in enumerate(items):
             self._write("," if index else "[")
-            self.add(item, f"{path}[{index}]", ancestors)
+            types.append(self.add(item, f"{path}[{index}]", ancestors))
         self._write("]" if items else "[]")
+        if not any(types):
+            return None
+        return ["list", types[0]] if types.count(types[0]) == len(types) else ["list", *types]
 
-    def _add_dict(self, members: Mapping[str, object], path: str, ancestors: tuple[int, ...]) -> None:
+    def _add_dict(self, members: Mapping[str, object], path: str, ancestors: tuple[int, ...]) -> dict[str, Any] | None:
+        types = {}
         for index, (key, member) in enumerate(members.items()):
             if not _is_string(type(key)):
                 raise InvalidPayload(f"{path}[{_show(key)}]", "Dict keys must be strings. Use str(key).")
-            inner = f"{path}.{key}" if _PLAIN_KEY.fullmatch(key) else f"{path}[{_show(key)}]"
+            inner = member_path(path, key)
             self._write(f"{',' if index else '{'}{_encode_text(key, inner, self._limit)}:")
-            self.add(member, inner, ancestors)
+            if found := self.add(member, inner, ancestors):
+                types[key] = found
         self._write("}" if members else "{}")
+        return types or None
 
     def _write(self, piece: str) -> None:
         self._size += len(piece) if piece.isascii() else len(piece.encode("utf-8"))
@@ -288,7 +314,7 @@ def _explain(value: object) -> str:
     if hasattr(value, "__next__"):
         return "A generator or iterator is not JSON serializable. Use list(value)."
     name = f"{type(value).__module__}.{type(value).__qualname__}"
-    return f"{name} is not JSON serializable. Use a plain dict, list, str, int, float, bool or None."
+    return f"{name} is not JSON serializable. Convert it to a supported type, such as a dict or a str."
 
 
 def _show(key: object) -> str:

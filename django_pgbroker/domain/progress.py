@@ -10,7 +10,13 @@ STAGE_LIMIT = 200
 
 
 class Progress(NamedTuple):
-    """``done`` of ``total`` units, and what the job is at; a total of None is unknown."""
+    """The progress of a job, returned by `JobHandle.progress()`.
+
+    Attributes:
+        done: The number of units finished.
+        total: The total number of units, or `None` if it is unknown.
+        stage: A description of the current stage, or `None`.
+    """
 
     done: float
     total: float | None = None
@@ -18,7 +24,7 @@ class Progress(NamedTuple):
 
     @property
     def percent(self) -> float | None:
-        """From 0 to 100; None where the total is unknown."""
+        """A number from 0 to 100, or `None` if the total is unknown."""
         if self.total is None:
             return None
         return 100.0 if self.done >= self.total else min(100.0 * (self.done / self.total), 100.0)

@@ -14,12 +14,14 @@ from django_pgbroker.domain.failures.fingerprint import fingerprint_absence, fin
 from django_pgbroker.domain.failures.retry_after import lengthen_to_request
 from django_pgbroker.domain.failures.retry_by_error import wait_after
 from django_pgbroker.domain.failures.tracebacks import TRACEBACK_LIMIT, format_traceback
-from django_pgbroker.domain.payload import encode_result, sanitise_text
+from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import ClaimedJob, ErrorRecord, LapsedJob, OverdueJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import Stop, StopKind
 from django_pgbroker.domain.text import bounded_str
+from django_pgbroker.domain.typed.annotations import KnownClasses
+from django_pgbroker.domain.typed.encoding import encode_result
 
 MESSAGE_LIMIT = 2_000
 REASON_LIMIT = 500
@@ -40,7 +42,9 @@ WORKER_LOST = "django_pgbroker.WorkerLost"
 TIMED_OUT = "django_pgbroker.TimedOut"
 
 
-def judge_result(claim: ClaimedJob, value: object, run_microseconds: int, limit: int) -> Verdict:
+def judge_result(
+    claim: ClaimedJob, value: object, run_microseconds: int, limit: int, classes: KnownClasses | None = None
+) -> Verdict:
     """The verdict of a handler that returned.
 
     A result that cannot be stored does not undo the work: the job is completed without it, and the reason says so.
@@ -50,11 +54,12 @@ def judge_result(claim: ClaimedJob, value: object, run_microseconds: int, limit:
         value: what the handler returned; None stores nothing.
         run_microseconds: how long it ran.
         limit: the most bytes of JSON that a result may take.
+        classes: those that a result may contain.
     """
     result = reason = None
     if value is not None:
         try:
-            result = encode_result(value, limit)
+            result = encode_result(value, limit, classes)
         except PgbrokerError as error:
             reason = sanitise_text(f"result not stored: {error}", REASON_LIMIT)
     return Verdict(

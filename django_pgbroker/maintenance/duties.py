@@ -13,6 +13,7 @@ from django_pgbroker.maintenance.job_key_pruner import JobKeyPruner
 from django_pgbroker.maintenance.limits import FairIndexer, LimitKeyPruner, LimitSweeper
 from django_pgbroker.maintenance.overdue import Overdue
 from django_pgbroker.maintenance.partitioner import Partitioner
+from django_pgbroker.maintenance.payload_files import PayloadFilePruner
 from django_pgbroker.maintenance.presence import Presence
 from django_pgbroker.maintenance.promoter import Promoter
 from django_pgbroker.maintenance.reclaimer import Reclaimer
@@ -59,6 +60,7 @@ REAPER_DUTIES: tuple[type[Duty], ...] = (
     LimitSweeper,
     LimitKeyPruner,
     JobKeyPruner,
+    PayloadFilePruner,
     FairIndexer,
     FrozenSessions,
 )

@@ -28,7 +28,7 @@ def enqueue(
 
     Args:
         job_type: The name or alias of a job type, or a function decorated with `@job`.
-        arguments: The handler's arguments by name. Values must be plain JSON types.
+        arguments: The handler's arguments by name.
         using: The database alias. Defaults to the `DATABASE` setting.
         **options: Any of the following.
 
@@ -58,7 +58,7 @@ def enqueue(
         UnknownJobType: The job type is not registered.
         UnknownQueue: The queue is not declared in the `QUEUES` setting.
         InvalidArguments: The arguments do not match the handler's signature.
-        InvalidPayload: An argument cannot be stored as JSON, or the arguments are too large (`PayloadTooLarge`).
+        InvalidPayload: An argument cannot be stored, or the arguments are too large (`PayloadTooLarge`).
         InvalidOption: An option is unknown or invalid.
         InvalidName: The queue or tenant name is invalid.
         DependencyRefused: A dependency, run group, name or key was rejected. Your transaction is still usable.

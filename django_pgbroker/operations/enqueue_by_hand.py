@@ -38,7 +38,7 @@ def enqueue_by_name(
 
     Args:
         job_type: a registered name or alias.
-        arguments: the handler's arguments by name; strict JSON.
+        arguments: the handler's arguments by name, as values or in their stored form.
         actor: a user of Django, whose permission is checked, or a name for the audit, which is trusted.
         reason: why, up to 200 characters.
         source: ``code``, ``command``, ``ui`` or ``duty``.
@@ -69,7 +69,7 @@ def enqueue_by_name(
     asked = JobOptions(**options, created_by=who.name)
     spec = decide(known, asked, settings)
     require(who, ENQUEUE_JOB, queue=spec.queue, tenant=spec.tenant)
-    bound = known.bind((), arguments)
+    bound = known.bind_stored(arguments)
     gateway = open_caller_gateway(using or settings.database)
     try:
         with gateway.all_or_nothing():

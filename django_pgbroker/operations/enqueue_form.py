@@ -3,19 +3,27 @@
 import json
 import types
 from collections.abc import Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from datetime import date, datetime, time
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum
-from typing import Annotated, Any, Literal, Union, get_args, get_origin
+from enum import Enum, EnumType
+from typing import Any, Literal, Union
 from uuid import UUID
 
 from django_pgbroker.domain.arguments import MISSING, Parameter
-from django_pgbroker.domain.errors import InvalidArguments
+from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
+from django_pgbroker.domain.typed.annotations import KnownClasses, split
+from django_pgbroker.domain.typed.conversion import convert
+from django_pgbroker.domain.typed.decoding import decode
+from django_pgbroker.domain.typed.encoding import encode, without_types
+from django_pgbroker.domain.typed.records import is_pydantic, is_record
 from django_pgbroker.registry import JobType
 
 #: Stands for the arguments of any name that a handler with ``**kwargs`` takes; no parameter can have this name.
 OTHER_ARGUMENTS = "other arguments"
+
+_NO_CLASSES = KnownClasses(tuple)
 
 
 class FieldKind(Enum):
@@ -41,6 +49,8 @@ class ArgumentField:
         hint: what is expected, in words.
         choices: the values to choose from, for ``CHOICE``.
         initial: what the field holds at first, as a text; ``None`` leaves it empty.
+        annotation: the type that the input is converted to.
+        classes: those that JSON input in the stored form may name.
     """
 
     job_type: str
@@ -50,6 +60,8 @@ class ArgumentField:
     hint: str = ""
     choices: tuple[Any, ...] = ()
     initial: str | None = None
+    annotation: Any = Any
+    classes: KnownClasses = _NO_CLASSES
 
 
 def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> tuple[ArgumentField, ...]:
@@ -70,8 +82,10 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
     others = {name: value for name, value in stored.items() if name not in job_type.signature.names}
     if others or job_type.signature.is_open:
         hint = "Additional arguments as a JSON object."
-        field = ArgumentField(job_type.name, OTHER_ARGUMENTS, FieldKind.JSON, is_required=False, hint=hint)
-        filled.append(replace(field, initial=_write_json(others)) if others else field)
+        field = ArgumentField(
+            job_type.name, OTHER_ARGUMENTS, FieldKind.JSON, is_required=False, hint=hint, classes=job_type.types.classes
+        )
+        filled.append(replace(field, initial=_write_stored(others)) if others else field)
     return tuple(filled)
 
 
@@ -99,9 +113,16 @@ def read_argument(field: ArgumentField, text: str) -> Any:
         InvalidArguments: the text is not what the field takes.
     """
     try:
-        return _READERS[field.kind](field, text)
+        value = _READERS[field.kind](field, text)
+    except InvalidPayload as error:
+        raise InvalidArguments(field.job_type, field.name, error.hint) from None
     except (LookupError, ValueError, RecursionError):
         raise InvalidArguments(field.job_type, field.name, _INVALID[field.kind]) from None
+    try:
+        return convert(value, field.annotation)
+    except ValueError as error:
+        reason = f"Enter a valid value. {field.hint if field.kind is FieldKind.TEXT else error}"
+        raise InvalidArguments(field.job_type, field.name, reason) from None
 
 
 def text_of(choice: Any) -> str:
@@ -126,34 +147,43 @@ def _read_each(fields: tuple[ArgumentField, ...], given: Mapping[str, str]) -> I
 
 
 def _describe(job_type: JobType, parameter: Parameter) -> ArgumentField:
-    kind, hint, choices = _judge(parameter.annotation)
-    return ArgumentField(job_type.name, parameter.name, kind, parameter.is_required, hint, choices)
+    typed = job_type.types.typed_parameters.get(parameter.name)
+    kind, hint, choices = _judge(typed or parameter.annotation)
+    return ArgumentField(
+        job_type.name,
+        parameter.name,
+        kind,
+        parameter.is_required,
+        hint,
+        choices,
+        None,
+        typed or Any,
+        job_type.types.classes,
+    )
 
 
 def _judge(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
-    origin, parts = get_origin(annotation), get_args(annotation)
-    if origin is Annotated:
-        return _judge(parts[0])
+    origin, parts = split(annotation)
     if origin in (Union, types.UnionType):
         given = [part for part in parts if part is not type(None)]
         return _judge(given[0]) if len(given) == 1 else (FieldKind.JSON, "JSON.", ())
-    if origin is Literal:
-        return FieldKind.CHOICE, "", parts
-    if annotation in _BY_ANNOTATION:
-        return *_BY_ANNOTATION[annotation], ()
+    if origin is Literal or isinstance(origin, EnumType):
+        with suppress(InvalidPayload):
+            return FieldKind.CHOICE, "", tuple(map(without_types, parts or origin))
+    if origin in _BY_ANNOTATION:
+        return *_BY_ANNOTATION[origin], ()
+    if isinstance(origin, type) and (is_record(origin) or is_pydantic(origin)):
+        return FieldKind.JSON, f"A JSON object with the fields of {origin.__name__}.", ()
     return (
         FieldKind.JSON,
-        _JSON_HINTS.get(origin or annotation, 'JSON. Put strings in double quotes, such as "text".'),
+        _JSON_HINTS.get(origin, 'JSON. Put strings in double quotes, such as "text".'),
         (),
     )
 
 
 def _begin(field: ArgumentField, default: Any) -> ArgumentField:
     """With the handler's default, if the field gives back just that."""
-    try:
-        text = None if default is None else _write(field, default)
-    except (TypeError, ValueError):
-        return field
+    text = None if default is None else _write(field, default)
     return replace(field, initial=text) if text is not None and _gives_back(field, text, default) else field
 
 
@@ -161,10 +191,20 @@ def _fill(field: ArgumentField, value: Any) -> ArgumentField:
     text = _write(field, value)
     if text is not None and _gives_back(field, text, value):
         return replace(field, initial=text)
-    return replace(field, kind=FieldKind.JSON, hint="JSON.", initial=_write_json(value))
+    field = replace(field, kind=FieldKind.JSON, hint="JSON.", initial=_write_stored(value))
+    try:
+        if value is not None:
+            convert(value, field.annotation)
+    except ValueError:
+        return field  # The value no longer fits its type, so its correction is converted.
+    return replace(field, annotation=Any)
 
 
 def _write(field: ArgumentField, value: Any) -> str | None:
+    try:
+        value = without_types(value)
+    except InvalidPayload:
+        return None
     if field.kind is FieldKind.TEXT:
         # a field of one line would lose its lines, one of several would change how they end
         return value if isinstance(value, str) and value.isprintable() else None
@@ -176,7 +216,13 @@ def _gives_back(field: ArgumentField, text: str, value: Any) -> bool:
         read = read_argument(field, text) if text else None
     except InvalidArguments:
         return False
-    return type(read) is type(value) and bool(read == value)
+    return _write_stored(read) == _write_stored(value)
+
+
+def _write_stored(value: Any) -> str:
+    with suppress(InvalidPayload):  # SQL can store JSON that enqueue() rejects
+        value = json.loads(encode(value, "value"))
+    return _write_json(value)
 
 
 def _write_json(value: Any) -> str:
@@ -203,8 +249,8 @@ def _read_choice(field: ArgumentField, text: str) -> Any:
     return {text_of(choice): choice for choice in field.choices}[text]
 
 
-def _read_json(_: ArgumentField, text: str) -> Any:
-    return json.loads(text)
+def _read_json(field: ArgumentField, text: str) -> Any:
+    return decode(json.loads(text), "value", field.classes)
 
 
 _INVALID = {
@@ -229,15 +275,16 @@ _BY_ANNOTATION: dict[Any, tuple[FieldKind, str]] = {
     int: (FieldKind.WHOLE, "An integer."),
     float: (FieldKind.NUMBER, "A number."),
     bool: (FieldKind.FLAG, ""),
-    # no JSON kinds: the handler is given the text
-    datetime: (FieldKind.TEXT, "A date and time, such as 2027-01-31T08:30:00+00:00. Passed as a string."),
-    date: (FieldKind.TEXT, "A date, such as 2027-01-31. Passed as a string."),
-    time: (FieldKind.TEXT, "A time, such as 08:30. Passed as a string."),
-    Decimal: (FieldKind.TEXT, "A decimal, such as 19.90. Passed as a string."),
-    UUID: (FieldKind.TEXT, "A UUID. Passed as a string."),
+    timedelta: (FieldKind.TEXT, "A duration in seconds, such as 90."),
+    datetime: (FieldKind.TEXT, "A date and time, such as 2027-01-31T08:30:00+00:00."),
+    date: (FieldKind.TEXT, "A date, such as 2027-01-31."),
+    time: (FieldKind.TEXT, "A time, such as 08:30."),
+    Decimal: (FieldKind.TEXT, "A decimal, such as 19.90."),
+    UUID: (FieldKind.TEXT, "A UUID."),
 }
 
 _JSON_HINTS: dict[Any, str] = {
     list: "A JSON list, such as [1, 2].",
+    tuple: "A JSON list, such as [1, 2].",
     dict: 'A JSON object, such as {"key": 1}.',
 }

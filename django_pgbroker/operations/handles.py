@@ -1,26 +1,53 @@
 """Follow one job: how it stands and what it answered. Returned by ``enqueue()``."""
 
-import json
+import asyncio
+import math
+import time
+from collections.abc import Callable, Generator
 from dataclasses import dataclass, field
-from typing import Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic, cast
 
 from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import JobFailed, JobNotFinished, JobNotFound, ResultNotStored
+from django_pgbroker.domain.errors import (
+    CannotWait,
+    JobFailed,
+    JobNotFinished,
+    JobNotFound,
+    ResultNotStored,
+    WaitTimeout,
+)
+from django_pgbroker.domain.options import Duration, read_duration
+from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependencies import TargetKind
+from django_pgbroker.operations.actors import Acting
 from django_pgbroker.operations.cancel import CancelResult, cancel_job
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.registry import registry
 from django_pgbroker.store.errors import wrap_database_error
-from django_pgbroker.store.lookup import FoundJob, find_job
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.lookup import FoundJob, find_job, find_progress, inspect_visibility
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
+    # The default keeps a bare ``JobHandle`` valid in annotations. Python 3.12 doesn't support it at run time.
+    Result_co = TypeVar("Result_co", covariant=True, default=Any)
+else:
+    from typing import TypeVar
+
+    Result_co = TypeVar("Result_co", covariant=True)
+
+_SHORTEST_POLL_SECONDS = 0.005
+_LONGEST_POLL_SECONDS = 0.5
 
 
 @dataclass(frozen=True, slots=True)
-class JobHandle:
+class JobHandle(Generic[Result_co]):  # noqa: UP046
     """A reference to a job, returned by `enqueue()`.
 
     Each method queries the database. To get a handle later, store its `id` and call
@@ -64,7 +91,7 @@ class JobHandle:
         """
         return self._find().job_type
 
-    def result(self) -> Any:
+    def result(self) -> Result_co:
         """Return the handler's return value. This does not wait for the job to finish.
 
         Raises:
@@ -81,7 +108,7 @@ class JobHandle:
         if found.state is not JobState.COMPLETED:
             raise JobFailed(self.id, found.state.label, found.error_class, found.error_message or found.reason)
         if found.result is not None:
-            return json.loads(found.result)
+            return cast("Result_co", registry.load_result(found.result))
         if found.reason:
             raise ResultNotStored(
                 f"Job {self.id} completed, but its result is unavailable ({found.reason.removesuffix('.')})."
@@ -90,13 +117,85 @@ class JobHandle:
             raise ResultNotStored(
                 f"Job {self.id} completed, but job type {found.job_type!r} is declared with store_result=False."
             )
-        return None
+        return cast("Result_co", None)
 
-    def cancel(self, *, actor: str, reason: str | None = None) -> CancelResult:
-        """Cancel the job. See `cancel_job()`."""
+    def wait(self, timeout: Duration | None = None) -> Result_co:
+        """Wait until the job has finished, including its retries, and return its result.
+
+        Raises the same exceptions as `result()` for a finished job.
+
+        Args:
+            timeout: The maximum wait, as a timedelta or seconds. By default, there is no limit.
+
+        Raises:
+            WaitTimeout: The job did not finish in time. This is a subclass of `TimeoutError`.
+            CannotWait: The job is not committed yet, or your transaction can't see changes by workers.
+
+        Examples:
+            ```python
+            total = add.enqueue(1, 2).wait(timeout=5)
+            ```
+        """
+        started = time.monotonic()
+        while pause := self._poll(started, timeout):
+            time.sleep(pause)
+        return self.result()
+
+    async def wait_async(self, timeout: Duration | None = None) -> Result_co:
+        """Async version of `wait()`. `await handle` is the same without a timeout."""
+        started = time.monotonic()
+        while pause := await sync_to_async(self._poll)(started, timeout):
+            await asyncio.sleep(pause)
+        return await self.aresult()
+
+    def __await__(self) -> Generator[Any, None, Result_co]:
+        return self.wait_async().__await__()
+
+    def _poll(self, started: float, timeout: Duration | None) -> float | None:
+        """Return the time until the next poll, or ``None`` if the job has finished."""
+        limit = math.inf if timeout is None else read_duration("timeout", timeout)
+        state = self.status()
+        if state.is_finished:
+            return None
+        is_uncommitted, isolation = self._query(inspect_visibility)
+        if is_uncommitted:
+            raise CannotWait(
+                f"Job {self.id} is not committed yet, so no worker can run it. Call wait() after the "
+                "transaction.atomic() block. With ATOMIC_REQUESTS, use @transaction.non_atomic_requests. In a "
+                "TestCase, call django_pgbroker.testing.run_jobs() first."
+            )
+        if isolation in ("repeatable read", "serializable"):
+            raise CannotWait(
+                f"A {isolation.upper()} transaction would never see job {self.id} finish. Call wait() outside it."
+            )
+        waited = time.monotonic() - started
+        if waited >= limit:
+            hint = "Check that a worker serves its queue" if state is JobState.PENDING else "Call wait() again"
+            raise WaitTimeout(
+                f"Job {self.id} is still {state.label} after {limit:g}s. {hint}, or use a longer timeout."
+            )
+        return min(max(waited / 5, _SHORTEST_POLL_SECONDS), _LONGEST_POLL_SECONDS, limit - waited)
+
+    def progress(self) -> Progress | None:
+        """Return the progress that the handler last reported with `ctx.progress()`, or `None` if there is none.
+
+        Raises:
+            JobNotFound: The job does not exist.
+        """
+        progress = self._query(find_progress)
+        if progress is None:
+            self._find()
+        return progress
+
+    async def aprogress(self) -> Progress | None:
+        """Async version of `progress()`."""
+        return await sync_to_async(self.progress, thread_sensitive=True)()
+
+    def cancel(self, *, actor: Acting = "application", reason: str | None = None) -> CancelResult:
+        """Cancel the job. Pass a user as `actor` to check their permissions. See `cancel_job()`."""
         return cancel_job(self.id, actor=actor, reason=reason, using=self.using)
 
-    async def acancel(self, *, actor: str, reason: str | None = None) -> CancelResult:
+    async def acancel(self, *, actor: Acting = "application", reason: str | None = None) -> CancelResult:
         """Async version of `cancel()`."""
         return await sync_to_async(self.cancel, thread_sensitive=True)(actor=actor, reason=reason)
 
@@ -104,19 +203,22 @@ class JobHandle:
         """Async version of `status()`."""
         return await sync_to_async(self.status, thread_sensitive=True)()
 
-    async def aresult(self) -> Any:
+    async def aresult(self) -> Result_co:
         """Async version of `result()`."""
         return await sync_to_async(self.result, thread_sensitive=True)()
 
-    def _find(self) -> FoundJob:
+    def _query[T](self, read: Callable[[CallerGateway, int], T]) -> T:
         try:
-            found = find_job(open_caller_gateway(self.using), self.id)
+            return read(open_caller_gateway(self.using), self.id)
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(
-                f"{error} In async code, use 'await handle.astatus()' or 'await handle.aresult()'."
+                f"{error} In async code, use 'await handle.astatus()', aresult(), aprogress() or wait_async()."
             ) from error
         except (DatabaseError, InterfaceError) as error:
             raise wrap_database_error(error, f"look up job {self.id}") from error
+
+    def _find(self) -> FoundJob:
+        found = self._query(find_job)
         if found is None:
             raise JobNotFound(
                 f"Job {self.id} does not exist in database {self.using!r}. It was never committed or has been deleted "

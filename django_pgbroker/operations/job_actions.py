@@ -10,12 +10,13 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.own_headers import SEQUENCE_HEADER
-from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.actors import Actor
+from django_pgbroker.operations.pipeline.offload import offload
 from django_pgbroker.operations.pipeline.run import run_pipeline
 from django_pgbroker.operations.redrive_keys import RedriveKeys, describe_held_key, find_unique_key
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.payloads import dump_arguments, load_key_arguments, read_payload
 from django_pgbroker.store import job_changes as store
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
@@ -168,6 +169,7 @@ def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _ac
     arguments, version = _encode(job.job_type, options["arguments"])
     if reason := _check_keys(gateway, job, arguments):
         return Outcome([], {}, unchanged=reason)
+    arguments = offload(gateway, job.id, job.job_type, arguments)
     before = store.edit_job(gateway, job.id, arguments, version, is_dead_letter=job.state.is_finished)
     if before is None:
         return Outcome([], {}, unchanged="payload no longer exists")
@@ -184,7 +186,7 @@ def _check_keys(gateway: CallerGateway, job: HeldJob, arguments: str) -> str | N
     stored = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
     if stored is None:
         return None
-    old, new = json.loads(stored.arguments), json.loads(arguments)
+    old, new = load_key_arguments(known, stored.arguments), load_key_arguments(known, arguments)
     if known.sequence and known.sequence.render(old, known.signature) != known.sequence.render(new, known.signature):
         return "the new arguments have a different sequence key, clone the job instead"
     if declared and (key := declared.key_of(job.tenant, old)) != declared.key_of(job.tenant, new):
@@ -200,11 +202,13 @@ def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, ac
     if clone is None:
         return Outcome([], {}, unchanged="payload no longer exists")
     changes = {name: options[name] for name in ("queue", "priority") if options.get(name) is not None}
-    spec, arguments = clone.spec._replace(created_by=actor.name, **changes), clone.arguments
+    spec = clone.spec._replace(created_by=actor.name, **changes)
     if "arguments" in options:
         arguments, version = _encode(job.job_type, options["arguments"])
         spec = spec._replace(version=version)
-        clone = clone._replace(headers=_with_sequence(clone.headers, job.job_type, json.loads(arguments)))
+        clone = clone._replace(headers=_with_sequence(clone.headers, job.job_type, arguments))
+    else:
+        arguments = read_payload(clone.arguments)
     key = find_unique_key(job, arguments)
     keys = () if key is None else (key.on_conflict("ignore"),)
     stored = run_pipeline([clone._replace(spec=spec, arguments=arguments, keys=keys)])
@@ -214,19 +218,19 @@ def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, ac
     return Outcome([job.id], {"clone": new_id, "queue": spec.queue}, created=[new_id])
 
 
-def _with_sequence(headers: str | None, job_type: str, arguments: Mapping[str, object]) -> str | None:
+def _with_sequence(headers: str | None, job_type: str, arguments: str) -> str | None:
     """Return headers, as JSON text, with the sequence key of these arguments."""
     known = registry.get(job_type)
     if known.sequence is None:
         return headers
-    sequence = known.sequence.render(arguments, known.signature)
+    sequence = known.sequence.render(load_key_arguments(known, arguments), known.signature)
     return write_json({**json.loads(headers or "{}"), SEQUENCE_HEADER: sequence})
 
 
 def _encode(job_type: str, arguments: Mapping[str, object]) -> tuple[str, int]:
     """Arguments as they are stored, checked against the handler, and the version of the payload."""
     known = registry.get(job_type)
-    return encode_arguments(known.bind((), arguments), get_settings().payload_limit_bytes), known.version
+    return dump_arguments(known, known.bind_stored(arguments), get_settings()), known.version
 
 
 def _queues_of(held: Sequence[HeldJob]) -> frozenset[str]:

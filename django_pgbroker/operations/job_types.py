@@ -1,12 +1,9 @@
 """``@job``: turn a function into a job type that can still be called, and be enqueued. For the jobs.py of apps."""
 
 import functools
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Never, Unpack
-
-from asgiref.sync import sync_to_async
+from typing import Any, Never, cast
 
 from django_pgbroker.conf import (
     LONGEST_ATOMIC_SECONDS,
@@ -15,8 +12,13 @@ from django_pgbroker.conf import (
     MOST_INTERRUPTIONS,
     MOST_SNOOZES,
 )
-from django_pgbroker.domain.arguments import MISSING
-from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, InvalidName, InvalidOption
+from django_pgbroker.domain.errors import (
+    ConfigurationError,
+    InvalidArguments,
+    InvalidName,
+    InvalidOption,
+    InvalidPayload,
+)
 from django_pgbroker.domain.executor_kinds import ExecutorKind, read_executor
 from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breaker
@@ -25,172 +27,52 @@ from django_pgbroker.domain.limits.declared import ConcurrencyOption, RateLimitO
 from django_pgbroker.domain.limits.deduplication import Debounce, Unique
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import (
-    NO_OPTIONS,
-    OPTION_NAMES,
     Duration,
-    EnqueueOptions,
-    JobOptions,
     describe_unknown,
     read_seconds,
     read_whole,
 )
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, read_job_schedules
 from django_pgbroker.domain.schedules.job_plan import JobPlan
-from django_pgbroker.domain.workflows.dependencies import read_links
-from django_pgbroker.operations.enqueue import bind_dict, store_job
-from django_pgbroker.operations.enqueue_many import enqueue_each
-from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.pipeline.prepare import prepare_job
-from django_pgbroker.operations.signatures import Signature
+from django_pgbroker.domain.typed.handler_types import Upcaster
+from django_pgbroker.operations.declared_job import DECLARED_OPTIONS, DeclaredJob, Producer
+from django_pgbroker.operations.job_typing import JobDecorator
 from django_pgbroker.registry import ErrorNames, Hook, JobType, registry
+
+__all__ = ["DeclaredJob", "Producer", "job"]
 
 type RetryFunction = Callable[..., float | timedelta]
 
 _SHORTEST_LIMIT_SECONDS = 0.001
 
-#: The keywords of ``@job``.
-_DECLARED_OPTIONS = (
-    "queue", "priority", "max_attempts", "timeout", "statement_timeout", "lock_timeout", "heartbeat_timeout",
-    "max_interruptions", "max_snoozes", "retry", "retry_on", "no_retry_on", "on_failure", "on_dead", "on_lost",
-    "version", "store_result", "aliases", "executor", "atomic", "chunk", "arguments", "breaker", "quarantine_after",
-    "schedule", "concurrency", "rate_limit", "sequence_key", "unique", "debounce",
-)  # fmt: skip
+
+def _with_default_name[**Options](decorator: Callable[Options, Any]) -> JobDecorator[Options]:
+    """Allow ``@job`` and ``@job(...)`` without a name, and pass all options as plain values."""
+    named: Callable[..., Any] = decorator
+
+    @functools.wraps(decorator)
+    def job(name: Any = None, **options: Any) -> Any:
+        if name is None:
+            return lambda handler: job(_dotted_path(handler), **options)(handler)
+        if callable(name):
+            return job(**options)(name)
+        return named(plain(name), **{option: plain(value) for option, value in options.items()})
+
+    return cast("JobDecorator[Options]", job)
 
 
-@dataclass(frozen=True)
-class Producer:
-    """A job type with options applied, as returned by `using()`. You can reuse it for any number of jobs."""
-
-    job_type: JobType
-    options: JobOptions = NO_OPTIONS
-    alias: str | None = None
-
-    def using(self, *, using: str | None = None, **options: Unpack[EnqueueOptions]) -> "Producer":
-        """Return a copy with additional options, which override the ones already set.
-
-        Args:
-            using: The database alias.
-            **options: Any options of `enqueue()`.
-        """
-        for word in options.keys() - {*OPTION_NAMES}:
-            raise InvalidOption(_describe_misplaced(word))
-        merged = replace(self.options, **options)
-        read_links(merged)  # report invalid dependencies here, not at enqueue()
-        return Producer(self.job_type, merged, using or self.alias)
-
-    def enqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
-        """Enqueue a job with these options and the given handler arguments, and return its handle.
-
-        Raises the same exceptions as the `enqueue()` function.
-        """
-        return store_job(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
-
-    async def aenqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
-        """Async version of `enqueue()`."""
-        return await sync_to_async(self.enqueue, thread_sensitive=True)(*args, **kwargs)
-
-    def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
-        """Enqueue a job with these options for each dict of handler arguments, and return the handles in order."""
-        job_type = self.job_type
-        return enqueue_each(
-            arguments,
-            lambda index, each: prepare_job(job_type, bind_dict(job_type, each), self.options, self.alias, item=index),
-        )
-
-    async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
-        """Async version of `enqueue_many()`."""
-        return await sync_to_async(self.enqueue_many, thread_sensitive=True)(arguments)
-
-    def s(self, *args: Any, **kwargs: Any) -> Signature:
-        """Return a `Signature` with these options and the given handler arguments, without enqueueing a job.
-
-        Raises:
-            InvalidArguments: The arguments do not match the handler's signature.
-        """
-        try:
-            return Signature(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
-        except InvalidArguments as error:
-            if error.reason != MISSING:
-                raise
-            hint = "Pass it to .s(). Results of earlier steps are not passed as arguments. Read them from ctx.results."
-            raise InvalidArguments(error.job_type, error.argument, f"{MISSING} {hint}") from None
+def _dotted_path(handler: Callable[..., Any]) -> str:
+    name = getattr(handler, "__qualname__", "<none>")
+    if name.endswith(">"):
+        raise ConfigurationError(f'{handler!r} has no name. Pass one, such as @job("shop.send_receipt").')
+    return f"{handler.__module__}.{name.replace('.<locals>', '')}"
 
 
-class DeclaredJob[**P, R](JobType):
-    """A handler decorated with `@job`. Enqueue it, or call it like the original function.
-
-    Attributes:
-        name: The name of the job type.
-        handler: The undecorated function.
-    """
-
-    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R:
-        """Call the handler directly in this process, without creating a job."""
-        return self.handler(*args, **kwargs)  # type: ignore[no-any-return]
-
-    def enqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
-        """Enqueue a job and return its handle.
-
-        All arguments are passed to the handler. To set options such as `delay` or `queue`, call `using()` first. The
-        job is stored in your current transaction, if there is one. Raises the same exceptions as the `enqueue()`
-        function.
-
-        Examples:
-            ```python
-            handle = send_receipt.enqueue(order_id=42)
-            ```
-        """
-        return store_job(self, self.bind(args, kwargs), NO_OPTIONS, None)
-
-    async def aenqueue(self, *args: Any, **kwargs: Any) -> JobHandle:
-        """Async version of `enqueue()`."""
-        return await Producer(self).aenqueue(*args, **kwargs)
-
-    def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
-        """Enqueue a job for each dict of handler arguments, and return the handles in the same order.
-
-        To set options for all the jobs, call `using()` first. See the `enqueue_many()` function for details.
-
-        Examples:
-            ```python
-            send_receipt.enqueue_many({"order_id": pk} for pk in order_ids)
-            ```
-        """
-        return Producer(self).enqueue_many(arguments)
-
-    async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle]:
-        """Async version of `enqueue_many()`."""
-        return await Producer(self).aenqueue_many(arguments)
-
-    def s(self, *args: Any, **kwargs: Any) -> Signature:
-        """Return a `Signature` with the given handler arguments, without enqueueing a job.
-
-        Use signatures as steps of `chain()`, `group()` and `chord()`, and as run group callbacks.
-
-        Raises:
-            InvalidArguments: The arguments do not match the handler's signature.
-        """
-        return Producer(self).s(*args, **kwargs)
-
-    def using(self, *, using: str | None = None, **options: Unpack[EnqueueOptions]) -> Producer:
-        """Set options for a job and return an object with the `enqueue()`, `enqueue_many()` and `s()` methods.
-
-        The options are the same as those of the `enqueue()` function.
-
-        Raises:
-            InvalidOption: An option is unknown, or two options conflict.
-
-        Examples:
-            ```python
-            send_receipt.using(queue="emails", delay=timedelta(minutes=5)).enqueue(order_id=42)
-            ```
-        """
-        return Producer(self).using(using=using, **options)
-
-
-def job[**P, R](
-    name: str,
+@_with_default_name
+def job(
+    name: str | None = None,
     *,
     queue: str | None = None,
     priority: int | str | None = None,
@@ -208,6 +90,7 @@ def job[**P, R](
     on_dead: Hook | None = None,
     on_lost: Hook | None = None,
     version: int = 1,
+    upcasters: Mapping[int, Upcaster] | None = None,
     store_result: bool = True,
     aliases: tuple[str, ...] | list[str] = (),
     executor: ExecutorKind | str | None = None,
@@ -223,14 +106,15 @@ def job[**P, R](
     unique: bool | Unique = False,
     debounce: Debounce | None = None,
     **unknown: Never,
-) -> Callable[[Callable[P, R]], DeclaredJob[P, R]]:
+) -> Callable[[Callable[..., Any]], DeclaredJob[..., Any]]:
     """Register a sync or async function as the handler of a job type.
 
     Put handlers in the `jobs.py` module of an installed app. If the handler has a parameter named `ctx`, the worker
     passes it the `JobContext`. A job may run more than once, so make the handler idempotent.
 
     Args:
-        name: A unique name such as `"shop.send_receipt"`. It is stored with each job, so keep it stable.
+        name: A unique name such as `"shop.send_receipt"`. Defaults to the function's dotted path. It is stored with
+            each job, so keep it stable.
         queue: The default queue. Defaults to `DEFAULT_QUEUE`. The `ROUTES` setting overrides it.
         priority: The default priority, from -100 to 100 or a name from `PRIORITY_LEVELS`. Defaults to
             `DEFAULT_PRIORITY`.
@@ -254,6 +138,8 @@ def job[**P, R](
         on_lost: Like `on_failure`, but called when the handler's outcome is discarded because the worker lost its
             lease.
         version: The version of the argument format, stored with each job.
+        upcasters: A dict that maps an older version to a function that takes a dict of its arguments and returns
+            the arguments of the next version.
         store_result: Whether to store the handler's return value.
         aliases: Previous names of the job type, so that jobs stored under those names still run.
         executor: Where the handler runs, one of `"thread"`, `"async"` (the event loop, only for `async def`) and
@@ -294,10 +180,10 @@ def job[**P, R](
     """
     if not isinstance(name, str):
         raise ConfigurationError(
-            f'@job requires a name as its first argument, such as @job("shop.send_receipt"), got {name!r}.'
+            f'The first argument of @job must be a name, such as @job("shop.send_receipt"), got {name!r}.'
         )
     for word in unknown:
-        raise ConfigurationError(f"Job type {name!r}: {describe_unknown(word, _DECLARED_OPTIONS)}")
+        raise ConfigurationError(f"Job type {name!r}: {describe_unknown(word, DECLARED_OPTIONS)}")
     _check_defaults(name, queue, priority)
     for option, value, low, high in (
         ("max_attempts", max_attempts, 1, MOST_ATTEMPTS),
@@ -313,11 +199,11 @@ def job[**P, R](
     lock_timeout_seconds = _read_limit(name, "lock_timeout", lock_timeout)
     executor_kind = _read_executor(name, executor)
 
-    def declare(handler: Callable[P, R]) -> DeclaredJob[P, R]:
+    def declare[**P, R](handler: Callable[P, R]) -> DeclaredJob[P, R]:
         declared: DeclaredJob[P, R] = DeclaredJob(
             name=name,
             handler=handler,
-            aliases=tuple(aliases),
+            aliases=tuple(map(plain, aliases)),
             queue=queue,
             priority=priority,
             max_attempts=max_attempts,
@@ -334,6 +220,7 @@ def job[**P, R](
             on_dead=on_dead,
             on_lost=on_lost,
             version=version,
+            upcasters=upcasters or {},
             store_result=store_result,
             executor=executor_kind,
             is_atomic=_read_atomic(name, atomic, timeout_seconds),
@@ -355,26 +242,13 @@ def job[**P, R](
     return declare
 
 
-def _describe_misplaced(word: str) -> str:
-    """What to say of a keyword that ``using()`` does not take."""
-    if word == "on_failure":
-        return (
-            "'on_failure' is not an option of a single job. To handle a failed dependency, use "
-            "depends_on=Dependency(other, on_failure=...). To call a function when the job fails, use "
-            "@job(on_failure=...)."
-        )
-    if word in _DECLARED_OPTIONS:
-        return f"{word!r} is an option of the job type, not of a single job. Use @job({word}=...)."
-    return f"{describe_unknown(word, OPTION_NAMES)} Pass the handler's arguments to enqueue()."
-
-
 def _check_scheduled_arguments(declared: JobType) -> None:
     """A schedule gives its jobs arguments that the handler takes."""
     for each in declared.schedules:
         if isinstance(each.spec.target, JobPlan):
             try:
-                declared.bind((), each.spec.target.arguments)
-            except InvalidArguments as error:
+                declared.bind_stored(each.spec.target.arguments)
+            except (InvalidArguments, InvalidPayload) as error:
                 raise ConfigurationError(
                     f"Schedule {each.name!r} has invalid arguments: {str(error).removesuffix('.')}. Set "
                     f"arguments={{...}} on the schedule to match the handler."

@@ -1,10 +1,10 @@
 """Give finished unique jobs their keys back when they are redriven."""
 
-import json
 from collections.abc import Iterable, Sequence
 
 from django_pgbroker.domain.limits.deduplication import JobKey
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.payloads import load_key_arguments
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob
 from django_pgbroker.store.limits.deduplication import find_archived_arguments, lock_keys, take_keys
@@ -15,7 +15,7 @@ def find_unique_key(job: HeldJob, arguments: str) -> JobKey | None:
     declared = registry.find_deduplication(job.job_type)
     if declared is None or declared.rule.wait is not None:
         return None
-    return declared.key_of(job.tenant, json.loads(arguments))
+    return declared.key_of(job.tenant, load_key_arguments(registry.get(job.job_type), arguments))
 
 
 class RedriveKeys:

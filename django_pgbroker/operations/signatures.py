@@ -2,14 +2,14 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, Generic
 
 from asgiref.sync import sync_to_async
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
 from django_pgbroker.operations.enqueue import store_job
-from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.handles import JobHandle, Result_co
 from django_pgbroker.registry import JobType
 
 
@@ -31,7 +31,7 @@ class Chainable:
 
 
 @dataclass(frozen=True)
-class Signature(Chainable):
+class Signature(Chainable, Generic[Result_co]):  # noqa: UP046
     """A job that has not been enqueued yet. Create one with `handler.s(...)`.
 
     Use signatures as steps of `chain()`, `group()` and `chord()`, and as run group callbacks.
@@ -48,7 +48,7 @@ class Signature(Chainable):
     options: JobOptions = NO_OPTIONS
     using: str | None = None
 
-    def using_options(self, **changes: Any) -> "Signature":
+    def using_options(self, **changes: Any) -> "Signature[Result_co]":
         """Return a copy of this signature with some options replaced.
 
         Args:
@@ -60,14 +60,14 @@ class Signature(Chainable):
         """
         return replace(self, options=replace(self.options, **changes))
 
-    def enqueue(self) -> JobHandle:
+    def enqueue(self) -> JobHandle[Result_co]:
         """Enqueue the job and return its handle. Each call is a separate enqueue.
 
         Raises the same exceptions as the `enqueue()` function.
         """
         return store_job(self.job_type, self.arguments, self.options, self.using)
 
-    async def aenqueue(self) -> JobHandle:
+    async def aenqueue(self) -> JobHandle[Result_co]:
         """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)()
 

@@ -9,7 +9,7 @@ from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.options import LARGEST_ID
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.gateway import CallerGateway, Params, Row
+from django_pgbroker.store.gateway import CallerGateway, Gateway, Params, Row
 
 
 class HeldJob(NamedTuple):
@@ -45,7 +45,7 @@ def lock_jobs(gateway: CallerGateway, ids: Iterable[int]) -> list[HeldJob]:
     return held
 
 
-def find_existing(gateway: CallerGateway, ids: Iterable[int]) -> list[int]:
+def find_existing(gateway: CallerGateway | Gateway, ids: Iterable[int]) -> list[int]:
     """Which of these jobs exist, live or finished.
 
     Raises:

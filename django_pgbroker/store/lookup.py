@@ -2,6 +2,7 @@
 
 from dataclasses import dataclass
 
+from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.gateway import CallerGateway
 
@@ -33,3 +34,16 @@ def find_job(gateway: CallerGateway, job_id: int) -> FoundJob | None:
     for state, *rest in gateway.fetch("find_job", {"id": job_id}):
         return FoundJob(JobState(state), *rest)
     return None
+
+
+def find_progress(gateway: CallerGateway, job_id: int) -> Progress | None:
+    """Return the last saved progress of a job."""
+    return next((Progress(*row) for row in gateway.fetch("find_job_progress", {"id": job_id})), None)
+
+
+def inspect_visibility(gateway: CallerGateway, job_id: int) -> tuple[bool, str]:
+    """Return whether the current transaction has written the job, and its isolation level."""
+    if not gateway.is_in_transaction:
+        return False, "read committed"
+    [(is_uncommitted, isolation)] = gateway.fetch("inspect_job_visibility", {"id": job_id})
+    return is_uncommitted, isolation

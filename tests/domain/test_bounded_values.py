@@ -15,8 +15,9 @@ from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, PayloadTooLarge, show_value
 from django_pgbroker.domain.names import suggest
-from django_pgbroker.domain.payload import encode_result, sanitise_text
+from django_pgbroker.domain.payload import sanitise_text
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
+from django_pgbroker.domain.typed.encoding import encode_result
 from django_pgbroker.domain.verdicts import record_error
 from tests.domain.test_payload import json_values
 
@@ -65,6 +66,8 @@ BAD_VALUES = {
     "cycle": order_in_its_lines,
     "shared lists": lambda: doubled(times=40),
     "shared dicts": lambda: doubled(lambda value: {"a": value, "b": value}, times=40),
+    "shared tuples": lambda: doubled(lambda value: (value, value), times=40),
+    "shared dataclasses": lambda: doubled(lambda value: Pair(value, value), times=40),
     "shared floats": lambda: doubled(leaf=1.5, times=40),
     "shared empty lists": lambda: doubled(leaf=[], times=40),
     "shared views": lambda: doubled(lambda value: MappingProxyType({"a": value, "b": value})),

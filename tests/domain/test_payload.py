@@ -17,7 +17,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
-from django_pgbroker.domain.payload import encode_arguments, encode_result, sanitise_text
+from django_pgbroker.domain.payload import encode_arguments, sanitise_text
+from django_pgbroker.domain.typed.encoding import encode_result
 from tests.messages import mentioning, numbers_in
 
 PAGE = Path(__file__).parents[2] / "docs/reference/payload.md"

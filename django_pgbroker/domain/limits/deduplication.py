@@ -12,10 +12,12 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, sho
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.options import Duration, read_duration
+from django_pgbroker.domain.plain import plain
+from django_pgbroker.domain.typed.encoding import for_key
 
 type OnConflict = Literal["ignore", "replace", "raise"]
 
-_CANONICAL = json.JSONEncoder(sort_keys=True, separators=(",", ":"))
+_CANONICAL = json.JSONEncoder(sort_keys=True, separators=(",", ":"), default=for_key)
 
 
 @dataclass(frozen=True)
@@ -162,7 +164,7 @@ def make_idempotency_key(given: object, tenant: str, seconds: float, request: tu
         raise InvalidOption(
             f"idempotency_key must be a non-empty string, an integer or a UUID, got {show_value(given)}."
         )
-    return JobKey(_hash(tenant, "", str(given)), KeyRule("ignore", seconds), _hash(*request))
+    return JobKey(_hash(tenant, "", str(plain(given))), KeyRule("ignore", seconds), _hash(*request))
 
 
 def write_canonical(arguments: Mapping[str, object], signature: HandlerSignature) -> str:

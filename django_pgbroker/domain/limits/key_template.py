@@ -2,14 +2,16 @@
 
 import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from string import Formatter
 from typing import Self
 
 from django_pgbroker.domain.arguments import HandlerSignature
-from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, InvalidPayload, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import read_required_text
+from django_pgbroker.domain.typed.encoding import for_key, without_types
 
 
 @dataclass(frozen=True)
@@ -58,20 +60,23 @@ class KeyTemplate:
                 )
 
     def defaults(self, signature: HandlerSignature) -> dict[str, object]:
-        """Return the handler's defaults for the names in the template. A default that is not JSON counts as None."""
-        return {
-            each.name: each.default
-            for each in signature.parameters
-            if each.name in self.names and isinstance(each.default, str | int | float)
-        }
+        """Return the stored form of the handler's defaults for the names in the template, if they have one."""
+        found = {}
+        for each in signature.parameters:
+            if each.name in self.names and each.default is not None:
+                with suppress(InvalidPayload):
+                    found[each.name] = without_types(each.default)
+        return found
 
     def render(self, arguments: Mapping[str, object], signature: HandlerSignature) -> str:
         """Return the key of a job. As in SQL, ``7`` and ``"7"`` give the same key, and ``None`` is empty."""
-        values = {**self.defaults(signature), **arguments}
+        storable = self.defaults(signature)
+        values = {each.name: each.default for each in signature.parameters if each.name in storable} | dict(arguments)
         return self.pattern % tuple(_write(values.get(name)) for name in self.names)
 
 
 def _write(value: object) -> str:
+    value = value if type(value) in (str, int) else for_key(value)
     if value is None or isinstance(value, str):
         return value or ""
-    return json.dumps(value, ensure_ascii=False, sort_keys=True)
+    return json.dumps(value, ensure_ascii=False, sort_keys=True, default=for_key)

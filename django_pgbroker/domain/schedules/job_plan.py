@@ -8,7 +8,8 @@ from typing import Any
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.names import OWN_JOB_TYPES, check_job_type_name, check_queue_name, suggest
 from django_pgbroker.domain.options import JobOptions, read_required_text, read_seconds, read_whole
-from django_pgbroker.domain.payload import encode_arguments
+from django_pgbroker.domain.payload import TYPES_KEY, encode_arguments
+from django_pgbroker.domain.typed.encoding import encode
 
 #: Spans of whole seconds, from the moment in which the job is made.
 _SPANS = ("timeout", "expires", "deadline")
@@ -78,7 +79,7 @@ def read_job(given: Mapping[str, Any]) -> JobPlan:
         )
     values["arguments"] = _read_arguments(values.get("arguments", {}))
     if "queue" in values:
-        check_queue_name(values["queue"])
+        values["queue"] = check_queue_name(values["queue"])
     if "priority" in values:
         values["priority"] = _read_priority(values["priority"])
     if "max_attempts" in values:
@@ -100,5 +101,9 @@ def _read_arguments(given: object) -> dict[str, Any]:
     """As they come back from the database."""
     if not isinstance(given, Mapping):
         raise InvalidOption(f"arguments must be a dict of the handler's arguments, got {show_value(given)}.")
-    kept: dict[str, Any] = json.loads(encode_arguments(given, _LARGEST_ARGUMENTS))
+    if TYPES_KEY in given:  # already in the stored form
+        text = encode_arguments(given, _LARGEST_ARGUMENTS)
+    else:
+        text = encode(dict(given), "arguments", _LARGEST_ARGUMENTS)
+    kept: dict[str, Any] = json.loads(text)
     return kept

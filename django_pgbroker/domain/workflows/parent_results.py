@@ -1,7 +1,7 @@
 """What completed jobs answered, in order, by name and by id: ``ctx.results`` and ``RunGroupHandle.results()``."""
 
 import json
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
 from types import MappingProxyType
 from typing import Any, NamedTuple
@@ -39,8 +39,8 @@ class ParentResults(JsonList):
     enqueued. A handler can return this list as its own result.
     """
 
-    def __init__(self, found: Sequence[ParentResult] = ()) -> None:
-        super().__init__(_decode(each) for each in found)
+    def __init__(self, found: Sequence[ParentResult] = (), load: Callable[[str], Any] = json.loads) -> None:
+        super().__init__(_decode(each, load) for each in found)
         self._keys = tuple((each.job_id, each.name) for each in found)
         self._kept = tuple(self)
 
@@ -59,13 +59,16 @@ class ParentResults(JsonList):
         return MappingProxyType({job_id: value for (job_id, _), value in zip(self._keys, self._kept, strict=True)})
 
 
-def collect_results(found: Sequence[ParentResult], most: int, whose: str) -> ParentResults:
+def collect_results(
+    found: Sequence[ParentResult], most: int, whose: str, load: Callable[[str], Any] = json.loads
+) -> ParentResults:
     """These results, if they are not too many.
 
     Args:
         found: one more than ``most`` where there are more.
         most: results that are given.
         whose: how an error begins, as ``Job 7 waited for``.
+        load: restores one result from its JSON text.
 
     Raises:
         TooManyResults: there are more than ``most``.
@@ -82,12 +85,12 @@ def collect_results(found: Sequence[ParentResult], most: int, whose: str) -> Par
             f"The result of {gone[0].gone} {gone[0].job_id} has been deleted by retention. Set RETENTION_DAYS longer "
             "than jobs wait for their dependencies."
         )
-    return ParentResults(found)
+    return ParentResults(found, load)
 
 
-def _decode(each: ParentResult) -> Any:
+def _decode(each: ParentResult, load: Callable[[str], Any]) -> Any:
     if each.result is not None:
-        return json.loads(each.result)
+        return load(each.result)
     if each.reason:
         raise ResultNotStored(
             f"Job {each.job_id} completed, but its result is unavailable ({each.reason.removesuffix('.')})."

@@ -35,6 +35,7 @@ from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.workflows.dependencies import Links, read_links
 from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.payloads import dump_arguments
 
 NO_ARGUMENTS: Mapping[str, object] = MappingProxyType({})
 
@@ -64,7 +65,7 @@ def prepare_job(
         using = using or links.using
         options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
     spec = _decide_by_defaults(job_type) if options is NO_OPTIONS else decide(job_type, options, settings)
-    text = encode_arguments(arguments, settings.payload_limit_bytes)
+    text = dump_arguments(job_type, arguments, settings)
     if job_type.sequence is not None:
         own_headers = {**own_headers, SEQUENCE_HEADER: job_type.sequence.render(arguments, job_type.signature)}
     headers = None

@@ -12,6 +12,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pipeline.admit import admit, explain_taken_name, scope_of
 from django_pgbroker.operations.pipeline.backpressure import Demand, check_quotas, list_demands, record_usage
 from django_pgbroker.operations.pipeline.deduplicate import Deduplicator, Stored, check_duplicate
+from django_pgbroker.operations.pipeline.offload import store_with_files
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.new_names import create_missing_names
@@ -77,6 +78,12 @@ def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) ->
 
 def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     """Store all jobs that are not duplicates, or none. An error leaves the caller's transaction usable."""
+    if get_settings().payload_storage:
+        return store_with_files(gateway, jobs, _store_rows)
+    return _store_rows(gateway, jobs)
+
+
+def _store_rows(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     settings = get_settings()
     demands = list(list_demands(jobs, settings)) if settings.has_quotas else []
     has_keys = any(job.keys for job in jobs)

@@ -11,7 +11,6 @@ from django_pgbroker.domain.errors import GroupNotFound, JobFinished, JobNotFoun
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import LONGEST_TEXT, JobOptions
 from django_pgbroker.domain.own_headers import SCHEDULE_HEADER
-from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.schedules.group_template import GroupTemplate
 from django_pgbroker.domain.schedules.job_plan import JobPlan
 from django_pgbroker.domain.schedules.occurrence_note import name_occurrence, write_missed, write_occurrence
@@ -32,6 +31,7 @@ from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group, store_callback
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.new_names import missing_names
+from django_pgbroker.runtime.payloads import dump_arguments
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import add_names
 from django_pgbroker.store.schedules.occurrences import (
@@ -91,7 +91,7 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
         signature = _sign(plan, tenant, name)
         if isinstance(spec.target, GroupTemplate):
             refuse_keys(signature, "in a scheduled run group")
-        encode_arguments(signature.arguments, settings.payload_limit_bytes)
+        dump_arguments(signature.job_type, signature.arguments, settings)
         queues.add(decide(signature.job_type, signature.options, settings).queue)
     return frozenset(queues)
 
@@ -308,4 +308,4 @@ def _store_group(
 def _sign(plan: JobPlan, tenant: str, schedule: str, /, **more: Any) -> Signature:
     job_type = registry.get(plan.job)
     options = plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:LONGEST_TEXT], **more)
-    return Signature(job_type, job_type.bind((), plan.arguments), options)
+    return Signature(job_type, job_type.bind_stored(plan.arguments, warn=False), options)

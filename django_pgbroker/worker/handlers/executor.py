@@ -1,6 +1,5 @@
 """Run the handler of a claimed job. Whatever the handler returns or raises becomes an outcome."""
 
-import json
 import os
 from asyncio import CancelledError
 from collections.abc import Callable, Sequence
@@ -12,17 +11,19 @@ from time import perf_counter
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, cast
 
-from asgiref.sync import async_to_sync
+from asgiref.sync import async_to_sync, sync_to_async
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.failures.exception_groups import walk_leaves
+from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_stop, record_error
-from django_pgbroker.registry import JobType, choose_retry_policy
+from django_pgbroker.registry import JobType, choose_retry_policy, registry
+from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
@@ -127,7 +128,7 @@ class Executor:
     def _prepare_chunked(self, job_type: JobType, claim: ClaimedJob) -> ChunkJob:
         assert job_type.arguments is not None, "checked where it was declared"
         make_context = partial(self._context_of, job_type, claim)
-        return ChunkJob(claim, job_type.arguments(**_load_arguments(claim)), make_context)
+        return ChunkJob(claim, job_type.arguments(**_load_arguments(job_type, claim)), make_context)
 
     def _run_chunk(self, job_type: JobType, jobs: Sequence[ChunkJob], region: Region) -> BaseException | None:
         """Call the handler. Return its exception, or ``OpenTransaction`` if it left one open."""
@@ -193,7 +194,7 @@ class Executor:
     def _judge_value(self, job_type: JobType, claim: ClaimedJob, started: float, value: Any) -> Verdict:
         if not job_type.store_result:
             value = None
-        verdict = judge_result(claim, value, microseconds_since(started), self._result_limit)
+        verdict = judge_result(claim, value, microseconds_since(started), self._result_limit, registry.classes)
         if verdict.reason:
             telemetry.warning(
                 "result.not_stored", f"Job completed, {verdict.reason}", job=claim.id, job_type=job_type.name
@@ -202,7 +203,8 @@ class Executor:
 
     def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
         """Runs in a copied context, so that context variables do not leak into the next job."""
-        arguments, get_context = self._prepare(job_type, claim)
+        arguments = _load_arguments(job_type, claim)
+        get_context = self._prepare(job_type, claim, arguments)
         settle_asyncio()
         send_started(job_type, get_context)
         with nullcontext() if job_type.is_atomic else _limit(job_type):
@@ -215,14 +217,13 @@ class Executor:
             finally:
                 end_fork(process_id)
 
-    def _prepare(self, job_type: JobType, claim: ClaimedJob) -> tuple[dict[str, Any], Callable[[], JobContext]]:
-        """Make the job the current job, and return its arguments and a getter for its context."""
-        arguments = _load_arguments(claim)
+    def _prepare(self, job_type: JobType, claim: ClaimedJob, arguments: dict[str, Any]) -> Callable[[], JobContext]:
+        """Make the job the current job, add ``ctx`` to its arguments, and return a getter for its context."""
         get_context = _ContextOnDemand(self._context_of, job_type, claim)
         if job_type.takes_context:
             arguments["ctx"] = get_context()
         running_job.set(get_context)
-        return arguments, get_context
+        return get_context
 
     def _context_of(self, job_type: JobType, claim: ClaimedJob) -> JobContext:
         queue = self._directory.queues[claim.queue_id]
@@ -301,10 +302,10 @@ def _limit(job_type: JobType) -> AbstractContextManager[None]:
     return limit_sessions(job_type.session_limits) if job_type.session_limits else nullcontext()
 
 
-def _load_arguments(claim: ClaimedJob) -> dict[str, Any]:
+def _load_arguments(job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
     if claim.arguments is None:
         raise PayloadMissing(f"Job {claim.id} has no row in pgbroker.job_payload.")
-    return dict(json.loads(claim.arguments))
+    return load_arguments(job_type, claim.arguments, claim.version)
 
 
 def _describe_open(aliases: Sequence[str]) -> str:
@@ -318,7 +319,8 @@ def take_value(value: Any) -> Any:
     """Return a handler's result. A returned directive is raised, and a lazy value raises ``NothingRan``."""
     if isinstance(value, Directive):
         raise value
-    if isawaitable(value) or isinstance(value, _LAZY):
+    # A JobHandle is awaitable, but its job runs whether or not it is awaited.
+    if (isawaitable(value) and not hasattr(value, "dependency_kind")) or isinstance(value, _LAZY):
         if isinstance(value, CoroutineType):
             value.close()
         raise NothingRan(
@@ -349,7 +351,12 @@ class AsyncExecutor(Executor):
 
     async def _run_async(self, job_type: JobType, claim: ClaimedJob, started: float) -> Verdict:
         try:
-            arguments, get_context = self._prepare(job_type, claim)
+            if FILE_KEY in (claim.arguments or "") or (job_type.upcasters and claim.version != job_type.version):
+                # A storage blocks, and an upcaster may use the ORM.
+                arguments = await sync_to_async(_load_arguments)(job_type, claim)
+            else:
+                arguments = _load_arguments(job_type, claim)
+            get_context = self._prepare(job_type, claim, arguments)
             await asend_started(job_type, get_context)
             process_id = os.getpid()
             try:

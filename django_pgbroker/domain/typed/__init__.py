@@ -1,0 +1,1 @@
+"""Arguments and results of types that JSON lacks. docs/reference/payload.md describes the stored format."""

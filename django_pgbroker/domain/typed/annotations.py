@@ -1,0 +1,127 @@
+"""Evaluate type annotations and find the classes in them."""
+
+import inspect
+import sys
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from enum import Enum
+from functools import lru_cache
+from types import SimpleNamespace
+from typing import (
+    Annotated,
+    Any,
+    Literal,
+    NewType,
+    TypeAliasType,
+    TypeVar,
+    get_args,
+    get_origin,
+    get_type_hints,
+    is_typeddict,
+)
+
+from django_pgbroker.domain.typed.records import is_pydantic, is_record
+from django_pgbroker.domain.typed.scalars import SCALARS, find_scalar
+
+if sys.version_info >= (3, 14):
+    from annotationlib import Format
+
+#: These are understood even if they are imported only under ``TYPE_CHECKING``.
+_STANDARD_NAMES = {kind.__name__: kind for kind in SCALARS}
+
+
+def evaluate(annotations: Mapping[str, Any], owner: Any) -> dict[str, Any]:
+    """Resolve the forward references in the annotations of a function or class. An unresolvable one becomes ``Any``."""
+    module = sys.modules.get(getattr(owner, "__module__", ""))
+    names = _STANDARD_NAMES | getattr(owner, "__globals__", vars(module) if module else {})
+    nested = {name: each for name, each in getattr(owner, "__dict__", {}).items() if isinstance(each, type)}
+    hints: dict[str, Any] = {}
+    for name, annotation in annotations.items():
+        try:
+            hints |= get_type_hints(SimpleNamespace(__annotations__={name: annotation}), names, nested)
+        except Exception:
+            hints[name] = Any
+    return hints
+
+
+def field_hints(kind: type) -> dict[str, Any]:
+    """Return the annotations of a class and its bases."""
+    hints: dict[str, Any] = {}
+    for base in reversed(kind.__mro__):
+        if sys.version_info >= (3, 14):
+            hints |= evaluate(inspect.get_annotations(base, format=Format.FORWARDREF), base)
+        else:
+            hints |= evaluate(inspect.get_annotations(base), base)
+    return hints
+
+
+def split(hint: Any) -> tuple[Any, tuple[Any, ...]]:
+    """Return the origin and the arguments of an annotation, looking through aliases and ``NewType``."""
+    origin, parts = get_origin(hint) or hint, get_args(hint)
+    if origin is Annotated:
+        return split(parts[0])
+    if isinstance(origin, NewType):
+        return split(origin.__supertype__)
+    try:
+        if isinstance(origin, TypeVar):
+            return split(origin.__bound__ or Any)
+        if isinstance(origin, TypeAliasType):
+            return split(origin.__value__[parts] if parts else origin.__value__)
+    except (NameError, TypeError):
+        return Any, ()
+    return origin, parts
+
+
+def needs_annotation(kind: type) -> bool:
+    """Return whether values of a class are stored under its name, so that the reader has to know the class."""
+    return issubclass(kind, Enum) or is_record(kind) or is_pydantic(kind)
+
+
+def is_typed(kind: type) -> bool:
+    """Return whether a class is supported, but is not a JSON type."""
+    return kind is tuple or find_scalar(kind) is not None or needs_annotation(kind)
+
+
+def walk_classes(hints: Iterable[Any]) -> Iterator[type]:
+    """Yield the classes in annotations, in their fields and among their loaded subclasses."""
+    pending = list(hints)
+    seen: list[Any] = []  # not every annotation is hashable
+    while pending:
+        hint = pending.pop()
+        if hint in seen:
+            continue
+        seen.append(hint)
+        origin, parts = split(hint)
+        pending += map(type, parts) if origin is Literal else parts
+        if isinstance(origin, type):
+            yield origin
+            if is_record(origin) or is_typeddict(origin):
+                pending += field_hints(origin).values()
+            if needs_annotation(origin):
+                pending += type.__subclasses__(origin)
+
+
+def class_name(kind: type) -> str:
+    """Return the name that a payload stores for a class."""
+    return f"{kind.__module__}:{kind.__qualname__}"
+
+
+class KnownClasses:
+    """The classes that a payload may name: those in the annotations that ``hints`` returns. Nothing is imported."""
+
+    def __init__(self, hints: Callable[[], Iterable[Any]]) -> None:
+        self._hints = hints
+        self._cached = lru_cache(maxsize=256)(self._search)
+
+    def find(self, name: str) -> type | None:
+        """Return the class with a stored name. It may have moved to another module since."""
+        # An import can add a subclass, so it invalidates the cache.
+        return self._cached(name, len(sys.modules))
+
+    def _search(self, name: str, _modules: int) -> type | None:
+        moved = {}
+        for kind in filter(needs_annotation, walk_classes(self._hints())):
+            if class_name(kind) == name:
+                return kind
+            if kind.__qualname__ == name.partition(":")[2]:
+                moved[kind.__module__] = kind
+        return moved.popitem()[1] if len(moved) == 1 else None

@@ -1,0 +1,90 @@
+"""The annotated types of one handler, and the upcasters for its older argument formats."""
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from functools import cached_property, partial
+from typing import Any
+
+from django_pgbroker.domain.arguments import HandlerSignature
+from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
+from django_pgbroker.domain.payload import member_path
+from django_pgbroker.domain.typed.annotations import KnownClasses, evaluate, is_typed, walk_classes
+from django_pgbroker.domain.typed.conversion import convert, matches
+from django_pgbroker.domain.typed.decoding import decode
+
+type Upcaster = Callable[[dict[str, Any]], Mapping[str, Any]]
+
+
+class HandlerTypes:
+    """Annotations are evaluated on first use, so they can name classes that are defined after the handler."""
+
+    def __init__(
+        self, handler: Callable[..., Any], signature: HandlerSignature, version: int, upcasters: Mapping[int, Upcaster]
+    ) -> None:
+        _check_upcasters(upcasters, version)
+        self._owner = inspect.unwrap(handler.func if isinstance(handler, partial) else handler)
+        self._signature = signature
+        self._upcasters = sorted(upcasters.items())
+        self.classes = KnownClasses(lambda: self.hints().values())
+
+    def hints(self) -> dict[str, Any]:
+        """Return the annotations by parameter name, and those for ``"**"`` and ``"return"``."""
+        annotations = {each.name: each.annotation for each in self._signature.parameters}
+        return evaluate(annotations | dict(self._signature.other_annotations), self._owner)
+
+    @cached_property
+    def typed_parameters(self) -> dict[str, Any]:
+        """The annotations of the parameters that contain a type that JSON lacks."""
+        hints = self.hints()
+        return {name: hints[name] for name in self._signature.names if any(map(is_typed, walk_classes([hints[name]])))}
+
+    def find_mismatches(self, arguments: Mapping[str, object]) -> Iterator[str]:
+        """Describe each argument that will not arrive as its annotated type."""
+        for name, hint in self.typed_parameters.items():
+            with suppress(RecursionError):  # encoding reports a value that contains itself
+                if (value := arguments.get(name)) is not None and not matches(value, hint):
+                    yield (
+                        f"Argument {name!r} is annotated as {inspect.formatannotation(hint)}, but the handler will "
+                        f"receive the {type(value).__name__} that was passed, without conversion."
+                    )
+
+    def restore(self, stored: Mapping[str, Any], version: int | None = None, *, lenient: bool = False) -> Any:
+        """Return the handler's arguments for their stored form, upcast from ``version`` if it is given.
+
+        With ``lenient``, a value that doesn't fit its type stays plain instead of raising ``InvalidPayload``.
+        """
+        steps = self._upcasters and [step for step in self._upcasters if version is not None and step[0] >= version]
+        arguments = decode(dict(stored), "arguments", self.classes, lenient=lenient or bool(steps))
+        if not steps:
+            return arguments
+        for source, upcaster in steps:
+            upcast: object = upcaster(arguments)
+            if not isinstance(upcast, Mapping):
+                raise InvalidPayload(
+                    "arguments", f"The upcaster for version {source} must return a dict, got {show_value(upcast)}."
+                )
+            arguments = dict(upcast)
+        for name, hint in self.typed_parameters.items():
+            try:
+                if arguments.get(name) is not None:
+                    arguments[name] = convert(arguments[name], hint)
+            except ValueError as error:
+                if not lenient:
+                    raise InvalidPayload(member_path("arguments", name), f"{error}. Fix the upcaster.") from error
+        return arguments
+
+
+def _check_upcasters(upcasters: object, version: int) -> None:
+    if not isinstance(upcasters, Mapping):
+        raise ConfigurationError(
+            f"upcasters must map old versions to functions, such as {{1: add_currency}}, got {show_value(upcasters)}."
+        )
+    for source, upcaster in upcasters.items():
+        if not isinstance(source, int) or not 1 <= source < version:
+            raise ConfigurationError(
+                f"upcasters has the key {show_value(source)}, but the job type has version={version}. Each key is the "
+                "older version that its function converts from. Change the key or raise version."
+            )
+        if not callable(upcaster) or inspect.iscoroutinefunction(upcaster):
+            raise ConfigurationError(f"upcasters[{source}] must be a sync function, got {show_value(upcaster)}.")

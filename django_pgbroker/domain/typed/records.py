@@ -1,0 +1,69 @@
+"""Take dataclasses, named tuples and pydantic models apart, and rebuild them. pydantic is never imported."""
+
+import dataclasses
+import json
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+
+def is_record(kind: type) -> bool:
+    """Return whether a class is a dataclass or a named tuple."""
+    return dataclasses.is_dataclass(kind) or (issubclass(kind, tuple) and hasattr(kind, "_fields"))
+
+
+def dump_record(value: Any) -> dict[str, Any]:
+    """Return the fields of a dataclass or a named tuple."""
+    if isinstance(value, tuple):
+        return dict(value._asdict())  # type: ignore[attr-defined]
+    return {each.name: getattr(value, each.name) for each in dataclasses.fields(value) if hasattr(value, each.name)}
+
+
+def load_record(kind: Any, values: Mapping[str, Any]) -> Any:
+    """Call the class, then restore the stored values, so that a conversion in ``__post_init__()`` applies only once."""
+    if issubclass(kind, tuple):
+        return kind(**values)
+    computed = {each.name for each in dataclasses.fields(kind) if not each.init}
+    record = kind(**{name: value for name, value in values.items() if name not in computed})
+    for name, value in values.items():
+        object.__setattr__(record, name, value)
+    return record
+
+
+def is_pydantic(kind: type) -> bool:
+    """Return whether a class is a model of pydantic 2."""
+    base = getattr(sys.modules.get("pydantic.main"), "BaseModel", None)
+    return base is not None and hasattr(base, "model_dump_json") and base in kind.__mro__
+
+
+def dump_model(model: Any) -> Any:
+    """Return a pydantic model as plain JSON values."""
+    return json.loads(model.model_dump_json(by_alias=False, round_trip=True))
+
+
+def list_unset(model: Any) -> list[str]:
+    """Return the paths of the fields that were left at their defaults, which ``exclude_unset`` depends on."""
+    return [
+        f"{path}{name}"
+        for path, each in _walk_models(model, "")
+        for name in type(each).model_fields
+        if name not in each.model_fields_set
+    ]
+
+
+def load_model(kind: Any, data: Any, unset: Sequence[str] = ()) -> Any:
+    """Validate the output of ``dump_model()``."""
+    model = kind.model_validate_json(json.dumps(data), by_alias=False, by_name=True)
+    if paths := set(unset):
+        for path, each in _walk_models(model, ""):
+            each.model_fields_set.difference_update([name for name in each.model_fields_set if path + name in paths])
+    return model
+
+
+def _walk_models(value: Any, path: str) -> Iterator[tuple[str, Any]]:
+    if is_pydantic(type(value)):
+        yield path, value
+        value = {name: getattr(value, name) for name in type(value).model_fields}
+    if isinstance(value, dict | list | tuple):
+        for key, part in value.items() if isinstance(value, dict) else enumerate(value):
+            yield from _walk_models(part, f"{path}{key}.")

@@ -1,0 +1,45 @@
+"""Delete the files in ``PAYLOAD_STORAGE`` whose jobs were deleted or rolled back."""
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.runtime.payloads import FILE_NAME, get_storage
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.held_jobs import find_existing
+from django_pgbroker.store.payload_files import find_folder
+
+
+class PayloadFilePruner(Duty):
+    """Needs no lock: a job that is gone never comes back, and deleting a file twice is harmless."""
+
+    name = "payload_file_pruner"
+    interval_seconds = 3600
+    # Each deletion can be a network request, and the other maintenance tasks wait.
+    batch_size = 50
+    in_transaction = False
+
+    def __init__(self) -> None:
+        self._files: list[tuple[int, str]] = []
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Check the next ``batch`` files."""
+        if get_settings().payload_storage is None:
+            return Swept(0)
+        self._files = self._files or _list_files(gateway)
+        files = self._files[-batch:]
+        del self._files[-batch:]
+        existing = find_existing(gateway, [job_id for job_id, _ in files])
+        unused = [name for job_id, name in files if job_id not in existing]
+        for name in unused:
+            get_storage().delete(name)
+        return Swept(len(unused), has_more=bool(self._files))
+
+
+def _list_files(gateway: Gateway) -> list[tuple[int, str]]:
+    """Return the job ID and name of each file whose transaction has finished."""
+    folder, horizon = find_folder(gateway)
+    try:
+        _, names = get_storage().listdir(folder)
+    except FileNotFoundError:
+        return []
+    found = (FILE_NAME.fullmatch(f"{folder}/{name}") for name in names)
+    return [(int(each["job"]), each[0]) for each in found if each and int(each["transaction"]) < horizon]
