@@ -11,6 +11,9 @@ from enum import Enum, EnumType
 from typing import Any, Literal, Union
 from uuid import UUID
 
+from django.conf import settings
+from django.utils import timezone
+
 from django_pgbroker.domain.arguments import MISSING, Parameter
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
 from django_pgbroker.domain.typed.annotations import KnownClasses, split
@@ -51,6 +54,7 @@ class ArgumentField:
         initial: what the field holds at first, as a text; ``None`` leaves it empty.
         annotation: the type that the input is converted to.
         classes: those that JSON input in the stored form may name.
+        keeps_initial: whether the initial value stays unconverted unless it is edited.
     """
 
     job_type: str
@@ -62,6 +66,7 @@ class ArgumentField:
     initial: str | None = None
     annotation: Any = Any
     classes: KnownClasses = _NO_CLASSES
+    keeps_initial: bool = False
 
 
 def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> tuple[ArgumentField, ...]:
@@ -118,11 +123,15 @@ def read_argument(field: ArgumentField, text: str) -> Any:
         raise InvalidArguments(field.job_type, field.name, error.hint) from None
     except (LookupError, ValueError, RecursionError):
         raise InvalidArguments(field.job_type, field.name, _INVALID[field.kind]) from None
+    if field.keeps_initial and _write_stored(value) == field.initial:
+        return value
     try:
-        return convert(value, field.annotation)
+        value = convert(value, field.annotation)
     except ValueError as error:
         reason = f"Enter a valid value. {field.hint if field.kind is FieldKind.TEXT else error}"
         raise InvalidArguments(field.job_type, field.name, reason) from None
+    is_local_time = isinstance(value, datetime) and settings.USE_TZ and timezone.is_naive(value)
+    return timezone.make_aware(value) if is_local_time else value
 
 
 def text_of(choice: Any) -> str:
@@ -164,12 +173,13 @@ def _describe(job_type: JobType, parameter: Parameter) -> ArgumentField:
 
 def _judge(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
     origin, parts = split(annotation)
+    choices = tuple(origin) if isinstance(origin, EnumType) else parts
     if origin in (Union, types.UnionType):
         given = [part for part in parts if part is not type(None)]
         return _judge(given[0]) if len(given) == 1 else (FieldKind.JSON, "JSON.", ())
     if origin is Literal or isinstance(origin, EnumType):
         with suppress(InvalidPayload):
-            return FieldKind.CHOICE, "", tuple(map(without_types, parts or origin))
+            return FieldKind.CHOICE, "", tuple(map(without_types, choices))
     if origin in _BY_ANNOTATION:
         return *_BY_ANNOTATION[origin], ()
     if isinstance(origin, type) and (is_record(origin) or is_pydantic(origin)):
@@ -191,13 +201,7 @@ def _fill(field: ArgumentField, value: Any) -> ArgumentField:
     text = _write(field, value)
     if text is not None and _gives_back(field, text, value):
         return replace(field, initial=text)
-    field = replace(field, kind=FieldKind.JSON, hint="JSON.", initial=_write_stored(value))
-    try:
-        if value is not None:
-            convert(value, field.annotation)
-    except ValueError:
-        return field  # The value no longer fits its type, so its correction is converted.
-    return replace(field, annotation=Any)
+    return replace(field, kind=FieldKind.JSON, hint="JSON.", initial=_write_stored(value), keeps_initial=True)
 
 
 def _write(field: ArgumentField, value: Any) -> str | None:

@@ -3,6 +3,7 @@
 import json
 import re
 from collections.abc import Mapping
+from contextlib import suppress
 from typing import Any
 
 from django.core.files.storage import Storage, storages
@@ -38,7 +39,10 @@ def load_arguments(job_type: JobType, text: str, version: int | None, *, lenient
 
 def load_key_arguments(job_type: JobType, text: str) -> dict[str, Any]:
     """Return the arguments that a job's unique and sequence keys were computed from."""
-    return load_arguments(job_type, text, None, lenient=True)
+    with suppress(InvalidPayload):  # A missing file must not prevent an edit, or the redrive of other jobs.
+        text = read_payload(text)
+    arguments: dict[str, Any] = job_type.types.restore(json.loads(text), lenient=True)
+    return arguments
 
 
 def read_payload(text: str) -> str:

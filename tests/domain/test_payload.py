@@ -17,8 +17,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
-from django_pgbroker.domain.payload import encode_arguments, sanitise_text
-from django_pgbroker.domain.typed.encoding import encode_result
+from django_pgbroker.domain.payload import encode_arguments, encode_memory, sanitise_text
+from django_pgbroker.domain.typed.annotations import KnownClasses
+from django_pgbroker.domain.typed.decoding import decode
+from django_pgbroker.domain.typed.encoding import encode, encode_result
 from tests.messages import mentioning, numbers_in
 
 PAGE = Path(__file__).parents[2] / "docs/reference/payload.md"
@@ -67,6 +69,15 @@ KEPT: dict[str, list[object]] = {
     "`dict` with `str` keys": [{}, {"a": {"b": 1}}, {"": 1, "a b": 2, "1": 3}],
     "`list`": [[], [1, [2, []]]],
 }
+TYPED: dict[str, list[object]] = {
+    "`tuple`": [(1, 2), ()],
+    "`Decimal`": [Decimal("1.10")],
+    "`datetime`, `date`, `time`": [datetime(2030, 1, 1), date(2030, 1, 1), time(1, 2)],
+    "`timedelta`": [timedelta(seconds=1)],
+    "`UUID`": [uuid.UUID(int=1)],
+    "`TextChoices`, `IntegerChoices`, `StrEnum`, `IntEnum`": [Size.LARGE, Level.HIGH],
+    "another enum, a dataclass, a named tuple, a pydantic model": [Colour.RED, Point(1, 2)],
+}
 REFUSED: dict[str, list[object]] = {
     "`str` containing NUL": ["x\x00y"],
     "`str` containing a lone surrogate": ["\ud800", "a\udcffb"],
@@ -74,14 +85,8 @@ REFUSED: dict[str, list[object]] = {
     "`NaN`, `Infinity`, `-Infinity`": [float("nan"), float("inf"), float("-inf")],
     "`-0.0`": [-0.0],
     "`dict` with other keys": [{1: "a"}, {None: 1}, {True: 1}, {1.5: 1}, {("a",): 1}, {Size.LARGE: 1}, {b"a": 1}],
-    "`tuple`, named tuple": [(1, 2), (), Point(1, 2)],
     "`set`, `frozenset`": [{1}, frozenset()],
     "`bytes`, `bytearray`, `memoryview`": [b"a", bytearray(b"a"), memoryview(b"a")],
-    "`Decimal`": [Decimal("1.10")],
-    "`datetime`, `date`, `time`": [datetime(2030, 1, 1), date(2030, 1, 1), time(1, 2)],
-    "`timedelta`": [timedelta(seconds=1)],
-    "`UUID`": [uuid.UUID(int=1)],
-    "an enum member, including `StrEnum` and `IntEnum`": [Colour.RED, Size.LARGE, Level.HIGH],
     "another subclass of `int`, `float`, `list` or `dict` (`OrderedDict`, `QueryDict`, `numpy.float64`)": [
         OrderedDict(a=1),
         QueryDict("a=1&a=2"),
@@ -102,7 +107,7 @@ ELSEWHERE = {
 
 
 def rows_of_page() -> list[str]:
-    table = [line for line in PAGE.read_text().splitlines() if line.startswith("| ")]
+    table = [line for line in PAGE.read_text().partition("\n## ")[0].splitlines() if line.startswith("| ")]
     return [line.split(" | ")[0].removeprefix("| ") for line in table[2:]]
 
 
@@ -125,7 +130,7 @@ def is_same(left: object, right: object) -> bool:
 
 
 def test_every_line_of_the_page_has_a_case_here_and_no_case_is_undocumented():
-    assert sorted(rows_of_page()) == sorted([*KEPT, *REFUSED, *ELSEWHERE])
+    assert sorted(rows_of_page()) == sorted([*KEPT, *TYPED, *REFUSED, *ELSEWHERE])
 
 
 @pytest.mark.parametrize("value", pairs(KEPT))
@@ -136,11 +141,20 @@ def test_what_the_page_says_is_kept_is_json_for_the_same_value(value):
 @pytest.mark.parametrize("value", pairs(REFUSED))
 def test_what_the_page_says_is_refused_is_refused_with_its_path_and_a_hint(value):
     with pytest.raises(InvalidPayload) as raised:
-        encode_arguments({"items": [0, {"price": value}]})
+        encode({"items": [0, {"price": value}]}, "arguments")
 
     assert raised.value.path.startswith("arguments.items[1].price")
     assert raised.value.hint
     assert raised.value.code == "invalid_payload"
+
+
+@pytest.mark.parametrize("value", pairs(TYPED))
+def test_typed_values_are_restored_but_are_not_plain_json(value):
+    classes = KnownClasses(lambda: [Colour, Point])
+
+    assert is_same(decode(json.loads(encode_result(value, classes=classes)), "result", classes), value)
+    with pytest.raises(InvalidPayload):
+        encode_memory(value, "cursor")
 
 
 def test_a_safe_string_arrives_as_plain_text():

@@ -5,6 +5,7 @@ from datetime import datetime
 from typing import Annotated, Any, Literal
 
 import pytest
+from django.utils import timezone
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -72,7 +73,8 @@ def test_a_form_is_read_into_arguments_and_empty_fields_are_left_out():
     read = read_arguments(list_fields(KNOWN), FULL | {"note": "", "size": '"L"'})
 
     assert read == {
-        "title": "a", "count": -3, "price": 1.5, "urgent": True, "colour": "green", "when": "2026-01-01",
+        "title": "a", "count": -3, "price": 1.5, "urgent": True, "colour": "green",
+        "when": timezone.make_aware(datetime(2026, 1, 1)),
         "items": [1, 2], "extra": {"a": 1}, "thing": None, "size": "L",
     }  # fmt: skip
 

@@ -1,0 +1,129 @@
+"""Jobs without a name, handlers inside other decorators, and Celery's method names."""
+
+from datetime import UTC, datetime
+from functools import partial, update_wrapper, wraps
+
+import pytest
+from django.db import transaction
+
+from django_pgbroker import ConfigurationError, InvalidArguments, InvalidOption, JobState, job
+from django_pgbroker.models import Job
+from django_pgbroker.registry import registry
+
+
+def send(client, order_id: int, note=""):
+    return [client, order_id, note]
+
+
+@pytest.mark.parametrize(
+    ("decorator", "queue"), [(job, None), (job(), None), (job(queue="mail"), "mail"), (partial(job, queue="a"), "a")]
+)
+def test_the_name_defaults_to_the_dotted_path(decorator, queue):
+    declared = decorator(send)
+
+    assert registry.forget(f"{__name__}.send") is declared
+    assert declared.queue == queue
+
+
+@pytest.mark.parametrize("handler", [lambda: None, partial(send, "client")])
+def test_an_anonymous_handler_needs_a_name(handler):
+    with pytest.raises(ConfigurationError):
+        job(handler)
+
+
+def supplies_first(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        return function("client", *args, **kwargs)
+
+    return wrapper
+
+
+def supplies_keyword(function):
+    @wraps(function)
+    async def wrapper(*args, **kwargs):
+        return function(*args, client="client", **kwargs)
+
+    return wrapper
+
+
+def explicit(function):
+    @wraps(function)
+    def wrapper(order_id):
+        return function("client", order_id)
+
+    return wrapper
+
+
+def consumes_context(function):
+    @wraps(function)
+    def wrapper(ctx, order_id, *args, **kwargs):
+        return function("client" * ctx.attempt, order_id, *args, **kwargs)
+
+    return wrapper
+
+
+def consumes_keyword(function):
+    @wraps(function)
+    def wrapper(*args, account, **kwargs):
+        return function(account, *args, **kwargs)
+
+    return wrapper
+
+
+def changes_kwargs(function):
+    @wraps(function)
+    def wrapper(*args, **kwargs):
+        kwargs["client"] = kwargs.pop("account")
+        return function(*args, **kwargs)
+
+    return wrapper
+
+
+class WrapperClass:
+    def __init__(self, function):
+        update_wrapper(self, function)
+
+    def __call__(self, account, **kwargs):
+        return self.__wrapped__(account, **kwargs)
+
+
+def stacked(function):
+    return transaction.atomic(supplies_first(transaction.atomic(function)))
+
+
+SUPPLYING = [supplies_first, supplies_keyword, explicit, consumes_context, stacked]
+
+
+def test_a_decorator_can_supply_or_consume_arguments(declare, run_until_empty):
+    handles = [declare(f"tests.{each.__name__}")(each(send)).enqueue(7) for each in SUPPLYING]
+    handles += [
+        declare(f"tests.{each.__name__}")(each(send)).enqueue(order_id=7, account="client")
+        for each in (consumes_keyword, changes_kwargs, WrapperClass)
+    ]
+
+    run_until_empty()
+
+    assert [each.result() for each in handles] == [["client", 7, ""]] * 8
+
+
+@pytest.mark.parametrize("decorator", [*SUPPLYING, consumes_keyword, transaction.atomic])
+@pytest.mark.parametrize("arguments", [{}, {"order_id": "7"}, {"order_id": 7, "nite": ""}])
+def test_the_other_arguments_are_still_checked(declare, decorator, arguments):
+    with pytest.raises(InvalidArguments):
+        declare()(decorator(send)).s(**arguments)
+
+
+def test_delay_and_apply_async(declare, broker_database):
+    declared, eta = declare()(send), datetime(2090, 1, 1, tzinfo=UTC)
+
+    assert declared.delay("a", 1).status() is JobState.PENDING
+    assert declared.apply_async(["a", 1], countdown=600).status() is JobState.SCHEDULED
+    stored = Job.objects.get(pk=declared.apply_async(("a",), {"order_id": 2}, eta=eta, queue="mail").id)
+
+    assert (stored.available_at, stored.queue.name) == (eta, "mail")
+    assert stored.payload.arguments == {"client": "a", "order_id": 2}
+    with pytest.raises(InvalidArguments):
+        declared.apply_async("a1")
+    with pytest.raises(InvalidOption):
+        declared.apply_async(["a", 1], serializer="pickle")
