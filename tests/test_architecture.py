@@ -47,6 +47,7 @@ DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # the latter is standard from Py
 #: Edges that may use statements and cursors, with the reason.
 EDGES_THAT_MAY_USE_THE_STORE = {
     "bench": "it measures the statements bare, beside the broker that runs them",
+    "testing": "it runs the worker's statements on the test's connection",
 }
 
 #: Imports inside a function, with the reason.

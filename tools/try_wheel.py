@@ -36,7 +36,8 @@ def build_wheel(workshop: Path) -> Path:
 
 def check_contents(wheel: Path) -> None:
     """Compare the wheel with the files of the package: templates and statements too, and nothing else."""
-    files = [path for path in (bootstrap.ROOT / "django_pgbroker").rglob("*") if path.is_file()]
+    packages = ("django_pgbroker", "pytest_pgbroker")
+    files = [path for package in packages for path in (bootstrap.ROOT / package).rglob("*") if path.is_file()]
     source = {str(path.relative_to(bootstrap.ROOT)) for path in files if path.parent.name != "__pycache__"}
     packed = {name for name in zipfile.ZipFile(wheel).namelist() if ".dist-info/" not in name}
     missing, foreign = source - packed, packed - source

@@ -10,11 +10,16 @@ from psycopg.pq import TransactionStatus
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import autocommit
 
+#: Connections in a test's transaction, on which ``testing.savepoints`` simulates autocommit.
+simulated: set[BaseDatabaseWrapper] = set()
+
 
 def transaction_status(wrapper: BaseDatabaseWrapper) -> int | None:
     """Return psycopg's ``TransactionStatus``, or ``None`` for another driver or without a connection."""
     pgconn = getattr(wrapper.connection, "pgconn", None)
-    return None if pgconn is None else int(pgconn.transaction_status)
+    if pgconn is None:
+        return None
+    return TransactionStatus.IDLE if wrapper in simulated and wrapper.autocommit else int(pgconn.transaction_status)
 
 
 def has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
@@ -22,7 +27,7 @@ def has_open_transaction(wrapper: BaseDatabaseWrapper) -> bool:
     if wrapper.in_atomic_block or (wrapper.settings_dict["AUTOCOMMIT"] and not wrapper.autocommit):
         return True
     if wrapper.vendor == "sqlite":
-        return bool(wrapper.connection.in_transaction)
+        return wrapper not in simulated and bool(wrapper.connection.in_transaction)
     return transaction_status(wrapper) not in (None, TransactionStatus.IDLE, TransactionStatus.UNKNOWN)
 
 

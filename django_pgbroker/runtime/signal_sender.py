@@ -5,6 +5,7 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from contextvars import ContextVar
 from typing import Any, NamedTuple
 
 from django.db import connections
@@ -178,9 +179,15 @@ def _discard(wrapper: Any) -> None:
     del connections[wrapper.alias]
 
 
+#: While set, deliveries are appended to this list. The sender's thread cannot see the data of a test's transaction.
+captured: ContextVar[list[Sending | HookCall] | None] = ContextVar("pgbroker_captured_signals", default=None)
+
+
 def send_later(sendings: Sequence[Sending | HookCall]) -> None:
     """Send these signals and call these hooks from the thread of this process; returns at once and never raises."""
-    if sendings:
+    if (deliveries := captured.get()) is not None:
+        deliveries += sendings
+    elif sendings:
         _sender.put(sendings)
 
 

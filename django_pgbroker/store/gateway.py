@@ -24,7 +24,7 @@ _SAVEPOINT = "pgbroker_guard"
 _TIMESTAMPTZ = psycopg.postgres.types["timestamptz"].oid
 
 
-class _UTCLoader(Loader):
+class UTCLoader(Loader):
     """Load ``timestamptz`` in UTC. Python compares and subtracts two times of one local zone by their wall clocks."""
 
     def __init__(self, oid: int, context: AdaptContext | None = None) -> None:
@@ -249,7 +249,7 @@ class CallerGateway:
             return ReusedCursor(self.connection)
         cursor = self.connection.cursor()
         if self.connection.timezone is not UTC:
-            cursor.adapters.register_loader("timestamptz", _UTCLoader)
+            cursor.adapters.register_loader("timestamptz", UTCLoader)
         return cursor
 
     @property

@@ -121,3 +121,14 @@ class JobTransaction:
     def _run(self, statements: str) -> None:
         with self._wrapper.wrap_database_errors:
             self._raw.execute(statements, prepare=False)
+
+
+class JobSavepoint(JobTransaction):
+    """An attempt inside a test's transaction, which must never be rolled back or restarted."""
+
+    @contextmanager
+    def restart_after(self) -> Iterator[None]:
+        yield
+
+    def _was_replaced(self) -> bool:
+        return False

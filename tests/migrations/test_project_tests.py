@@ -1,54 +1,112 @@
-"""A project's own tests, as docs/how-to/testing.md shows them, run by Django's test runner on a database of its own."""
+"""Run the examples of docs/how-to/testing.md in a project of their own, with Django's test runner and with pytest."""
 
 import re
-from pathlib import Path
+import tomllib
 
 import pytest
 
-from tests.migrations.conftest import ROOT, Project
+from tests.migrations.conftest import ROOT, SQLITE
 
 pytestmark = pytest.mark.slow
 
 PAGE = (ROOT / "docs/how-to/testing.md").read_text()
-JOBS = """
-from django_pgbroker import job
+PLUGIN = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]["pytest11"]["pgbroker"]
+PYTEST = ("-m", "pytest", "--disable-plugin-autoload", "-p", PLUGIN)
+PYTEST_DJANGO = (*PYTEST, "-p", "pytest_django.plugin")
 
-@job("shop.add")
-def add(a, b):
-    return a + b
+LEFTOVERS = """
+import pytest
+from django.test import TransactionTestCase
+from django_pgbroker.testing import assert_not_enqueued
+from shop.jobs import daily_report
+
+def leave_a_job(self=None):
+    assert_not_enqueued()
+    daily_report.enqueue()
+
+class Tests(TransactionTestCase):
+    test_first = test_second = leave_a_job
+
+@pytest.mark.parametrize("n", [1, 2])
+def test_fixture(transactional_db, broker_clock, n):
+    leave_a_job()
+
+@pytest.mark.parametrize("n", [1, 2])
+@pytest.mark.django_db(transaction=True)
+def test_marker(n):
+    leave_a_job()
+"""
+
+TWO_DATABASES = """
+from django.contrib.auth.models import Group
+from django.db import IntegrityError, transaction
+from django.test import TestCase
+from django_pgbroker import job
+from django_pgbroker.testing import assert_enqueued, freeze_clock, run_jobs
+
+@job("shop.create")
+def create(name):
+    with transaction.atomic():
+        transaction.on_commit(lambda: Group.objects.create(name="committed"))
+        Group.objects.create(name=name)
+
+class Tests(TestCase):
+    databases = "__all__"
+
+    def test_first(self):
+        with freeze_clock() as clock:
+            create.using(delay=60).enqueue_many([{"name": "a"}] * 2)
+            assert_enqueued(create, "a")
+            clock.advance(60)
+            first, second = run_jobs(raise_errors=False)
+        self.assertIsNone(first.error)
+        self.assertIsInstance(second.error, IntegrityError)
+        self.assertEqual(Group.objects.count(), 2)
+
+    test_second = test_first
 """
 
 
 @pytest.fixture
-def shop(project: Project, tmp_path: Path) -> Project:
-    """A project with one app, whose tests are those of the page."""
+def shop(project):
     project.apps = ["django_pgbroker", "shop"]
     project.configure()
-    package = tmp_path / "shop/tests"
-    package.mkdir(parents=True)
-    (tmp_path / "shop/__init__.py").touch()
-    (package / "__init__.py").touch()
-    (tmp_path / "shop/jobs.py").write_text(JOBS)
+    (project.folder / "shop/tests").mkdir(parents=True)
+    (project.folder / "shop/__init__.py").touch()
+    (project.folder / "shop/tests/__init__.py").touch()
     for path, code in re.findall(r"```python\n# (shop/\S+)\n(.*?)```", PAGE, re.DOTALL):
-        (tmp_path / path).write_text(code)
+        (project.folder / path).write_text(code)
     return project
 
 
-def test_the_tests_of_the_page_pass(shop: Project) -> None:
-    shown = shop.run("-m", "django", "test", "--noinput")
-
-    assert "Ran 5 tests" in shown
-    assert "OK" in shown
+def test_the_examples_pass_in_parallel(shop):
+    assert f"Ran {PAGE.count('    def test_')} tests" in shop.run("-m", "django", "test", "--noinput", "--parallel=2")
 
 
-def test_without_the_statement_of_the_page_a_job_is_left_to_the_next_test(shop: Project, tmp_path: Path) -> None:
-    test = tmp_path / "shop/tests/test_worker.py"
-    test.write_text(test.read_text().replace("cursor.execute(EMPTY)", "pass"))
-    again = test.read_text().replace("class WorkerTest", "class SecondTest").replace("test_a_worker", "no_test")
-    (tmp_path / "shop/tests/test_worker_again.py").write_text(again)
+def test_the_examples_pass_with_pytest_and_the_plugin_cleans_up(shop):
+    (shop.folder / "test_leftovers.py").write_text(LEFTOVERS)
 
-    process = shop.start("-m", "django", "test", "--noinput")
-    shown, _ = process.communicate(timeout=60)
+    assert f"{PAGE.count('def test_') + 6} passed" in shop.run(*PYTEST_DJANGO)
 
-    assert process.returncode == 1
-    assert "FAIL: test_queue_starts_empty" in shown
+
+def test_jobs_in_another_database_than_the_data(project):
+    project.apps += ["django.contrib.contenttypes", "django.contrib.auth"]
+    project.configure(default=SQLITE, jobs=project.database.settings())
+    with (project.folder / "project_settings.py").open("a") as settings:
+        settings.write('PGBROKER = {"DATABASE": "jobs"}')
+    (project.folder / "test_two.py").write_text(TWO_DATABASES)
+
+    assert "Ran 2 tests" in project.run("-m", "django", "test", "--noinput")
+
+
+def test_the_plugin_ignores_a_project_that_is_tested_on_sqlite(project):
+    project.configure(default=SQLITE)
+    (project.folder / "test_other.py").write_text("def test_other(transactional_db): pass")
+
+    assert "1 passed" in project.run(*PYTEST_DJANGO)
+
+
+def test_the_plugin_imports_nothing_in_other_projects(project):
+    (project.folder / "test_other.py").write_text("import sys\ndef test_other(): assert 'django' not in sys.modules")
+
+    assert "1 passed" in project.run(*PYTEST)

@@ -13,11 +13,12 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
+from django_pgbroker.runtime.django_connections import simulated
 from django_pgbroker.store.complete import CANCELLED, STALE, complete_job
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.extended_leases import archive_progress, extend_lease
 from django_pgbroker.store.gateway import CallerGateway, autocommit
-from django_pgbroker.store.job_transaction import JobTransaction
+from django_pgbroker.store.job_transaction import JobSavepoint, JobTransaction
 from django_pgbroker.worker.handlers.link import JobLink
 
 _STOPS = {
@@ -75,7 +76,8 @@ class _AtomicRun:
         self._claim = claim
         self._gateway = gateway
         idle_seconds = claim.timeout_seconds and claim.timeout_seconds + get_settings().stop_grace_seconds
-        self._transaction = JobTransaction(gateway.connection, claim.lease_token, idle_seconds)
+        kind = JobSavepoint if gateway.connection in simulated else JobTransaction
+        self._transaction = kind(gateway.connection, claim.lease_token, idle_seconds)
         self._type = (gateway.alias, claim.job_type_id)
         self._is_extended = False
         self._has_progress = False

@@ -7,9 +7,9 @@ on PostgreSQL.
 import os
 import select
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from functools import cache, partial
 from typing import Any
 
@@ -150,6 +150,17 @@ def settle_asyncio() -> None:
     By default, asgiref runs them in one global thread whose connection nothing would check.
     """
     SyncToAsync.thread_sensitive_context.set(_settled_context)
+
+
+@contextmanager
+def replace_asyncio_thread(thread: ThreadPoolExecutor) -> Iterator[None]:
+    """Run the synchronous calls of handlers that use ``asyncio.run()`` in another thread."""
+    threads = SyncToAsync.context_to_thread_executor
+    previous, threads[_settled_context] = threads[_settled_context], thread
+    try:
+        yield
+    finally:
+        threads[_settled_context] = previous
 
 
 @cache

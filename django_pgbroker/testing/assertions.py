@@ -1,0 +1,156 @@
+"""Assert which jobs are waiting to run."""
+
+import json
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any
+
+from asgiref.sync import sync_to_async
+from django.db.models import TextField
+from django.db.models.functions import Cast
+
+from django_pgbroker.domain.errors import InvalidArguments
+from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.plurals import counted
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
+from django_pgbroker.models import Job
+from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.testing.job_types import JobReference, find_job_type, find_task_declaration
+
+# unittest and pytest leave this module out of a failure's traceback.
+__unittest = __tracebackhide__ = True
+
+_MOST_SHOWN = 10
+
+
+@dataclass(frozen=True)
+class EnqueuedJob:
+    """An unfinished job, as returned by `assert_enqueued()`.
+
+    Attributes:
+        id: The job's ID.
+        job_type: The name of the job type.
+        arguments: The arguments that were passed, by name.
+        queue: The queue's name.
+        tenant: The tenant's name.
+        priority: The job's priority.
+        state: The job's state.
+        run_at: The earliest time that the job can start.
+    """
+
+    id: int
+    job_type: str
+    arguments: dict[str, Any]
+    queue: str
+    tenant: str
+    priority: int
+    state: JobState
+    run_at: datetime
+
+
+def assert_enqueued(job: JobReference, /, *args: Any, **kwargs: Any) -> list[EnqueuedJob]:
+    """Assert that an unfinished job has these arguments, and return all matching jobs, oldest first.
+
+    Args:
+        job: A job, a Django task or the name of a job type.
+        *args: Positional arguments, as for `enqueue()`.
+        **kwargs: Keyword arguments. Arguments that you leave out are not compared.
+
+    Examples:
+        ```python
+        [receipt] = assert_enqueued(send_receipt, order_id=7)
+        assert receipt.queue == "mail"
+        ```
+    """
+    job_type = find_job_type(job)
+    expected = _bind(job_type, args, kwargs)
+    candidates = _load_jobs(job_type)
+    if matches := _filter(job_type, candidates, expected):
+        return matches
+    others = candidates or _load_jobs(None)
+    found = f"Found instead:{_format_jobs(others)}" if others else "There are no unfinished jobs."
+    raise AssertionError(f"{_format_call(job_type.name, expected)} is not enqueued. {found}")
+
+
+def assert_not_enqueued(job: JobReference | None = None, /, *args: Any, **kwargs: Any) -> None:
+    """Assert that no unfinished job matches, as in `assert_enqueued()`. Without `job`, assert that there is none."""
+    if job is not None:
+        job_type = find_job_type(job)
+        matches = _filter(job_type, _load_jobs(job_type), _bind(job_type, args, kwargs))
+    elif args or kwargs:
+        raise TypeError("To compare arguments, pass the job as the first positional argument.")
+    else:
+        matches = _load_jobs(None)
+    if matches:
+        raise AssertionError(f"Found {counted(len(matches), 'unexpected job')}:{_format_jobs(matches)}")
+
+
+aassert_enqueued = sync_to_async(assert_enqueued)
+"""Asynchronous version of `assert_enqueued()`."""
+
+aassert_not_enqueued = sync_to_async(assert_not_enqueued)
+"""Asynchronous version of `assert_not_enqueued()`."""
+
+
+def _bind(job_type: JobType, args: Sequence[Any], kwargs: Mapping[str, Any]) -> dict[str, Any]:
+    """Name the arguments. Unlike ``JobType.bind``, this allows missing ones and values of any type."""
+    signature = job_type.signature
+    positional: Sequence[str] = signature.positional
+    if declaration := find_task_declaration(job_type):
+        with suppress(TypeError):  # Raised for an incomplete call.
+            return dict(declaration.parameters.pack(args, kwargs)[0])
+        positional = signature.names
+    if len(args) > len(positional):
+        most = counted(len(positional), "positional argument")
+        raise InvalidArguments(job_type.name, "", f"Expected at most {most}, got {len(args)}.")
+    for name in kwargs:
+        if name not in signature.names and not signature.is_open:
+            hint = suggest(name, signature.names) or "To check an option, use the jobs that assert_enqueued() returns."
+            raise InvalidArguments(job_type.name, name, f"The handler has no such parameter. {hint}")
+    return dict(**dict(zip(positional, args, strict=False)), **kwargs)
+
+
+def _filter(job_type: JobType, jobs: Sequence[EnqueuedJob], expected: Mapping[str, Any]) -> list[EnqueuedJob]:
+    defaults = {each.name: each.default for each in job_type.signature.parameters if not each.is_required}
+    return [job for job in jobs if expected.items() <= (defaults | job.arguments).items()]
+
+
+def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:
+    jobs = Job.objects.filter(payload__isnull=False).order_by("id")
+    if job_type is not None:
+        jobs = jobs.filter(job_type__name__in=(job_type.name, *job_type.aliases))
+    jobs = jobs.select_related("job_type", "queue", "tenant", "payload")
+    return [
+        EnqueuedJob(
+            id=job.id,
+            job_type=job.job_type.name,
+            arguments=_load_arguments(job.job_type.name, job.text, job.payload.version),
+            queue=job.queue.name,
+            tenant=job.tenant.name,
+            priority=job.priority,
+            state=JobState(job.state),
+            run_at=job.available_at,
+        )
+        for job in jobs.annotate(text=Cast("payload__arguments", TextField()))
+    ]
+
+
+def _load_arguments(name: str, text: str, version: int) -> dict[str, Any]:
+    job_type = registry.find(name)
+    return load_arguments(job_type, text, version) if job_type else dict(json.loads(text))
+
+
+def _format_call(name: str, arguments: Mapping[str, Any]) -> str:
+    shown = ", ".join(f"{key}={abridge(bounded_repr(arguments[key]), 200)}" for key in sorted(arguments))
+    return make_printable(f"{name}({shown})")
+
+
+def _format_jobs(jobs: Sequence[EnqueuedJob]) -> str:
+    lines = [f"{_format_call(job.job_type, job.arguments)} [job {job.id}, {job.state}]" for job in jobs[:_MOST_SHOWN]]
+    if len(jobs) > _MOST_SHOWN:
+        lines.append(f"and {len(jobs) - _MOST_SHOWN:,} more")
+    return "".join(f"\n  {line}" for line in lines)

@@ -1,0 +1,62 @@
+"""Empty the broker's tables between transactional tests. Django's ``flush`` skips tables outside the search path."""
+
+from django.db import connections
+from psycopg import sql
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.operations.installation import is_installed
+from django_pgbroker.operations.schedules.schedule_sync import sync_schedules
+from django_pgbroker.runtime.declared_limits import sync_limits
+from django_pgbroker.runtime.new_names import declare_names, undoing_new_names
+from django_pgbroker.testing.clock import is_frozen, set_clock
+from django_pgbroker.testing.database import SharedGateway, is_test_database, require_test_database
+
+_FIND_TABLES = """
+select relname from pg_class
+where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p') and not relispartition
+order by oid
+"""
+
+
+def reset_broker() -> None:
+    """Delete all jobs, history, run groups and other broker data, and recreate what `migrate` creates.
+
+    A `TestCase` doesn't need this, because it rolls back.
+
+    Raises:
+        ConfigurationError: The database is not a test database.
+
+    Examples:
+        ```python
+        class CheckoutTests(TransactionTestCase):
+            def setUp(self):
+                self.addCleanup(reset_broker)
+        ```
+    """
+    alias = require_test_database("reset_broker")
+    # In a test's transaction, names stay. The connection that registers one again would wait for the deleted row.
+    keeps_names = connections[alias].in_atomic_block
+    kept = {"installation", "tenant", *(("queue", "job_type") if keeps_names else ())}
+    gateway = SharedGateway(alias)
+    with gateway.transaction(), undoing_new_names(alias):
+        # For a few rows, DELETE is much faster than TRUNCATE.
+        for (table,) in gateway.connection.execute(_FIND_TABLES).fetchall():
+            if table not in kept:
+                gateway.connection.execute(sql.SQL("delete from {}").format(sql.Identifier("pgbroker", table)))
+        if not keeps_names:
+            gateway.connection.execute("delete from pgbroker.tenant where name <> %s", [DEFAULT_TENANT])
+        if not is_frozen():
+            set_clock(alias, None)  # A killed test run can leave it frozen.
+        declare_names(alias)
+        sync_limits(alias)
+        sync_schedules()
+
+
+def reset_if_installed() -> None:
+    """Reset the broker if this test run has a database for it. Never connects to any other database."""
+    alias = get_settings().database
+    if alias not in connections or connections[alias].vendor != "postgresql":
+        return
+    if is_test_database(alias, connections[alias].settings_dict["NAME"] or "") and is_installed(alias):
+        reset_broker()

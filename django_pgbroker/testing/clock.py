@@ -1,0 +1,132 @@
+"""Freeze and move the broker's clock by replacing the SQL function ``pgbroker.clock()``."""
+
+from contextlib import suppress
+from datetime import datetime, timedelta
+from typing import Self
+
+from asgiref.sync import sync_to_async
+from django.db import connections
+from django.db.models import TextField
+from django.db.models.functions import Cast
+from psycopg import sql
+from psycopg.pq import TransactionStatus
+
+from django_pgbroker.domain.errors import InvalidOption, InvalidSchedule
+from django_pgbroker.domain.options import read_duration, read_time
+from django_pgbroker.domain.schedules.schedule_plan import read_definition
+from django_pgbroker.models import Schedule
+from django_pgbroker.operations.clock import read_clock
+from django_pgbroker.operations.schedules.schedule_sync import sync_schedules
+from django_pgbroker.runtime.django_connections import transaction_status
+from django_pgbroker.runtime.new_names import undoing_new_names
+from django_pgbroker.testing.database import SharedGateway, require_test_database
+
+_DEFINITION = sql.SQL(
+    "create or replace function pgbroker.clock() returns timestamptz language sql stable parallel safe as {}"
+)
+
+_active: list["FrozenClock"] = []
+
+
+def freeze_clock(at: datetime | None = None) -> "FrozenClock":
+    """Return a context manager that stops the broker's clock. Python's clock is not affected.
+
+    Schedules restart from that time, so none is due until you move the clock.
+
+    Args:
+        at: An aware datetime. Defaults to the current time.
+
+    Raises:
+        ConfigurationError: The database is not a test database.
+
+    Examples:
+        ```python
+        with freeze_clock() as clock:
+            remind.using(delay=3600).enqueue()
+            clock.advance(hours=1)
+            run_jobs()
+        ```
+    """
+    return FrozenClock(None if at is None else read_time("at", at))
+
+
+class FrozenClock:
+    """The clock that `freeze_clock()` returns. Use it in a `with` or `async with` block."""
+
+    def __init__(self, at: datetime | None) -> None:
+        self._at = at
+
+    def now(self) -> datetime:
+        """Return the broker's time."""
+        if self not in _active:
+            raise InvalidOption("This clock is not frozen. Use it inside 'with freeze_clock() as clock'.")
+        # Not cached, because rolling back a test also undoes its moves.
+        return read_clock(self._alias)
+
+    def advance(self, duration: timedelta | float = 0, /, **units: float) -> None:
+        """Move forward by a timedelta, a number of seconds, or `timedelta()` arguments such as `minutes=5`."""
+        seconds = read_duration("duration", duration) + read_duration("duration", timedelta(**units))
+        self.move_to(self.now() + timedelta(seconds=seconds))
+
+    def move_to(self, at: datetime) -> None:
+        """Move to an aware datetime. Moving backward restarts the schedules."""
+        at = read_time("at", at)
+        is_backward = at < self.now()
+        set_clock(self._alias, at)
+        if is_backward:
+            _restart_schedules(self._alias)
+
+    async def aadvance(self, duration: timedelta | float = 0, /, **units: float) -> None:
+        """Asynchronous version of `advance()`."""
+        await sync_to_async(self.advance)(duration, **units)
+
+    async def amove_to(self, at: datetime) -> None:
+        """Asynchronous version of `move_to()`."""
+        await sync_to_async(self.move_to)(at)
+
+    def __enter__(self) -> Self:
+        self._alias = alias = require_test_database("freeze_clock")
+        now = read_clock(alias)
+        self._previous = now if is_frozen() else None
+        with SharedGateway(alias).transaction(), undoing_new_names(alias):
+            set_clock(alias, self._at or now)
+            sync_schedules()
+            _restart_schedules(alias)
+        _active.append(self)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _active.remove(self)
+        connection = connections[self._alias]
+        # In a broken transaction, the rollback restores the clock.
+        if not connection.needs_rollback and transaction_status(connection) != TransactionStatus.INERROR:
+            set_clock(self._alias, self._previous)
+            _restart_schedules(self._alias)
+
+    async def __aenter__(self) -> Self:
+        await sync_to_async(self.__enter__)()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await sync_to_async(self.__exit__)()
+
+
+def is_frozen() -> bool:
+    return bool(_active)
+
+
+def set_clock(alias: str, at: datetime | None) -> None:
+    """Stop the clock at a time, or with ``None``, restore the function that the migrations create."""
+    time = "statement_timestamp()" if at is None else f"timestamptz '{at.isoformat()}'"
+    SharedGateway(alias).connection.execute(_DEFINITION.format(f" select {time} "))
+
+
+def _restart_schedules(alias: str) -> None:
+    """Forget the runs that were missed since the test database was migrated."""
+    now = read_clock(alias)
+    schedules = Schedule.objects.using(alias).filter(is_enabled=True, removed_at=None)
+    for schedule_id, definition in schedules.values_list("id", Cast("definition", TextField())):
+        # The scheduler reports an invalid definition.
+        with suppress(InvalidSchedule):
+            first = read_definition(definition).recurrence.next_after(now)
+            schedules.filter(id=schedule_id).update(counts_from=now, next_run_at=first, wake_at=first)

@@ -1,0 +1,76 @@
+"""Recognize a test database, and run the worker's statements on the test's connection to it."""
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import psycopg
+from django.core import mail
+from django.db import connections, transaction
+from django.db.backends.base.creation import TEST_DATABASE_PREFIX
+from psycopg.types.json import JsonbLoader
+from psycopg.types.numeric import Int8Dumper
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.operations.installation import require_installed
+from django_pgbroker.store.gateway import Gateway, Params, Row, UTCLoader
+from django_pgbroker.store.statement import statement
+
+
+def is_test_database(alias: str, name: str) -> bool:
+    """Return whether tests are running, and ``name`` is that of a test database or of its clone for ``--parallel``."""
+    custom = connections[alias].settings_dict["TEST"].get("NAME")
+    is_custom = bool(custom and re.fullmatch(rf"{re.escape(custom)}(_\d+)?", name))
+    # setup_test_environment() creates the outbox.
+    return hasattr(mail, "outbox") and (is_custom or name.startswith(TEST_DATABASE_PREFIX))
+
+
+def require_test_database(helper: str) -> str:
+    """Return the alias of the broker's database. Raises ``ConfigurationError`` if it is not a test database."""
+    alias = get_settings().database
+    require_installed(alias)
+    name = connections[alias].connection.info.dbname
+    if not is_test_database(alias, name):
+        raise ConfigurationError(
+            f"{helper}() only works on a test database during a test run, but {alias!r} is connected to {name!r}. "
+            "Call it in a test that you run with 'manage.py test' or pytest-django."
+        )
+    return alias
+
+
+class SharedGateway(Gateway):
+    """A worker's gateway on this thread's Django connection. In a ``TestCase``, its transactions are savepoints."""
+
+    def __init__(self, alias: str) -> None:
+        self.alias = alias
+
+    @property
+    def connection(self) -> Any:  # type: ignore[override]
+        """Looked up on every use, because a handler can close the connection of a transactional test."""
+        wrapper = connections[self.alias]
+        wrapper.ensure_connection()
+        return wrapper.connection
+
+    def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
+        """Use the adapters of a worker's connection, without changing those of Django's."""
+        cursor: psycopg.Cursor[Row] = psycopg.Cursor(self.connection)
+        cursor.adapters.register_dumper(int, Int8Dumper)
+        cursor.adapters.register_loader("timestamptz", UTCLoader)
+        cursor.adapters.register_loader("jsonb", JsonbLoader)
+        return cursor.execute(statement(name).text, params or {}, prepare=False)
+
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        """Turn JIT compilation off, as a worker does. It can take far longer than the statement."""
+        with transaction.atomic(self.alias):
+            [jit] = self.connection.execute("show jit; set local jit = off").fetchone()
+            yield
+            self.connection.execute("select set_config('jit', %s, true)", [jit])
+
+    @contextmanager
+    def pipelined_transaction(self, meanwhile: Callable[[], None] = lambda: None) -> Iterator[None]:
+        with self.transaction():
+            yield
+        meanwhile()

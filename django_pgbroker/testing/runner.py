@@ -1,0 +1,108 @@
+"""Run the jobs that a test has enqueued."""
+
+from collections import Counter
+from collections.abc import Sequence
+
+from asgiref.sync import sync_to_async
+from django.core.exceptions import SynchronousOnlyOperation
+
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.options import LARGEST_ID, read_whole
+from django_pgbroker.domain.records import Verdict
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.verdicts import release
+from django_pgbroker.runtime.declared_limits import sync_limits
+from django_pgbroker.runtime.new_names import declare_names, undoing_new_names
+from django_pgbroker.testing.clock import is_frozen
+from django_pgbroker.testing.database import SharedGateway, require_test_database
+from django_pgbroker.testing.job_types import JobReference, find_job_type
+from django_pgbroker.testing.maintenance import enqueue_due_schedules, promote_due_jobs, run_maintenance
+from django_pgbroker.testing.worker import InlineWorker, JobRun
+
+
+def run_jobs(
+    *only: JobReference,
+    raise_errors: bool = True,
+    deliver_twice: bool = False,
+    schedules: bool = False,
+    max_jobs: int = 1_000,
+) -> list[JobRun]:
+    """Run all due jobs, and the jobs that they enqueue or unblock, on the test's own connection.
+
+    It never waits. A job that is delayed or retried with a backoff during the call is left for a later call.
+
+    Args:
+        *only: Run only these jobs, tasks or job type names. Defaults to all.
+        raise_errors: Stop at the first failed attempt, record it and raise the handler's exception.
+        deliver_twice: Run each job again after it first succeeds, as if its worker had stopped before recording the
+            result. Atomic jobs run once, because their result commits with their writes.
+        schedules: First enqueue the jobs of schedules that are due. Requires `freeze_clock()`.
+        max_jobs: Fail if jobs are still due after this many attempts.
+
+    Returns:
+        The attempts, in the order they ran.
+
+    Raises:
+        AssertionError: `max_jobs` was exceeded, or a schedule could not be enqueued.
+        ConfigurationError: The database is not a test database.
+
+    Examples:
+        ```python
+        handle = add.enqueue(1, 2)
+        run_jobs()
+        assert handle.result() == 3
+        ```
+    """
+    max_jobs = read_whole("max_jobs", max_jobs, 1, LARGEST_ID)
+    job_types = [find_job_type(each) for each in only]
+    try:
+        alias = require_test_database("run_jobs")
+    except SynchronousOnlyOperation as error:
+        raise SynchronousOnlyOperation(f"{error} In an async test, use 'await arun_jobs()'.") from error
+    if schedules and not is_frozen():
+        raise InvalidOption("schedules=True would depend on the time of day. Use it inside 'with freeze_clock(...)'.")
+    gateway = SharedGateway(alias)
+    runs: list[JobRun] = []
+    delivered: set[int] = set()
+    # A second connection for new names could wait for the test's locks.
+    with undoing_new_names(alias):
+        declare_names(alias)
+        sync_limits(alias)
+        run_maintenance(gateway)
+        if schedules:
+            enqueue_due_schedules(alias, raise_errors=raise_errors)
+        # Only once, so that a short backoff doesn't make the result depend on the machine's speed.
+        promote_due_jobs(gateway)
+        worker = InlineWorker(gateway, job_types)
+        while claims := worker.claim():
+            if len(runs) >= max_jobs:
+                worker.acknowledge(claims, [release(claim) for claim in claims])
+                raise AssertionError(_describe_loop(runs))
+            verdicts = worker.execute(claims)
+            if deliver_twice:
+                verdicts = [_drop_first_success(verdict, delivered) for verdict in verdicts]
+            for run in worker.acknowledge(claims, verdicts):
+                runs.append(run)
+                if run.error is not None and (raise_errors or isinstance(run.error, KeyboardInterrupt)):
+                    run_maintenance(gateway)
+                    raise run.error
+    return runs
+
+
+arun_jobs = sync_to_async(run_jobs)
+"""Asynchronous version of `run_jobs()`."""
+
+
+def _drop_first_success(verdict: Verdict, delivered: set[int]) -> Verdict:
+    if verdict.outcome is not Outcome.COMPLETED or verdict.is_recorded or verdict.job_id in delivered:
+        return verdict
+    delivered.add(verdict.job_id)
+    return Verdict(verdict.job_id, verdict.lease_token, Outcome.INTERRUPTED, JobState.PENDING, reason="deliver_twice")
+
+
+def _describe_loop(runs: Sequence[JobRun]) -> str:
+    counts = ", ".join(f"{name}: {count:,}" for name, count in Counter(run.job_type for run in runs).most_common(3))
+    return (
+        f"run_jobs() reached max_jobs and jobs are still due. Attempts by job type: {counts}. Check for a job that "
+        "enqueues or snoozes itself without a delay, or pass a larger max_jobs."
+    )
