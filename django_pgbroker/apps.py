@@ -1,12 +1,18 @@
 """The Django app: connects the migrate hooks and checks, and finds the job types of the project."""
 
+from collections.abc import Mapping
+from importlib import import_module
+from types import ModuleType
 from typing import Any
 
 from django.apps import AppConfig
+from django.conf import settings
 from django.db.models.signals import post_migrate, pre_migrate
+from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.registry import discover
 
 
@@ -49,3 +55,29 @@ class PgbrokerConfig(AppConfig):
         pre_migrate.connect(reconcile_schema, sender=self)
         post_migrate.connect(prepare_migrated_schema, sender=self)
         discover()
+        if tasks := _import_task_registration():
+            tasks.discover_tasks()
+
+
+def default_worker_queues() -> list[str]:
+    """Return ``default`` and the queues of Django's tasks."""
+    tasks = _import_task_registration()
+    return ["default", *sorted(tasks.list_task_queues() - {"default"} if tasks else ())]
+
+
+def _import_task_registration() -> ModuleType | None:
+    """Import the backend only if ``TASKS`` uses it or a subclass, because Django 5.2 has no Tasks framework."""
+    entries = getattr(settings, "TASKS", None)
+    # On Django 5.2, a project can use this name for a setting of its own.
+    for alias, entry in entries.items() if isinstance(entries, Mapping) else ():
+        path = entry.get("BACKEND", "") if isinstance(entry, Mapping) else ""
+        try:
+            if not path.startswith("django.") and getattr(import_string(path), "uses_pgbroker", False):
+                return import_module("django_pgbroker.backend.registration")
+        except ImportError as error:
+            if path.startswith("django_pgbroker."):
+                raise ConfigurationError(
+                    f"TASKS[{alias!r}]['BACKEND'] cannot be imported: {str(error).rstrip('.')}. The backend's path is "
+                    "'django_pgbroker.backend.PgBrokerBackend'."
+                ) from error
+    return None

@@ -11,7 +11,10 @@ SCHEDULE_HEADER = "pgbroker.schedule"
 #: The job's sequence key. ``store/fragments/insert_jobs.sql`` reads it.
 SEQUENCE_HEADER = "pgbroker.sequence"
 
-OWN_HEADERS = frozenset({RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER})
+#: How a task of Django's Tasks framework was enqueued.
+TASK_HEADER = "pgbroker.task"
+
+OWN_HEADERS = frozenset({RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER, TASK_HEADER})
 
 
 def hide_own(headers: dict[str, Any]) -> dict[str, Any]:

@@ -1,0 +1,91 @@
+"""Import the Tasks framework from Django 6, or from the ``django-tasks`` backport on Django 5.2.
+
+Some packages import the backport on Django 6 too. Their tasks become Django's tasks through ``task_class``, but they
+connect to the backport's signals and catch its exceptions.
+"""
+
+import json
+import sys
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+import django
+
+if TYPE_CHECKING or django.VERSION >= (6, 0):
+    from django.tasks import signals, task_backends
+    from django.tasks.backends.base import BaseTaskBackend
+    from django.tasks.base import DEFAULT_TASK_QUEUE_NAME, Task, TaskContext, TaskError, TaskResult, TaskResultStatus
+    from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+    from django.utils.json import normalize_json
+else:
+    try:
+        # Importing checks registers them, so the backport doesn't have to be in INSTALLED_APPS.
+        from django_tasks import checks, signals, task_backends  # noqa: F401
+        from django_tasks.backends.base import BaseTaskBackend
+        from django_tasks.base import (
+            DEFAULT_TASK_QUEUE_NAME,
+            Task,
+            TaskContext,
+            TaskError,
+            TaskResult,
+            TaskResultStatus,
+        )
+        from django_tasks.exceptions import InvalidTaskError as InvalidTask
+        from django_tasks.exceptions import TaskResultDoesNotExist
+        from django_tasks.utils import normalize_json
+    except ImportError as error:
+        raise ImportError(
+            "On Django 5.2, PgBrokerBackend requires django-tasks 0.12 or later. Install 'django-pgbroker[tasks]'."
+        ) from error
+
+if TYPE_CHECKING:
+    AnyTask = Task[..., Any]
+    AnyResult = TaskResult[..., Any]
+else:
+    AnyTask, AnyResult = Task, TaskResult
+
+__all__ = [
+    "DEFAULT_TASK_QUEUE_NAME",
+    "AnyResult",
+    "AnyTask",
+    "BaseTaskBackend",
+    "InvalidTask",
+    "TaskContext",
+    "TaskError",
+    "TaskResultStatus",
+    "missing_result",
+    "send_signal",
+    "task_classes",
+    "to_json_types",
+]
+
+
+def to_json_types(value: object) -> Any:
+    """Return a value as it is after a JSON round trip. Raises Django's own errors for unsupported values."""
+    return json.loads(json.dumps(normalize_json(value)))
+
+
+def send_signal(name: str, result: AnyResult) -> None:
+    """Send a task signal. Django logs exceptions from receivers."""
+    sender = type(task_backends[result.backend])
+    for signal in _with_backport(getattr(signals, name), "signals", name):
+        signal.send_robust(sender, task_result=result)
+
+
+def missing_result(message: str) -> Exception:
+    """Return a ``TaskResultDoesNotExist`` that users of Django and of the backport can both catch."""
+    return _combine(_with_backport(TaskResultDoesNotExist, "exceptions", "TaskResultDoesNotExist"))(message)
+
+
+def task_classes() -> tuple[type, ...]:
+    return _with_backport(Task, "base", "Task")
+
+
+def _with_backport[T](own: T, module: str, name: str) -> tuple[T, ...]:
+    other = getattr(sys.modules.get(f"django_tasks.{module}"), name, own)
+    return (own,) if other is own else (own, other)
+
+
+@cache
+def _combine(classes: tuple[type[Exception], ...]) -> type[Exception]:
+    return classes[0] if len(classes) == 1 else type(classes[0].__name__, classes, {})

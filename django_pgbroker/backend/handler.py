@@ -1,0 +1,98 @@
+"""The job handler that runs a task, passes its context and sends its signals."""
+
+from collections.abc import Callable
+from copy import deepcopy
+from dataclasses import replace
+from functools import partial
+from typing import Any
+
+from asgiref.sync import iscoroutinefunction, sync_to_async
+from django.db import transaction
+from django.utils import timezone
+
+from django_pgbroker.backend.framework import AnyResult, TaskContext, TaskResultStatus, send_signal, to_json_types
+from django_pgbroker.backend.results import InvalidReturnValue, read_result
+from django_pgbroker.backend.task import Declaration, find_declaration
+from django_pgbroker.domain.errors import JobFailed
+from django_pgbroker.domain.records import ErrorRecord
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.stops import JobStopped, StopKind
+from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.registry import registry
+from django_pgbroker.signals import job_dead
+from django_pgbroker.worker.handlers.context import JobContext
+from django_pgbroker.worker.handlers.executor import take_value
+
+
+def make_handler(declaration: Declaration) -> Callable[..., Any]:
+    """Return a handler for ``@job`` that runs the task."""
+    function = declaration.task.func
+
+    def run_task(ctx: JobContext, **arguments: Any) -> Any:
+        result = _start(ctx, arguments)
+        return _succeed(ctx, result, _bind(function, result)())
+
+    async def run_async_task(ctx: JobContext, **arguments: Any) -> Any:
+        result = await sync_to_async(_start)(ctx, arguments)
+        return await sync_to_async(_succeed)(ctx, result, await _bind(function, result)())
+
+    handler: Callable[..., Any] = run_async_task if iscoroutinefunction(function) else run_task
+    for name in ("__module__", "__name__", "__qualname__", "__doc__"):
+        setattr(handler, name, getattr(function, name))
+    vars(handler).update(__signature__=declaration.parameters.handler_signature(), task_declaration=declaration)
+    return handler
+
+
+def _start(ctx: JobContext, arguments: dict[str, Any]) -> AnyResult:
+    result = read_result(JobHandle(ctx.id, ctx._database), arguments)
+    send_signal("task_started", result)
+    return result
+
+
+def _bind(function: Callable[..., Any], result: AnyResult) -> Callable[[], Any]:
+    context = [TaskContext(task_result=result)] if result.task.takes_context else []
+    return partial(function, *context, *deepcopy(result.args), **deepcopy(result.kwargs))
+
+
+def _succeed(ctx: JobContext, running: AnyResult, value: Any) -> Any:
+    """Send ``task_finished``, and return the value to store."""
+    job_type = registry.get(ctx.job_type)
+    take_value(value)
+    try:
+        value = to_json_types(value) if job_type.store_result else None
+    except (TypeError, ValueError, RecursionError) as error:
+        raise InvalidReturnValue(f"The task must return a JSON-serializable value. {error}") from error
+    result = replace(running, status=TaskResultStatus.SUCCESSFUL, finished_at=timezone.now())
+    object.__setattr__(result, "_return_value", value)
+    if job_type.is_atomic:
+        transaction.on_commit(lambda: send_signal("task_finished", result), using=ctx._database)
+    elif not _is_cancelled(ctx):
+        send_signal("task_finished", result)
+    return value
+
+
+def _is_cancelled(ctx: JobContext) -> bool:
+    try:
+        ctx.raise_if_stopped()
+    except JobStopped as stopped:
+        return stopped.stop.kind is StopKind.CANCELLED
+    return False
+
+
+def report_failure(
+    *, signal: object, job_id: int, job_type: str, reason: str | None, error: ErrorRecord | None, **_: Any
+) -> None:
+    """Send ``task_finished`` on ``job_dead`` and ``job_cancelled``.
+
+    The handler can't do this. It doesn't know whether the job will be retried, and it doesn't survive a crash.
+    """
+    if find_declaration(job_type) is None:
+        return
+    result = read_result(JobHandle(job_id))
+    if result.status != TaskResultStatus.FAILED:  # Already redriven.
+        return
+    state = JobState.DEAD if signal is job_dead else JobState.CANCELLED
+    try:
+        raise JobFailed(job_id, state.label, *((error.error_class, error.message) if error else (None, reason)))
+    except JobFailed:  # Receivers, including Django's own, read sys.exc_info().
+        send_signal("task_finished", result)

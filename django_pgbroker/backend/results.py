@@ -1,0 +1,136 @@
+"""Build a ``TaskResult`` from a job and its executions."""
+
+import json
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from typing import Any
+
+from django.conf import settings
+from django.utils import timezone
+
+from django_pgbroker.backend.framework import AnyResult, AnyTask, TaskError, TaskResultStatus, missing_result
+from django_pgbroker.backend.settings import broker_backends
+from django_pgbroker.backend.task import find_declaration
+from django_pgbroker.domain.directives import Discard
+from django_pgbroker.domain.errors import JobFailed, ResultNotStored
+from django_pgbroker.domain.failures.error_classes import name_class
+from django_pgbroker.domain.own_headers import TASK_HEADER
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.verdicts import TIMED_OUT, WORKER_LOST
+from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.operations.job_history import JobHistory, read_history
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.payloads import load_arguments
+
+
+class InvalidReturnValue(Discard, TypeError):
+    """A task returned a value that isn't JSON. It has done its work, so it isn't retried."""
+
+
+#: ``TaskError.exception_class`` needs an importable class, and Django reports a bad return value as a ``TypeError``.
+_ERROR_CLASSES = {
+    TIMED_OUT: name_class(TimeoutError),
+    WORKER_LOST: name_class(JobFailed),
+    name_class(InvalidReturnValue): name_class(TypeError),
+}
+
+
+class PgBrokerTaskResult(AnyResult):
+    """A task result whose ``id`` is the ID of its job."""
+
+    __slots__ = ()
+
+    def __post_init__(self) -> None:
+        """Leave the arguments as they are. A job that was enqueued by name can have typed arguments."""
+
+    @property
+    def return_value(self) -> Any:
+        """The task's return value. Raises ``ResultNotStored`` if it was too large or ``store_result`` is off."""
+        value = super().return_value
+        if isinstance(value, ResultNotStored):
+            raise value
+        return value
+
+
+def write_header(task: AnyTask, alias: str, positional: Sequence[str]) -> dict[str, Any]:
+    """Return the job header that records how a task was enqueued."""
+    header = {
+        "backend": str(alias),
+        "queue_name": str(task.queue_name),
+        "priority": int(task.priority),
+        "positional": positional,
+    }
+    if task.run_after is not None:
+        header["run_after"] = task.run_after.isoformat()
+    return {TASK_HEADER: header}
+
+
+def read_result(handle: JobHandle, arguments: Mapping[str, Any] | None = None) -> AnyResult:
+    """Return a job's task result, or raise ``TaskResultDoesNotExist``. Pass ``arguments`` if they are loaded."""
+    job = read_history(handle)
+    if job is None:
+        raise missing_result(
+            f"Task result {handle.id} does not exist. It was never committed or has been deleted by retention."
+        )
+    declaration = find_declaration(job.job_type)
+    if declaration is None:
+        raise missing_result(
+            f"Job {job.id} has job type {job.job_type!r}, which is not a task in this process. Import the task's "
+            f"module first, or use JobHandle({job.id}) for a plain job."
+        )
+    if arguments is None:
+        arguments = load_arguments(registry.get(job.job_type), job.arguments, job.version, lenient=True)
+    header = json.loads(job.headers or "{}").get(TASK_HEADER, {})
+    args, kwargs = declaration.parameters.unpack(arguments, header.get("positional", ()))
+    task = declaration.copy_task(_read_changes(header, declaration.alias))
+    # Snoozes, shutdowns and crashes that weren't blamed on the job don't use up an attempt.
+    attempts = [
+        run for run in job.runs if run.error_class or run.outcome in (None, Outcome.COMPLETED, Outcome.CANCELLED)
+    ]
+    result = PgBrokerTaskResult(
+        task=task,
+        id=str(job.id),
+        status=_status_of(job.state),
+        enqueued_at=to_project_time(job.created_at),
+        started_at=to_project_time(job.runs[0].leased_at) if job.runs else None,
+        last_attempted_at=to_project_time(job.runs[-1].leased_at) if job.runs else None,
+        finished_at=to_project_time(job.finished_at),
+        args=args,
+        kwargs=kwargs,
+        backend=task.backend,
+        errors=_list_errors(job),
+        worker_ids=[str(run.worker_id or "") for run in attempts],
+    )
+    if job.state is JobState.COMPLETED:
+        try:
+            value = handle.result()
+        except ResultNotStored as error:
+            value = error
+        object.__setattr__(result, "_return_value", value)
+    return result
+
+
+def to_project_time(time: datetime | None) -> datetime | None:
+    """Return a time that can be compared with ``timezone.now()``."""
+    return time if time is None or settings.USE_TZ else timezone.make_naive(time, timezone.get_default_timezone())
+
+
+def _read_changes(header: Mapping[str, Any], default_alias: str) -> dict[str, Any]:
+    changes = {name: header[name] for name in ("queue_name", "priority") if name in header}
+    changes["run_after"] = datetime.fromisoformat(header["run_after"]) if "run_after" in header else None
+    changes["backend"] = header["backend"] if header.get("backend") in broker_backends() else default_alias
+    return changes
+
+
+def _status_of(state: JobState) -> TaskResultStatus:
+    if state.is_finished:
+        return TaskResultStatus.SUCCESSFUL if state is JobState.COMPLETED else TaskResultStatus.FAILED
+    return TaskResultStatus.RUNNING if state is JobState.RUNNING else TaskResultStatus.READY
+
+
+def _list_errors(job: JobHistory) -> list[TaskError]:
+    """A failed task always has an error, even if it never ran."""
+    errors = [(run.error_class, run.traceback or "") for run in job.runs if run.error_class]
+    if job.state in (JobState.CANCELLED, JobState.EXPIRED) or (job.state is JobState.DEAD and not errors):
+        errors.append((name_class(JobFailed), str(JobFailed(job.id, job.state.label, None, job.reason))))
+    return [TaskError(exception_class_path=_ERROR_CLASSES.get(path, path), traceback=text) for path, text in errors]

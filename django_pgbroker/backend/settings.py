@@ -1,0 +1,56 @@
+"""Read the entries of the ``TASKS`` setting that use this backend."""
+
+from collections.abc import Mapping
+from fnmatch import fnmatchcase
+from functools import cache
+from typing import Any
+
+from django.conf import settings
+from django.utils.module_loading import import_string
+
+from django_pgbroker.backend.framework import DEFAULT_TASK_QUEUE_NAME
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import ConfigurationError, show_value
+from django_pgbroker.domain.options import describe_unknown
+
+
+def broker_backends() -> dict[str, Mapping[str, Any]]:
+    """Return the entries that use ``PgBrokerBackend`` or a subclass, by alias."""
+    entries = getattr(settings, "TASKS", {})
+    return {alias: entry for alias, entry in entries.items() if _is_broker(entry.get("BACKEND", ""))}
+
+
+@cache
+def _is_broker(path: str) -> bool:
+    try:
+        return getattr(import_string(path), "uses_pgbroker", False)
+    except ImportError:  # Django reports this when the backend is used.
+        return False
+
+
+def read_job_options(alias: str, options: Mapping[str, Any]) -> Mapping[str, Mapping[str, Any]]:
+    """Validate a backend's ``OPTIONS``, and return the job options by task path or pattern."""
+    place, example = f"TASKS[{alias!r}]['OPTIONS']", "{'JOB_OPTIONS': {'shop.tasks.*': {'max_attempts': 5}}}"
+    patterns = options.get("JOB_OPTIONS", {}) if isinstance(options, Mapping) else None
+    if not isinstance(patterns, Mapping) or not all(
+        isinstance(pattern, str) and isinstance(each, Mapping) for pattern, each in patterns.items()
+    ):
+        raise ConfigurationError(f"{place} must look like {example}, got {show_value(options)}.")
+    for key in options.keys() - {"JOB_OPTIONS"}:
+        raise ConfigurationError(f"{place}: {describe_unknown(str(key), ['JOB_OPTIONS'])} For example: {example}.")
+    return patterns
+
+
+def configured_options(task_path: str) -> dict[str, Any]:
+    """Return a task's job options from the settings. All aliases apply, because a task has only one job type."""
+    merged: dict[str, Any] = {}
+    for alias, entry in broker_backends().items():
+        for pattern, options in read_job_options(alias, entry.get("OPTIONS", {})).items():
+            if fnmatchcase(task_path, pattern):
+                merged.update(options)
+    return merged
+
+
+def broker_queue(queue_name: str) -> str:
+    """Return the job queue for a task's ``queue_name``."""
+    return get_settings().default_queue if queue_name == DEFAULT_TASK_QUEUE_NAME else queue_name

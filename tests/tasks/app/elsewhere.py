@@ -1,0 +1,6 @@
+from tests.tasks.api import task
+
+
+@task
+def listed():
+    return "listed"
