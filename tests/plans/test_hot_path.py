@@ -44,6 +44,13 @@ def test_rows_read_are_bounded_by_the_batch(scene, name, mode):
     assert sum(plan.rows.values()) <= MAX_ROWS, plan.text
 
 
+@pytest.mark.parametrize("name", ["find_enqueue_time", "find_job_history"])
+def test_task_lookups_are_bounded_on_the_application_connection(scene, name):
+    plan = scene.explain(scene.plain, name, "custom")
+
+    assert sum(plan.rows.values()) <= MAX_ROWS, plan.text
+
+
 @pytest.mark.parametrize(("name", "index"), [("claim_jobs", "job_claim"), ("expire_jobs", "job_expiring")])
 def test_a_missing_index_exceeds_the_limit(scene, name, index):
     with scene.insured.connection.transaction(force_rollback=True):

@@ -207,6 +207,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
         },
         "expire_jobs": {"batch": BATCH},
         "find_job": {"id": held[0].id},
+        "find_job_history": {"id": held[0].id}, "find_enqueue_time": {"id": held[0].id},
         "find_recorded_claims": {
             "ids": array_of_integers(claim.id for claim in done),
             "tokens": array_of_integers(claim.lease_token for claim in done),

@@ -4,6 +4,7 @@ import pytest
 
 from django_pgbroker import JobFailed, ResultNotStored, enqueue
 from django_pgbroker.models import Worker
+from django_pgbroker.testing import run_jobs
 from tests.tasks import functions
 from tests.tasks.api import signals, task
 
@@ -138,3 +139,29 @@ def test_a_failing_receiver_does_not_repeat_the_task(finish):
     signals.task_finished.disconnect(receive)
 
     assert (result.return_value, result.attempts) == (2, 1)
+
+
+def test_oversize_arguments_in_a_storage(finish, settings):
+    settings.STORAGES = {**settings.STORAGES, "jobs": {"BACKEND": "django.core.files.storage.InMemoryStorage"}}
+    settings.PGBROKER = {**settings.PGBROKER, "PAYLOAD_STORAGE": "jobs"}
+    add, text = task(functions.add), "x" * 100_000
+
+    result = finish(add.enqueue(text, "y"))
+
+    assert (result.status, add.get_result(result.id).args) == ("SUCCESSFUL", [text, "y"])
+
+
+@pytest.mark.django_db
+@pytest.mark.parametrize(
+    ("function", "atomic"), [(functions.flaky, False), (functions.flaky, True), (functions.async_flaky, False)]
+)
+@pytest.mark.parametrize(("failures", "status"), [(2, "SUCCESSFUL"), (3, "FAILED")])
+def test_run_jobs(configure, sent, *, function, atomic, failures, status):
+    configure(atomic=atomic)
+    result = task(takes_context=True)(function).enqueue(failures)
+
+    run_jobs(raise_errors=False)
+    result.refresh()
+
+    assert (result.status, result.attempts) == (status, 3)
+    assert sent()[-1] == ("finished", status)
