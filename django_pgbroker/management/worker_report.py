@@ -35,7 +35,7 @@ def report_job_types(options: WorkerOptions, write: Callable[[str], object], *, 
     queues = [share.name for share in options.queues]
     telemetry.info("worker.configured", "Loaded the job types.", queues=_Names(queues), job_types=_Names(names))
     if OWN_JOB_TYPES.issuperset(registry.names()):
-        modules = ["jobs"]
+        modules = options.settings.job_modules
         places = ", ".join(repr(name) if "." in name else f"{name}.py in each installed app" for name in modules)
         telemetry.warning(
             "worker.no_job_types",

@@ -52,9 +52,10 @@ def test_hundreds_of_job_types_are_shortened_for_people_and_complete_in_json(run
     assert mentions(capsys.readouterr().out, *names)
 
 
-def test_a_project_without_job_types_learns_where_the_worker_looked(run):
+def test_a_project_without_job_types_learns_where_the_worker_looked(run, settings):
+    settings.PGBROKER = {"JOB_MODULES": ["work", "tests.messages"]}
     [record] = run("worker.no_job_types")
-    assert mentions(record.getMessage(), "jobs.py", "JOB_MODULES")
+    assert mentions(record.getMessage(), "work.py", "tests.messages", "JOB_MODULES")
     declare()
     assert not run("worker.no_job_types")
 

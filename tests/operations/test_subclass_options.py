@@ -8,8 +8,11 @@ from django.db import connection, models
 from django.utils.safestring import SafeString
 
 import django_pgbroker as broker
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.models import AuditEntry, Job, Schedule
+from django_pgbroker.registry import registry
+from django_pgbroker.testing import run_jobs
 from tests import factories
 from tests.operations.jobs import add
 
@@ -194,3 +197,42 @@ def test_actions_on_schedules(only_values_are_stored):
     assert api.enable_schedule("wrapped", **ASKING)
     api.delete_schedule("wrapped", tenant="acme", **ASKING)
     assert not Schedule.objects.filter(name="wrapped").exists()
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        lambda: {"unique": api.Unique("{left}", period=5, on_conflict="replace"), "sequence_key": "s:{left}"},
+        lambda: {"debounce": api.Debounce(0, max_wait=5, key="{left}"), "retry_on": ["builtins.OSError"]},
+        lambda: {"concurrency": [2], "breaker": {"failures": 2, "resource": "bank"}, "aliases": ["tests.old"]},
+        lambda: {"queue": "mail", "priority": 3, "version": 2, "executor": "thread", "statement_timeout": 30},
+    ],
+)
+def test_job_options_and_the_job_context(only_values_are_stored, options):
+    @api.job("tests.wrapped", max_attempts=2, timeout=60, **options())
+    def handler(ctx, left):
+        ctx.progress(Number(1), Number(2), Text("half"))
+        return ctx.run_step(Text("step"), lambda: left)
+
+    try:
+        handle = handler.enqueue(4)
+        run_jobs()
+        assert handle.wait(Number(30)) == 4
+    finally:
+        registry.forget("tests.wrapped")
+        registry.forget("tests.old")
+
+
+def test_settings(settings):
+    settings.PGBROKER = {
+        "QUEUES": {"mail": {"ageing_seconds": 5, "concurrency": 2, "executor": "thread", "max_pending": 9}},
+        "TENANTS": {"acme": {"queue": "mail", "weight": 2}},
+        "ROUTES": {"tests.*": "mail"},
+        "PRIORITY_LEVELS": {"high": 9},
+        "SCHEDULES": {"s": {"job": "tests.forget", "every": 60, "tenant": "acme"}},
+        "DEFAULT_QUEUE": "mail",
+        "DEFAULT_MAX_ATTEMPTS": 2,
+    }
+    expected = repr(get_settings())
+    settings.PGBROKER = wrap(settings.PGBROKER)
+    assert repr(get_settings()) == expected

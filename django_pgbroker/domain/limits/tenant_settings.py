@@ -15,6 +15,7 @@ from django_pgbroker.domain.limits.rules import (
 )
 from django_pgbroker.domain.names import check_queue_name, check_tenant_name
 from django_pgbroker.domain.options import LARGEST_ID, describe_unknown
+from django_pgbroker.domain.plain import plain
 
 #: The entry that applies to every tenant, option by option, unless the tenant's own entry sets the option.
 EVERY_TENANT = "*"
@@ -43,7 +44,7 @@ def read_tenants(value: object) -> Mapping[str, TenantSettings]:
         raise ConfigurationError(
             f"PGBROKER['TENANTS'] must be a dict that maps tenant names to options, got {show_value(value)}."
         )
-    return MappingProxyType({name: _read_tenant(name, options) for name, options in value.items()})
+    return MappingProxyType({plain(name): _read_tenant(name, options) for name, options in value.items()})
 
 
 def _read_tenant(name: str, options: object) -> TenantSettings:

@@ -7,7 +7,7 @@ from typing import Any, Unpack
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, InvalidSchedule, show_value
 from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
-from django_pgbroker.domain.plain import make_fields_plain
+from django_pgbroker.domain.plain import make_fields_plain, plain
 from django_pgbroker.domain.schedules.declared_words import ScheduleWords
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_schedule, read_schedule_name
 
@@ -192,7 +192,7 @@ def read_schedules_setting(given: object) -> tuple[DeclaredSchedule, ...]:
         raise ConfigurationError(
             f"PGBROKER['SCHEDULES'] must be a dict that maps names to definitions, got {show_value(given)}."
         )
-    return tuple(_read_one(name, words) for name, words in given.items())
+    return tuple(_read_one(plain(name), words) for name, words in given.items())
 
 
 def _read_one(name: object, given: object) -> DeclaredSchedule:
