@@ -34,7 +34,7 @@ def test_a_worker_and_its_children_run_only_the_discovered_tasks(broker_database
     producer = manage("shell", "-c", ENQUEUE)
     in_child, redirected, listed, crashed, late = (JobHandle(int(each)) for each in producer.lines[-1].split())
 
-    worker = manage("pgbroker_worker", "--until-empty", "--child-processes=1", "--queues=default,mail")
+    worker = manage("pgbroker_worker", "--until-empty", "--child-processes=1")
 
     assert in_child.result() not in (None, worker.pid)
     assert (redirected.result(), listed.result()) == ("redirected", "listed")

@@ -14,6 +14,7 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import Error, connections
 
+from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.plurals import counted
@@ -73,8 +74,9 @@ class Command(PrintableCommand):
         """Declare the options."""
         parser.add_argument(
             "--queues",
-            default="default",
-            help="Serve these queues, as a comma-separated list of name[:weight]. Defaults to 'default'.",
+            default=",".join(default_worker_queues()),
+            help="Serve these queues, as a comma-separated list of name[:weight]. Defaults to 'default' and the "
+            "queues of Django tasks.",
         )
         parser.add_argument(
             "--strict",
