@@ -40,6 +40,8 @@ nav:
   - Get started:
       - index.md
       - tutorial.md
+      - how-to/django-tasks.md
+      - how-to/migrate-from-celery.md
       - glossary.md
   - How-to guides:
       - Write jobs:
@@ -70,6 +72,7 @@ nav:
       - Deploy:
           - how-to/configure.md
           - how-to/run-in-production.md
+          - how-to/change-jobs.md
           - how-to/pgbouncer.md
           - how-to/monitoring.md
           - how-to/logging.md

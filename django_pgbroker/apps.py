@@ -13,7 +13,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
-from django_pgbroker.registry import discover
+from django_pgbroker.runtime.discovery import discover
 
 
 class PgbrokerConfig(AppConfig):

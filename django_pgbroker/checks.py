@@ -17,6 +17,7 @@ from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.schedule_sync import list_declared
 from django_pgbroker.plugins import import_middleware
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.discovery import find_undiscovered
 from django_pgbroker.worker.handlers.middleware import is_able, load_chain
 
 #: Options of an alias that keep something on a server connection, which a pooler then hands to others.
@@ -56,6 +57,21 @@ def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
             hint="Add 'admin_extra_buttons' to INSTALLED_APPS. The package is installed with django_pgbroker.",
             id="django_pgbroker.E004",
         )
+    ]
+
+
+@register()
+def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Warn about jobs in modules that workers don't import."""
+    return [
+        Concern(
+            "This module defines jobs but is not imported at startup, so workers may not run them.",
+            hint=f"Move them to the app's jobs.py, or set PGBROKER['JOB_MODULES'] to "
+            f"{[*get_settings().job_modules, module]}.",
+            obj=module,
+            id="django_pgbroker.W009",
+        )
+        for module in sorted(set(find_undiscovered()))
     ]
 
 

@@ -18,6 +18,7 @@ from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings, read_queues
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule, read_schedules_setting
+from django_pgbroker.domain.schedules.time_zones import DefaultZone
 
 LONGEST_TIMEOUT_SECONDS = 30 * 24 * 3600
 #: An open transaction holds back VACUUM.
@@ -467,3 +468,4 @@ _READERS = {
     "SCHEDULES": _read_schedules,
 }
 setting_changed.connect(_forget_settings)
+DefaultZone.read_setting = lambda: django_settings.TIME_ZONE

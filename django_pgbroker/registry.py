@@ -6,14 +6,12 @@ import os
 import warnings
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from importlib import import_module
 from pathlib import Path
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction
-from django.utils.module_loading import autodiscover_modules
+from django.apps import apps
 
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.arguments import (
     ANY_ARGUMENTS,
     CONTEXT_ARGUMENT,
@@ -290,6 +288,8 @@ class Registry:
 
     def __init__(self) -> None:
         self._by_name: dict[str, JobType] = {}
+        #: Modules that were imported while Django started. Every worker knows their job types.
+        self.startup_modules: set[str] = set()
         #: The classes that results may contain. A job can return the results of other job types.
         self.classes = KnownClasses(self._list_hints)
 
@@ -323,6 +323,8 @@ class Registry:
             check_shared_limits(job_type.limits, self.limits())
         self._by_name.update(dict.fromkeys(names, job_type))
         self.classes = KnownClasses(self._list_hints)
+        if not apps.ready:
+            self.startup_modules.add(job_type.handler.__module__)
         return job_type
 
     def _check_resource(self, job_type: JobType) -> None:
@@ -349,7 +351,9 @@ class Registry:
         except KeyError:
             hint = f"{suggest(name, self._by_name)} ".lstrip()
             raise UnknownJobType(
-                f"Unknown job type {name!r}. {hint}Job types are loaded from the jobs.py module of each installed app."
+                f"Unknown job type {name!r}. {hint}By default, job types are loaded from the jobs.py module of each "
+                "installed app. If it is defined elsewhere, such as in tasks.py, add that module to "
+                "PGBROKER['JOB_MODULES']."
             ) from None
 
     def find(self, name: str) -> JobType | None:
@@ -383,12 +387,6 @@ class Registry:
 
 
 registry = Registry()
-
-
-def discover() -> None:
-    """Import the module ``jobs`` of every installed app, so that its job types are registered."""
-    for name in get_settings().job_modules:
-        (import_module if "." in name else autodiscover_modules)(name)
 
 
 def choose_retry_policy(job_type: JobType | None, headers: str | None) -> RetryPolicy:

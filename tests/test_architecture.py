@@ -41,11 +41,6 @@ FLOORS = {
 }
 EDGES = {part for part, floor in FLOORS.items() if floor == 6}
 
-#: Imports within one layer, with the reason.
-SAME_LAYER_IMPORTS = {
-    ("registry", "conf"): "discovery reads JOB_MODULES",
-}
-
 #: Rules of domain may use these beyond the standard library.
 DOMAIN_MAY_USE = {"croniter", "annotationlib"}  # the latter is standard from Python 3.14 on
 
@@ -118,7 +113,6 @@ def test_a_module_imports_only_from_floors_below_and_from_its_own_part():
             each
             for each in own_imports_of(name)
             if part_of(each) != part and FLOORS.get(part_of(each), 9) >= FLOORS[part] and part not in EDGES
-            if (part, part_of(each)) not in SAME_LAYER_IMPORTS
         }
         assert not upward, f"{name}: floor {FLOORS[part]} may not import {sorted(upward)}"
 

@@ -35,7 +35,7 @@ else:
         from django_tasks.utils import normalize_json
     except ImportError as error:
         raise ImportError(
-            "On Django 5.2, PgBrokerBackend requires django-tasks 0.12 or later. Install 'django-pgbroker[tasks]'."
+            "On Django 5.2, PgBrokerBackend requires django-tasks 0.12 or later. Run 'pip install django-tasks'."
         ) from error
 
 if TYPE_CHECKING:

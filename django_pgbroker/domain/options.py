@@ -99,6 +99,12 @@ NO_OPTIONS = JobOptions()
 OPTION_NAMES = (*EnqueueOptions.__annotations__, "using")
 
 
+def describe_unknown_job_option(name: str, place: str) -> str:
+    """Describe an unknown option of one job. It may be an argument of the handler, which belongs in ``place``."""
+    message = describe_unknown(name, OPTION_NAMES)
+    return message if name in _OTHER_WORDS or name in JOB_HINTS else f"{message} Pass the handler's arguments {place}."
+
+
 def describe_unknown(name: str, known: Iterable[str]) -> str:
     """What to say of a keyword that is no option, with the one that was probably meant.
 

@@ -40,7 +40,8 @@ def find_parameters(handler: Any) -> list[Parameter]:
     own = list(inspect_signature(handler, follow_wrapped=False).parameters.values())
     named = {each.name: each for each in own if each.kind not in _VARIADIC}
     if not own or own[-1].kind is not Parameter.VAR_KEYWORD:
-        return list(named.values()) or own
+        positional = {each.name: each.kind for each in inner if each.kind is Parameter.POSITIONAL_OR_KEYWORD}
+        return [each.replace(kind=positional.get(name, each.kind)) for name, each in named.items()] or own
     supplied, is_certain = _read_wrapper(handler, own[-1].name, inner)
     passed = [each for each in inner if each.name not in supplied or each.name in named]
     merged = {name: each for name, each in named.items() if each.kind is not Parameter.KEYWORD_ONLY}
@@ -77,7 +78,11 @@ def _read_wrapper(wrapper: Any, kwargs: str, inner: list[Parameter]) -> tuple[se
     unpacked = [ast.unparse(each.value) for call in calls for each in call.keywords if each.arg is None]
     uses = [node.id for node in nodes if isinstance(node, ast.Name) and node.id == kwargs]
     is_certain = unpacked == uses == [kwargs] * len(calls) and all(each == supplied[0] for each in supplied)
-    return set.intersection(*supplied), is_certain
+    # The wrapper may take an argument out of kwargs by name and pass it on in another way.
+    values = (
+        [] if is_certain else [*closure.values(), *(node.value for node in nodes if isinstance(node, ast.Constant))]
+    )
+    return set.intersection(*supplied) - {each for each in values if type(each) is str}, is_certain
 
 
 def _list_supplied(call: ast.Call, inner: list[Parameter]) -> set[str]:

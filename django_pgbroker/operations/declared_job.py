@@ -15,7 +15,7 @@ from django_pgbroker.domain.options import (
     Duration,
     EnqueueOptions,
     JobOptions,
-    describe_unknown,
+    describe_unknown_job_option,
 )
 from django_pgbroker.domain.workflows.dependencies import read_links
 from django_pgbroker.operations.enqueue import bind_dict, store_job
@@ -200,4 +200,4 @@ def _describe_misplaced(word: str) -> str:
         )
     if word in DECLARED_OPTIONS:
         return f"{word!r} is an option of the job type, not of a single job. Use @job({word}=...)."
-    return f"{describe_unknown(word, OPTION_NAMES)} Pass the handler's arguments to enqueue()."
+    return describe_unknown_job_option(word, "to enqueue()")

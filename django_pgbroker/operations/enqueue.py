@@ -7,7 +7,13 @@ from asgiref.sync import sync_to_async
 
 from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, show_value
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.options import NO_OPTIONS, OPTION_NAMES, EnqueueOptions, JobOptions, describe_unknown
+from django_pgbroker.domain.options import (
+    NO_OPTIONS,
+    OPTION_NAMES,
+    EnqueueOptions,
+    JobOptions,
+    describe_unknown_job_option,
+)
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS, prepare_job
 from django_pgbroker.operations.pipeline.run import run_pipeline
@@ -78,9 +84,7 @@ def enqueue(
     """
     for name in options:
         if name not in OPTION_NAMES:
-            raise InvalidOption(
-                f"{describe_unknown(name, OPTION_NAMES)} Pass the handler's arguments in the arguments dict."
-            )
+            raise InvalidOption(describe_unknown_job_option(name, "in the arguments dict"))
     given = JobOptions(**options) if options else NO_OPTIONS
     known = job_type if isinstance(job_type, JobType) else registry.get(job_type)
     return store_job(known, bind_dict(known, arguments), given, using)

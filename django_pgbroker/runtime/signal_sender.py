@@ -3,9 +3,10 @@
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
 from contextvars import ContextVar
+from dataclasses import replace
 from typing import Any, NamedTuple
 
 from django.db import connections
@@ -50,6 +51,8 @@ class HookCall(NamedTuple):
     option: str
     hook: Callable[[JobFailure], object]
     failure: JobFailure
+    #: Called on delivery, because it can run upcasters and read a storage.
+    load_arguments: Callable[[], Mapping[str, Any]] | None = None
 
     @property
     def name(self) -> str:
@@ -58,8 +61,12 @@ class HookCall(NamedTuple):
 
     def deliver(self) -> None:
         """Call it; what it raises is logged."""
+        failure = self.failure
         try:
-            self.hook(self.failure)
+            if self.load_arguments is not None:
+                with suppress(Exception):  # The job failed with the same error. The hook gets the stored form.
+                    failure = replace(failure, arguments=self.load_arguments())
+            self.hook(failure)
         except BaseException as error:
             leave_standby(error)
             telemetry.error(

@@ -114,6 +114,21 @@ def test_the_other_arguments_are_still_checked(declare, decorator, arguments):
         declare()(decorator(send)).s(**arguments)
 
 
+def test_an_argument_that_a_decorator_only_passes_on_keeps_its_position(declare):
+    function = send
+
+    @wraps(function)
+    def converts(**kwargs):
+        return function(kwargs.pop("client").upper(), **kwargs)
+
+    @wraps(function)
+    def keyword_only(*, client, order_id):
+        return function(client, order_id)
+
+    for name, wrapper in (("tests.converts", converts), ("tests.keyword_only", keyword_only)):
+        assert declare(name)(wrapper).s("a", 7).arguments == {"client": "a", "order_id": 7}
+
+
 def test_delay_and_apply_async(declare, broker_database):
     declared, eta = declare()(send), datetime(2090, 1, 1, tzinfo=UTC)
 

@@ -59,9 +59,7 @@ class ParentResults(JsonList):
         return MappingProxyType({job_id: value for (job_id, _), value in zip(self._keys, self._kept, strict=True)})
 
 
-def collect_results(
-    found: Sequence[ParentResult], most: int, whose: str, load: Callable[[str], Any] = json.loads
-) -> ParentResults:
+def collect_results(found: Sequence[ParentResult], most: int, whose: str, load: Callable[[str], Any]) -> ParentResults:
     """These results, if they are not too many.
 
     Args:

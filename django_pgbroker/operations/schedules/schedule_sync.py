@@ -6,7 +6,6 @@ from contextlib import nullcontext
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from django.conf import settings as django_settings
 from django.db import DatabaseError, IntegrityError
 
 from django_pgbroker import telemetry
@@ -15,7 +14,6 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
-from django_pgbroker.domain.schedules.time_zones import DefaultZone
 from django_pgbroker.operations.actors import Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.occurrences import check_target
@@ -41,8 +39,6 @@ from django_pgbroker.store.schedules.schedule_changes import (
 
 #: Once something was waited for in vain, each other thing that a sync needs is waited for so long.
 _HASTE_MILLISECONDS = 200
-
-DefaultZone.read_setting = lambda: django_settings.TIME_ZONE
 
 
 @dataclass

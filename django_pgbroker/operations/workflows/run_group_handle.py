@@ -23,7 +23,7 @@ from django_pgbroker.operations.enqueue import enqueue
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS
 from django_pgbroker.operations.signatures import Signature, show_step
-from django_pgbroker.registry import JobType
+from django_pgbroker.registry import JobType, registry
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.group_reads import count_group_members, find_run_groups
@@ -153,7 +153,7 @@ class RunGroupHandle:
             found = find_parent_results(gateway, MOST_RESULTS + 1, group_id=self.id)
             if not found and find_run_group(gateway, group_id=self.id) is None:
                 raise self._describe_missing()
-        return collect_results(found, MOST_RESULTS, f"Run group {self.name!r} has")
+        return collect_results(found, MOST_RESULTS, f"Run group {self.name!r} has", registry.load_result)
 
     async def aresults(self) -> ParentResults:
         """Async version of `results()`."""

@@ -42,7 +42,7 @@ class JobContext:
     Examples:
         ```python
         @job("shop.charge")
-        def charge(order_id: int, ctx: JobContext) -> None:
+        def charge(ctx: JobContext, order_id: int) -> None:
             ctx.logger.info("Attempt %s of %s", ctx.attempt, ctx.max_attempts)
             gateway.charge(order_id, idempotency_key=ctx.idempotency_key)
         ```

@@ -3,6 +3,7 @@
 import json
 from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from django.dispatch import Signal
@@ -15,7 +16,8 @@ from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import is_readable
-from django_pgbroker.registry import JobType
+from django_pgbroker.registry import Hook, JobType
+from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.runtime.signal_sender import HookCall, Sending, send_later
 from django_pgbroker.runtime.waiting_log import tell_quarantined
 from django_pgbroker.signals import (
@@ -115,7 +117,7 @@ def _choose_lost_hook(verdict: Verdict, claim: ClaimedJob, directory: Directory)
     hook = directory.job_types[claim.job_type_id].on_lost
     if hook is None or verdict.outcome is Outcome.RELEASED:
         return []
-    return [HookCall("on_lost", hook, _describe(verdict, claim, directory))]
+    return [_call_of("on_lost", hook, verdict, claim, directory)]
 
 
 def _choose_hooks(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> list[HookCall]:
@@ -124,9 +126,14 @@ def _choose_hooks(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> 
     on_dead = job_type.on_dead if verdict.next_state is JobState.DEAD else None
     if on_failure is None and on_dead is None:
         return []
-    failure = _describe(verdict, claim, directory)
     hooks = (("on_failure", on_failure), ("on_dead", on_dead))
-    return [HookCall(option, hook, failure) for option, hook in hooks if hook is not None]
+    return [_call_of(option, hook, verdict, claim, directory) for option, hook in hooks if hook is not None]
+
+
+def _call_of(option: str, hook: Hook, verdict: Verdict, claim: ClaimedJob, directory: Directory) -> HookCall:
+    job_type = directory.job_types[claim.job_type_id]
+    load = None if claim.arguments is None else partial(load_arguments, job_type, claim.arguments, claim.version)
+    return HookCall(option, hook, _describe(verdict, claim, directory), load)
 
 
 def _describe(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> JobFailure:

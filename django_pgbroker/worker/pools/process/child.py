@@ -29,7 +29,8 @@ from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import JobStopped, Stop
 from django_pgbroker.domain.verdicts import judge_error
-from django_pgbroker.registry import discover, registry
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.discovery import discover
 from django_pgbroker.runtime.stopping import exit_after
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.hygiene import check_pooled_connections, protect_forks
