@@ -128,7 +128,7 @@ def read_argument(field: ArgumentField, text: str) -> Any:
     try:
         value = convert(value, field.annotation)
     except ValueError as error:
-        reason = f"Enter a valid value. {field.hint if field.kind is FieldKind.TEXT else error}"
+        reason = "Enter a valid value." if field.kind is FieldKind.TEXT else f"Enter a valid value. {error}"
         raise InvalidArguments(field.job_type, field.name, reason) from None
     is_local_time = isinstance(value, datetime) and settings.USE_TZ and timezone.is_naive(value)
     return timezone.make_aware(value) if is_local_time else value
@@ -279,7 +279,7 @@ _BY_ANNOTATION: dict[Any, tuple[FieldKind, str]] = {
     int: (FieldKind.WHOLE, "An integer."),
     float: (FieldKind.NUMBER, "A number."),
     bool: (FieldKind.FLAG, ""),
-    timedelta: (FieldKind.TEXT, "A duration in seconds, such as 90."),
+    timedelta: (FieldKind.TEXT, "A duration in seconds, such as 90 or PT90S."),
     datetime: (FieldKind.TEXT, "A date and time, such as 2027-01-31T08:30:00+00:00."),
     date: (FieldKind.TEXT, "A date, such as 2027-01-31."),
     time: (FieldKind.TEXT, "A time, such as 08:30."),

@@ -46,12 +46,17 @@ def test_to_choose_a_job_type_enqueues_nothing_and_opens_a_clean_form(operator: 
     assert not form.is_bound
     assert 'name="confirmed"' in page.content.decode()
     shown = {name.partition(".")[2]: form[name].value() for name in form.fields if name.startswith("argument.")}
-    assert shown == {"days": "30", "dry": "true", "note": None, "words": None}
+    assert shown == {"days": "30", "dry": "true", "note": None, "words": '[\n  "a"\n]'}
     assert not Job.objects.exists()
     sent = {name: form[name].value() or "" for name in form.fields} | {"job_type": "shop.sweep", "confirmed": "1"}
     done = operator.post(ENQUEUE, sent)
     assert done.status_code == 302, done.context["form"].errors
-    assert JobPayload.objects.get().arguments == {"days": 30, "dry": True}
+    assert JobPayload.objects.get().arguments == {
+        "days": 30,
+        "dry": True,
+        "words": ["a"],
+        "pgbroker.types": {"words": ["tuple"]},
+    }
 
 
 def test_an_action_reaches_no_row_of_another_list(staff_with: Callable[..., Client]):

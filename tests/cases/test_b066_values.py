@@ -23,12 +23,6 @@ ODD = {
     "B068 a number as key": ({1: "a"}, ""),
     "B068 None as key": ({None: 1}, ""),
     "B068 True as key": ({True: 1}, ""),
-    "B069 aware datetime": (datetime.datetime(2030, 1, 1, tzinfo=datetime.UTC), ""),
-    "B069 naive datetime": (datetime.datetime(2030, 1, 1), ""),
-    "B069 date": (datetime.date(2030, 1, 1), ""),
-    "B069 timedelta": (datetime.timedelta(1), ""),
-    "B069 UUID": (uuid.UUID(int=7), ""),
-    "B069 Decimal": (decimal.Decimal("1.10"), ""),
     "B069 set": ({1, 2}, ""),
     "B069 a model": (Group(name="x"), ""),
 }
@@ -74,3 +68,20 @@ def test_b066_nul_in_an_error_is_stored_in_a_form_that_can_be_read(declare, run_
     run_until_empty()
     dead = ArchivedJob.objects.get(pk=handle.id)
     assert (dead.state, dead.error_message) == (JobState.DEAD, r"a\x00b")
+
+
+def test_b069_dates_uuids_and_decimals_keep_their_types(declare, run_until_empty):
+    naive = datetime.datetime(2030, 1, 1)
+    values = [
+        naive,
+        naive.replace(tzinfo=datetime.UTC),
+        naive.date(),
+        datetime.timedelta(1),
+        uuid.UUID(int=7),
+        decimal.Decimal("1.10"),
+    ]
+    handle = declare("tests.echo")(lambda given: given).enqueue(values)
+
+    run_until_empty()
+
+    assert repr(handle.result()) == repr(values)

@@ -8,6 +8,9 @@ from tests.worker_settings import INSTALLED_APPS as _INSTALLED_APPS
 
 INSTALLED_APPS = [*_INSTALLED_APPS, "tests.scenarios"]
 
+# The subpackages with jobs are apps that only some scenarios install.
+SILENCED_SYSTEM_CHECKS = ["django_pgbroker.W009"]
+
 DATABASES = {"default": json.loads(os.environ["SCENARIO_DATABASE"])}
 
 PGBROKER = json.loads(os.environ["SCENARIO_PGBROKER"])

@@ -155,6 +155,35 @@ class Growing:
         self.items.append(1)
 
 
+@dataclass
+class Unreadable:
+    value: int
+
+    def __getattribute__(self, name):
+        return 1 / 0 if name == "value" else super().__getattribute__(name)
+
+
+class Tagged(pydantic.BaseModel):
+    tags: set[int]
+
+
+def test_a_set_in_a_model_may_change_its_order():
+    value = Line(Tagged.model_construct(tags=set(range(100))))
+    for number in set(range(100)) - {1, 8}:
+        value.price.tags.remove(number)
+
+    assert deliver(taking(Line | Tagged), value) == value
+
+
+def test_the_value_of_a_renamed_model_field_is_not_lost():
+    data = {"items": [{"unit_price": "1", "old_day": "2027-01-31"}]}
+    stored = {"a": data, "pgbroker.types": {"a": ["pydantic", "tests.typed.values:Cart"]}}
+
+    assert decode(stored, "arguments", CLASSES, lenient=True) == {"a": data}
+    with pytest.raises(InvalidPayload, match="old_day"):
+        decode(stored, "arguments", CLASSES)
+
+
 class Login(pydantic.BaseModel):
     password: pydantic.SecretStr
 
@@ -166,6 +195,7 @@ class Login(pydantic.BaseModel):
         (object, Rate.FULL),
         ("NotImported", Cart(items=[])),
         (Seeded, Seeded(1)),
+        (Unreadable, Unreadable(1)),
         (Growing, Growing([])),
         (Login, Login(password="secret")),
     ],

@@ -66,7 +66,7 @@ def split(hint: Any) -> tuple[Any, tuple[Any, ...]]:
             return split(origin.__bound__ or Any)
         if isinstance(origin, TypeAliasType):
             return split(origin.__value__[parts] if parts else origin.__value__)
-    except (NameError, TypeError):
+    except Exception:  # Both are evaluated lazily.
         return Any, ()
     return origin, parts
 

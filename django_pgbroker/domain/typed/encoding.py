@@ -39,12 +39,22 @@ def encode(value: object, root: str, limit: int = LARGEST_PAYLOAD_BYTES, classes
     text = encode_plain(value, limit)
     if text is not None and TYPES_KEY not in text:
         return text
+    try:
+        return _encode_typed(value, root, limit, classes)
+    except InvalidPayload:
+        raise
+    except Exception as error:  # From the value's own class. A job that returned it must not run again.
+        raise InvalidPayload(root, f"Reading the value raised {type(error).__name__}. Use a dict instead.") from error
+
+
+def _encode_typed(value: object, root: str, limit: int, classes: KnownClasses | None) -> str:
     encoder = _TypedEncoder(root, limit, classes)
     text = encoder.encode(value)
     if encoder.has_records and classes is not None:
         # A constructor can run any code. Find out now, not on the worker, whether it accepts its own fields.
         restored = decode(json.loads(text), root, classes)
-        if _TypedEncoder(root, limit, classes).encode(restored) != text:
+        # Either test is enough: a class may lack __eq__(), and a set in a model has no fixed order.
+        if _TypedEncoder(root, limit, classes).encode(restored) != text and restored != value:
             raise InvalidPayload(root, "A dataclass changes when it is rebuilt from its fields. Use a dict instead.")
     return text
 

@@ -54,10 +54,22 @@ def list_unset(model: Any) -> list[str]:
 def load_model(kind: Any, data: Any, unset: Sequence[str] = ()) -> Any:
     """Validate the output of ``dump_model()``."""
     model = kind.model_validate_json(json.dumps(data), by_alias=False, by_name=True)
+    for name in _find_ignored(data, dump_model(model)):
+        raise ValueError(f"{kind.__qualname__} has no field {name!r}")
     if paths := set(unset):
         for path, each in _walk_models(model, ""):
             each.model_fields_set.difference_update([name for name in each.model_fields_set if path + name in paths])
     return model
+
+
+def _find_ignored(given: Any, kept: Any) -> Iterator[str]:
+    """pydantic drops unknown fields silently, which would lose the value of a renamed field."""
+    if isinstance(given, dict) and isinstance(kept, dict):
+        for name, value in given.items():
+            yield from _find_ignored(value, kept[name]) if name in kept else [name]
+    elif isinstance(given, list) and isinstance(kept, list):
+        for pair in zip(given, kept, strict=False):
+            yield from _find_ignored(*pair)
 
 
 def _walk_models(value: Any, path: str) -> Iterator[tuple[str, Any]]:
