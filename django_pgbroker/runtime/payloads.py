@@ -10,7 +10,7 @@ from django.core.files.storage import Storage, storages
 
 from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, PayloadTooLarge, show_value
-from django_pgbroker.domain.payload import FILE_KEY, LARGEST_PAYLOAD_BYTES
+from django_pgbroker.domain.payload import FILE_KEY, LARGEST_PAYLOAD_BYTES, TYPES_KEY
 from django_pgbroker.domain.typed.encoding import encode
 from django_pgbroker.registry import JobType
 
@@ -33,7 +33,9 @@ def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings:
 
 def load_arguments(job_type: JobType, text: str, version: int | None, *, lenient: bool = False) -> dict[str, Any]:
     """Return the arguments as the handler receives them. ``version=None`` skips the upcasters."""
-    arguments: dict[str, Any] = job_type.types.restore(json.loads(read_payload(text)), version, lenient=lenient)
+    arguments: dict[str, Any] = dict(json.loads(read_payload(text)))
+    if TYPES_KEY in arguments or job_type.upcasters:
+        arguments = job_type.types.restore(arguments, version, lenient=lenient)
     return arguments
 
 

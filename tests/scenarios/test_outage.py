@@ -56,7 +56,7 @@ def test_workers_outlive_an_outage_answer_signals_in_it_and_then_take_the_next_j
         leaver.send(signal.SIGTERM)
         assert leaver.wait() == 0
 
-        told = [len(worker.lines) for worker in (leaver, stayer)]
+        told = [len(worker.output.partition("worker.started")[2].splitlines()) for worker in (leaver, stayer)]
         server.attach()
         new = ManageProcess(("shell", "-c", ENQUEUE), {}, database)
         assert new.wait(60) == 0, new.output

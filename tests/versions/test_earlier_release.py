@@ -1,5 +1,6 @@
 """A rolling upgrade from the release to the working tree loses no data and interrupts no worker or producer."""
 
+import json
 import re
 
 import pytest
@@ -98,3 +99,14 @@ def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, own
 
     old.run("shop finish")
     assert_finished(owner_crew)
+
+
+def test_new_code_can_check_stored_jobs_before_migrating(shop, release, owner_crew):
+    shop(release).run("shop migrate populate")
+
+    check = shop(ROOT).start("django pgbroker_check --json")
+    check.wait(60)
+
+    report = json.JSONDecoder().raw_decode(check.output, check.output.index("{"))[0]
+    assert report["jobs"] == owner_crew.one("select count(*) from pgbroker.job") > 0
+    assert report["problems"] == []

@@ -17,6 +17,8 @@ _MAPPINGS = (dict, Mapping, MutableMapping)
 
 def matches(value: Any, hint: Any) -> bool:
     """Return whether a value has the annotated type. Annotations that payloads don't support match anything."""
+    if type(value) is hint:
+        return True
     origin, parts = split(hint)
     if origin in (Union, UnionType):
         return any(matches(value, part) for part in parts)

@@ -20,7 +20,7 @@ from django_pgbroker.domain.payload import (
 from django_pgbroker.domain.typed.annotations import KnownClasses, class_name, is_typed, needs_annotation
 from django_pgbroker.domain.typed.decoding import decode, split_types
 from django_pgbroker.domain.typed.records import dump_model, dump_record, is_pydantic, is_record, list_unset, load_model
-from django_pgbroker.domain.typed.scalars import find_scalar
+from django_pgbroker.domain.typed.scalars import SCALARS, find_scalar
 
 _EXACT = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[])
 
@@ -104,7 +104,7 @@ class _TypedEncoder(Encoder):
 
     def add_other(self, value: Any, path: str, ancestors: tuple[int, ...]) -> Any:
         kind = type(value)
-        if needs_annotation(kind):
+        if kind not in SCALARS and needs_annotation(kind):
             return self._add_instance(value, path, self.enter(value, path, ancestors))
         if kind is tuple:
             types = self._add_list(value, path, self.enter(value, path, ancestors))

@@ -54,7 +54,7 @@ class HandlerTypes:
 
         With ``lenient``, a value that doesn't fit its type stays plain instead of raising ``InvalidPayload``.
         """
-        steps = self._upcasters and [step for step in self._upcasters if version is not None and step[0] >= version]
+        steps = [step for step in self._upcasters if version is not None and step[0] >= version]
         arguments = decode(dict(stored), "arguments", self.classes, lenient=lenient or bool(steps))
         if not steps:
             return arguments
