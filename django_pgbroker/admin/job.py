@@ -11,9 +11,8 @@ from django.utils.html import format_html
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.acting import ActingScreen, with_actions
+from django_pgbroker.admin.acting import with_actions
 from django_pgbroker.admin.argument_pages import with_argument_pages, with_enqueue
-from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import (
     NOTHING,
     badge,
@@ -25,21 +24,20 @@ from django_pgbroker.admin.display import (
     shorten,
 )
 from django_pgbroker.admin.filters import JobTypeFilter, LiveStateFilter, QueueFilter, RunGroupFilter
+from django_pgbroker.admin.job_page import JobPage
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.domain.states import LIVE_STATES, JobState
 from django_pgbroker.models import ArchivedJob, Job, Worker
-from django_pgbroker.operations.audit_log import AuditQuery
-from django_pgbroker.operations.job_detail import read_job_detail, with_job_names
-from django_pgbroker.presenters.jobs import describe_attempts, job_sections
+from django_pgbroker.operations.job_detail import with_job_names
+from django_pgbroker.presenters.jobs import describe_attempts
 from django_pgbroker.presenters.text import describe_job, format_amount, job_label
-from django_pgbroker.presenters.values import Section
 
 #: The indexes of the first two lead with the queue, and the running are few.
 _FOUND_BY_QUEUE = (JobState.PENDING, JobState.SCHEDULED, JobState.RUNNING)
 
 
-class BaseJobScreen(ActingScreen):
+class BaseJobScreen(JobPage):
     """The columns and the detail page that live and archived jobs share."""
 
     def get_queryset(self, request: HttpRequest) -> Rows:
@@ -65,9 +63,6 @@ class BaseJobScreen(ActingScreen):
     @admin.display(description=gettext_lazy("attempts"))
     def attempts(self, job: Any) -> str:
         return describe_attempts(job)
-
-    def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        return job_sections(read_job_detail(obj)) + audit_sections(request, AuditQuery(job_id=obj.pk))
 
 
 class JobChangeList(KeysetChangeList):
