@@ -18,6 +18,7 @@ from django_pgbroker.models.job_name import JobName
 from django_pgbroker.models.job_payload import JobPayload
 from django_pgbroker.models.job_progress import JobProgress
 from django_pgbroker.models.job_step import JobStep
+from django_pgbroker.models.job_tag import JobTag
 from django_pgbroker.models.job_type import JobType
 from django_pgbroker.models.limit import Limit, LimitJobType, LimitKey
 from django_pgbroker.models.parent_ending import ParentEnding
@@ -50,6 +51,7 @@ __all__ = [
     "JobPayload",
     "JobProgress",
     "JobStep",
+    "JobTag",
     "JobType",
     "Limit",
     "LimitJobType",

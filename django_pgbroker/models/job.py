@@ -14,6 +14,16 @@ from django_pgbroker.models.never import TimestampOrNever
 from django_pgbroker.models.querysets import JobQuerySet
 from django_pgbroker.models.state_labels import state_label
 
+#: Jobs that a worker claimed without a free slot and has not reported as started. The worker reports starts with its
+#: next heartbeat, so a job can match for up to ``HEARTBEAT_SECONDS`` after it starts.
+PREFETCHED = models.Q(state=JobState.RUNNING, started_at__isnull=True)
+
+#: Show this wherever jobs are listed or counted as prefetched.
+PREFETCHED_HELP = _(
+    "A worker claims prefetched jobs just before it has a free slot. It reports their start with its next heartbeat, "
+    "so they may already be running."
+)
+
 
 class Job(models.Model):
     """One request to run a job type, until it is finished; then it is an :class:`ArchivedJob` with the same id."""
@@ -66,3 +76,8 @@ class Job(models.Model):
 
     def __str__(self) -> str:
         return gettext("job %(id)s (%(state)s)") % {"id": self.pk, "state": state_label(JobState(self.state).label)}
+
+    @property
+    def is_prefetched(self) -> bool:
+        """Whether the job matches ``PREFETCHED``."""
+        return self.state == JobState.RUNNING and self.started_at is None

@@ -6,6 +6,7 @@ _LABELS = {
     # Jobs and executions
     "pending": pgettext_lazy("state", "pending"),
     "running": pgettext_lazy("state", "running"),
+    "prefetched": pgettext_lazy("state", "prefetched"),
     "scheduled": pgettext_lazy("state", "scheduled"),
     "blocked": pgettext_lazy("state", "blocked"),
     "parked": pgettext_lazy("state", "parked"),

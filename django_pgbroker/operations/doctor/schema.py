@@ -46,6 +46,7 @@ EXPECTED_INDEXES = {
     "job_payload": {"job_payload_pkey"},
     "job_progress": {"job_progress_pkey"},
     "job_step": {"job_step_pkey"},
+    "job_tag": {"job_tag_pkey", "job_tag_job"},
     "job_type": {"job_type_pkey", "job_type_name_key", "job_type_quarantined"},
     "limit_job_type": {"limit_job_type_pkey", "limit_job_type_key"},
     "limit_key": {"limit_key_pkey", "limit_key_due", "limit_key_limit"},
