@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, ClassVar, override
 from django.contrib import admin, messages
 from django.contrib.admin import ShowFacets
 from django.db.models import Model, QuerySet
+from django.forms import Media
 from django.http import HttpRequest, HttpResponse
 from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
@@ -18,6 +19,7 @@ from django_pgbroker.admin.display import NOTHING, is_key
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.long_values import DOWNLOAD, download_section
 from django_pgbroker.admin.rendering import HtmlRenderer
+from django_pgbroker.admin.themes import theme_media
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.presenters.text import Text
 from django_pgbroker.presenters.values import Section
@@ -56,8 +58,10 @@ class ReadOnlyScreen(_ModelAdmin):
     change_list_template = "django_pgbroker/admin/list.html"
     change_form_template = "django_pgbroker/admin/detail.html"
 
-    class Media:
-        css = {"all": ("django_pgbroker/admin.css",)}
+    @property
+    @override
+    def media(self) -> Media:
+        return super().media + theme_media()
 
     def serves_search(self, term: str) -> bool:
         """Whether an index finds what the search box was given; else a page looks at a bounded number of rows."""

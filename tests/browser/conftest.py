@@ -13,6 +13,8 @@ from django.test import Client, override_settings
 from playwright.sync_api import Browser, ConsoleMessage, Page, expect, sync_playwright
 from pytest_django.live_server_helper import LiveServer
 
+from tests.browser import policy
+
 #: Set in CI: there a missing browser is a failure.
 REQUIRED = "PGBROKER_REQUIRE_BROWSER"
 
@@ -50,6 +52,25 @@ def site(django_db_setup: None) -> Iterator[str]:
             yield f"{server.url}/admin/django_pgbroker/"
         finally:
             server.stop()
+
+
+@pytest.fixture
+def unfold(site: str, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Serve the admin under django-unfold. The theme itself needs inline styles and ``eval``."""
+    pytest.importorskip("unfold")
+    monkeypatch.setattr(policy, "POLICY", "default-src 'self' 'unsafe-inline' 'unsafe-eval' data:")
+    # The default app config would replace admin.site for the rest of the test run.
+    installed = ["unfold.apps.BasicAppConfig", *settings.INSTALLED_APPS]
+    with override_settings(INSTALLED_APPS=installed, ROOT_URLCONF="tests.browser.unfold_urls"):
+        yield
+
+
+@pytest.fixture(params=["django", "unfold"])
+def theme(request: pytest.FixtureRequest) -> str:
+    """Run the test once under each admin theme."""
+    if request.param == "unfold":
+        request.getfixturevalue("unfold")
+    return str(request.param)
 
 
 @pytest.fixture

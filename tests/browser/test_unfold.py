@@ -1,0 +1,65 @@
+"""The admin under django-unfold."""
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from django_pgbroker.models import Job
+from tests import factories
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.browser,
+    pytest.mark.django_db(transaction=True),
+    pytest.mark.usefixtures("unfold"),
+]
+
+
+def brightness(element: Locator, name: str) -> float:
+    """Return the brightness of a CSS colour property, from 0 to 1."""
+    script = """(element, name) => {
+        const canvas = new OffscreenCanvas(1, 1).getContext("2d");
+        canvas.fillStyle = getComputedStyle(element)[name];
+        canvas.fillRect(0, 0, 1, 1);
+        const [red, green, blue] = canvas.getImageData(0, 0, 1, 1).data;
+        return (red + green + blue) / 765;
+    }"""
+    return float(element.evaluate(script, name))
+
+
+def test_a_bulk_action_runs(page: Page):
+    cancelled, kept = factories.JobFactory.create_batch(2)
+    page.goto("job/")
+    page.locator(f".action-select[value='{cancelled.pk}']").check()
+    page.locator("select[name=action]").select_option("cancel")
+    page.locator("button[name=index]").click()
+    expect(page.locator(".pgb-heading")).to_contain_text("Cancel")
+    page.locator("[name=reason]").fill("duplicate")
+    page.locator(".pgb-answer .pgb-main").click()
+    expect(page.locator("#result_list")).to_be_visible()
+    assert list(Job.objects.all()) == [kept]
+
+
+@pytest.mark.parametrize(("chosen", "system"), [("light", "dark"), ("dark", "light")])
+def test_inputs_and_badges_follow_the_chosen_mode(page: Page, chosen, system):
+    factories.ScheduleFactory()
+    page.emulate_media(color_scheme=system)
+    page.goto("schedule/")
+    page.evaluate("mode => Alpine.$data(document.documentElement).switchTheme(mode)", chosen)
+    page.reload()
+    assert (brightness(page.locator(".pgb-badge").first, "backgroundColor") > 0.5) == (chosen == "light")
+    page.locator(".pgb-tools .pgb-button").first.click()
+    fields = page.locator(".pgb-field :is(input:not([type=checkbox]), select, textarea):visible")
+    expect(fields.first).to_be_visible()
+    for field in fields.all():
+        expect(field).to_have_css("border-top-width", "1px")
+        background = brightness(field, "backgroundColor")
+        assert abs(brightness(field, "borderTopColor") - background) > 0.1
+        assert abs(brightness(field, "color") - background) > 0.5
+
+
+def test_filters_open_by_keyboard(page: Page):
+    factories.ErrorGroupFactory()
+    page.goto("errorgroup/")
+    page.locator("#searchbar").press("Tab")
+    page.keyboard.press("Enter")
+    expect(page.locator("#changelist-filter a").first).to_be_visible()
