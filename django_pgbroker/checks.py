@@ -40,6 +40,8 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     messages: list[CheckMessage] = _check_vendor("DATABASE", settings.database)
     if settings.listen_database is not None:
         messages += _check_vendor("LISTEN_DATABASE", settings.listen_database)
+    if settings.read_database is not None:
+        messages += _check_vendor("READ_DATABASE", settings.read_database)
     if not messages:
         messages += _check_routers(settings.database)
         messages += _check_pooled(settings.database) if settings.transaction_pooler else []

@@ -53,6 +53,11 @@ class Settings:
         "The alias in `DATABASES` of the database that stores jobs. A job commits together with your own writes "
         "only if they use this alias.",
     )
+    read_database: str | None = _setting(
+        None,
+        "The alias in `DATABASES` of a read replica of `DATABASE`. The admin's dashboard, lists and searches read "
+        "from it. Detail pages, actions and workers never do.",
+    )
     job_modules: tuple[str, ...] = _setting(
         ("jobs",),
         "The modules that define job types. A name without a dot is imported from every installed app that has it. A "
@@ -383,7 +388,8 @@ def _queue(key: str, name: object) -> str:
 
 
 def _check_aliases(chosen: Settings, databases: Iterable[str]) -> None:
-    for key, alias in [("DATABASE", chosen.database), ("LISTEN_DATABASE", chosen.listen_database)]:
+    for key in ("DATABASE", "LISTEN_DATABASE", "READ_DATABASE"):
+        alias = getattr(chosen, key.lower())
         if alias is not None and alias not in databases:
             raise ConfigurationError(
                 f"PGBROKER[{key!r}] refers to {alias!r}, which is not defined in DATABASES. "

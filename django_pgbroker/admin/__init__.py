@@ -3,6 +3,9 @@
 The older classes have two names, such as ``JobAdmin`` and ``JobScreen``.
 """
 
+from django.contrib.admin import AdminSite
+
+from django_pgbroker import models
 from django_pgbroker.admin.archived_job import ArchivedJobScreen
 from django_pgbroker.admin.audit_entry import AuditEntryScreen
 from django_pgbroker.admin.dead_letter import DeadLetterScreen
@@ -34,6 +37,31 @@ ScheduleAdmin = ScheduleScreen
 SignalAdmin = SignalScreen
 WorkerAdmin = WorkerScreen
 
+
+def register_all(site: AdminSite) -> None:
+    """Register every page on a custom admin site. Models that the site already has are left as they are."""
+    classes = {
+        models.ArchivedJob: ArchivedJobAdmin,
+        models.AuditEntry: AuditEntryAdmin,
+        models.Breaker: BreakerAdmin,
+        models.DeadLetter: DeadLetterAdmin,
+        models.ErrorGroup: ErrorGroupAdmin,
+        models.Execution: ExecutionAdmin,
+        models.Job: JobAdmin,
+        models.JobType: JobTypeAdmin,
+        models.Limit: LimitAdmin,
+        models.Queue: QueueAdmin,
+        models.RunGroup: RunGroupAdmin,
+        models.Schedule: ScheduleAdmin,
+        models.ScheduleRun: ScheduleRunAdmin,
+        models.Signal: SignalAdmin,
+        models.Worker: WorkerAdmin,
+    }
+    for model, admin_class in classes.items():
+        if not site.is_registered(model):
+            site.register(model, admin_class)
+
+
 __all__ = [
     "ArchivedJobAdmin",
     "ArchivedJobScreen",
@@ -64,4 +92,5 @@ __all__ = [
     "SignalScreen",
     "WorkerAdmin",
     "WorkerScreen",
+    "register_all",
 ]

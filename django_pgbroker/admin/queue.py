@@ -1,34 +1,43 @@
 """The screen of queues: sampled depth, oldest wait, who paused what."""
 
-from typing import Any
+from dataclasses import replace
+from typing import Any, cast
 
 from django.contrib import admin
-from django.db.models import Exists, F, OuterRef, QuerySet
-from django.http import HttpRequest
+from django.db.models import F, QuerySet
+from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.utils.html import format_html
+from django.utils.http import url_has_allowed_host_and_scheme
 from django.utils.safestring import SafeString
-from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, duration_between, link, list_link, moment
+from django_pgbroker.admin.display import NOTHING, link, moment
 from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.queue_cells import QueueCells, read_queue_cells
 from django_pgbroker.admin.screen import Rows
+from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import PURGE_QUEUE
 from django_pgbroker.domain.durations import describe_age
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.limits.rules import LimitScope
-from django_pgbroker.domain.states import LIVE_STATES, JobState
-from django_pgbroker.models import Breaker, Job, Limit, Queue
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Breaker, Limit, Queue
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.limits.overview import read_usage
 from django_pgbroker.operations.overview import STALE_AFTER_SECONDS, describe_count
+from django_pgbroker.operations.queue_status import with_status
 from django_pgbroker.presenters.limits import queue_limits_section
 from django_pgbroker.presenters.values import Section
+
+
+def _cells(queue: Any) -> QueueCells:
+    cells: QueueCells = queue.cells
+    return cells
 
 
 class QueueChangeList(KeysetChangeList):
@@ -43,6 +52,9 @@ class QueueChangeList(KeysetChangeList):
         self.queryset = self.queryset.order_by(*self.get_ordering(request, self.queryset))
         super().get_results(request)
         self.older_query = self.newer_query = self.newest_query = None
+        for cells in read_queue_cells(Viewer(self.model_admin.admin_site, request), self.result_list):
+            cells.status.queue.cells = cells
+        self.result_list.sort(key=lambda queue: _cells(queue).status.oldest_pending_at or queue.read_at)
 
 
 @admin.register(Queue)
@@ -51,11 +63,11 @@ class QueueScreen(ActingScreen):
     """Queues with their sampled figures."""
 
     list_display = (
-        "name", "status", "oldest_wait", "pending", "running", "scheduled", "parked", "blocked", "sampled", "paused",
+        "name", "status", "oldest_wait", "pending", "running", "scheduled", "parked", "blocked", "workers", "paused",
     )  # fmt: skip
     list_per_page = 1_000
     search_fields = ()
-    note = gettext_lazy("Queues with the longest wait come first. Workers sample the counts every few seconds.")
+    note = gettext_lazy("Queues with the longest wait come first. The counts can be a few seconds old.")
     empty_note = gettext_lazy(
         "There are no queues. A queue is created with its first job, or when you declare it in the PGBROKER setting."
     )
@@ -63,6 +75,16 @@ class QueueScreen(ActingScreen):
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         """All on one page."""
         return QueueChangeList
+
+    def act_on_one(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
+        """Return to the page in ``?next=``, which the dashboard's buttons set."""
+        response: Any = super().act_on_one(request, action, pk)
+        url = request.GET.get("next", "")
+        if url_has_allowed_host_and_scheme(url, allowed_hosts=None):
+            if isinstance(response, HttpResponseRedirect):
+                return HttpResponseRedirect(url)
+            response.context_data["choice"] = replace(response.context_data["choice"], back_url=url)
+        return cast("HttpResponse", response)
 
     def target_of(self, row: Queue) -> str:
         """Operations call a queue by its name."""
@@ -87,38 +109,39 @@ class QueueScreen(ActingScreen):
         return _("Queue %(name)s") % {"name": obj.name}
 
     def get_queryset(self, request: HttpRequest) -> Rows:
-        """Each with whether a breaker holds it back."""
-        tripped = Breaker.objects.filter(queue_id=OuterRef("pk"), state__gt=0)
-        rows: Rows = super().get_queryset(request).annotate(is_held=Exists(tripped))
-        return rows
+        return with_status(super().get_queryset(request))
 
     @admin.display(description=gettext_lazy("status"))
-    def status(self, queue: Any) -> SafeString:
-        return badge("paused" if queue.is_paused else "held_by_breaker" if queue.is_held else "active")
+    def status(self, queue: Any) -> str:
+        return _cells(queue).badge()
 
-    @admin.display(description=gettext_lazy("longest wait"))
+    @admin.display(description=gettext_lazy("oldest pending"))
     def oldest_wait(self, queue: Any) -> str:
-        return duration_between(queue.oldest_pending_at, queue.read_at)
+        return _cells(queue).oldest_pending()
 
     @admin.display(description=gettext_lazy("pending"))
     def pending(self, queue: Queue) -> str:
-        return describe_count(queue.pending_count)
+        return _cells(queue).depth(JobState.PENDING)
 
     @admin.display(description=gettext_lazy("running"))
     def running(self, queue: Queue) -> str:
-        return describe_count(queue.running_count)
+        return _cells(queue).depth(JobState.RUNNING)
 
     @admin.display(description=gettext_lazy("scheduled"))
     def scheduled(self, queue: Queue) -> str:
-        return describe_count(queue.scheduled_count)
+        return _cells(queue).depth(JobState.SCHEDULED)
 
     @admin.display(description=gettext_lazy("parked"))
     def parked(self, queue: Queue) -> str:
-        return describe_count(queue.parked_count)
+        return _cells(queue).depth(JobState.PARKED)
 
     @admin.display(description=gettext_lazy("blocked"))
     def blocked(self, queue: Queue) -> str:
-        return describe_count(queue.blocked_count)
+        return _cells(queue).depth(JobState.BLOCKED)
+
+    @admin.display(description=gettext_lazy("workers"))
+    def workers(self, queue: Queue) -> str:
+        return _cells(queue).workers()
 
     @admin.display(description=gettext_lazy("sampled"))
     def sampled(self, queue: Any) -> SafeString | str:
@@ -139,22 +162,17 @@ class QueueScreen(ActingScreen):
         return format_html("{}: {}", when, queue.pause_reason) if queue.pause_reason else when
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        counts = {
-            JobState.PENDING: obj.pending_count,
-            JobState.RUNNING: obj.running_count,
-            JobState.SCHEDULED: obj.scheduled_count,
-            JobState.PARKED: obj.parked_count,
-            JobState.BLOCKED: obj.blocked_count,
-        }
+        [obj.cells] = read_queue_cells(Viewer(self.admin_site, request), [obj])
         status = [
             (_("Status"), self.status(obj)),
-            (_("Longest wait"), self.oldest_wait(obj)),
-            (_("Sampled"), self.sampled(obj)),
+            (_("Oldest pending"), self.oldest_wait(obj)),
+            (_("Workers"), self.workers(obj)),
+            (_("Last sampled by a worker"), self.sampled(obj)),
             (_("Ageing"), _("one priority level per %(seconds)s s of waiting") % {"seconds": obj.ageing_seconds}),
             (_("Fair"), _("yes, tenants are served by weight") if obj.is_fair else _("no")),
             (_("Created"), obj.created_at),
         ]
-        if breaker := Breaker.objects.filter(queue_id=obj.pk).first():
+        if breaker := Viewer(self.admin_site, request).rows(Breaker).filter(queue_id=obj.pk).first():
             state = state_label(BreakerState(breaker.state).label)
             status.insert(
                 1, (_("Circuit breaker"), link(self.admin_site, Breaker, breaker.pk, f"{breaker.name}: {state}"))
@@ -168,13 +186,7 @@ class QueueScreen(ActingScreen):
                 (_("Resumes at"), obj.resume_at),
             ]
             sections.append(Section(_("Paused"), paused))
-        depth = [
-            (
-                capfirst(state_label(state.label)),
-                list_link(self.admin_site, Job, describe_count(counts[state]), state=state.value, queue=obj.pk),
-            )
-            for state in sorted(LIVE_STATES)
-        ]
+        depth = [(name, link) for name, _count, link in _cells(obj).depths()]
         acts = audit_sections(request, AuditQuery(queue=obj.name))
         limits = read_usage(Limit.objects.filter(scope=LimitScope.QUEUE, target_id=obj.pk))
         return [*sections, Section(_("Jobs"), depth), queue_limits_section(limits), *acts]

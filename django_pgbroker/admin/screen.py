@@ -12,14 +12,19 @@ from django.contrib.admin import ShowFacets
 from django.db.models import Model, QuerySet
 from django.forms import Media
 from django.http import HttpRequest, HttpResponse
+from django.urls import URLPattern
 from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.display import NOTHING, is_key
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.long_values import DOWNLOAD, download_section
+from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, title_of
 from django_pgbroker.admin.rendering import HtmlRenderer
+from django_pgbroker.admin.replica import read_from_replica
+from django_pgbroker.admin.sites import extend_site
 from django_pgbroker.admin.themes import theme_media
+from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.presenters.text import Text
 from django_pgbroker.presenters.values import Section
@@ -61,7 +66,22 @@ class ReadOnlyScreen(_ModelAdmin):
     @property
     @override
     def media(self) -> Media:
-        return super().media + theme_media()
+        return super().media + theme_media() + NAVIGATION_MEDIA
+
+    @override
+    def get_urls(self) -> list[URLPattern]:
+        extend_site(self.admin_site)
+        urls = super().get_urls()
+        for url in urls:
+            if str(url.name).endswith("_changelist"):
+                url.callback = read_from_replica(url.callback)
+        return urls
+
+    @override
+    def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
+        pages = related_pages(Viewer(self.admin_site, request), self.model)
+        context = {"title": title_of(self.model), "related_pages": pages, **(extra_context or {})}
+        return super().changelist_view(request, context)
 
     def serves_search(self, term: str) -> bool:
         """Whether an index finds what the search box was given; else a page looks at a bounded number of rows."""

@@ -24,6 +24,7 @@ from django_pgbroker.maintenance.scheduler import Scheduler, ScheduleRetrier
 from django_pgbroker.maintenance.settler import Settler
 from django_pgbroker.maintenance.signals import SignalSweeper
 from django_pgbroker.maintenance.stat_pruner import StatPruner
+from django_pgbroker.maintenance.stat_summarizer import StatSummarizer
 from django_pgbroker.maintenance.unknown_types import UnknownTypes
 from django_pgbroker.maintenance.workflow_pruner import WorkflowPruner
 
@@ -51,6 +52,7 @@ REAPER_DUTIES: tuple[type[Duty], ...] = (
     Retention,
     Sampler,
     StatPruner,
+    StatSummarizer,
     UnknownTypes,
     ErrorGrouper,
     ErrorPruner,

@@ -29,6 +29,7 @@ from django_pgbroker.models.schedule import Schedule
 from django_pgbroker.models.schedule_run import ScheduleRun
 from django_pgbroker.models.signal import Signal
 from django_pgbroker.models.stat_minute import StatMinute
+from django_pgbroker.models.stat_summary import StatSummary
 from django_pgbroker.models.tenant import Tenant
 from django_pgbroker.models.worker import Worker
 
@@ -64,6 +65,7 @@ __all__ = [
     "ScheduleRun",
     "Signal",
     "StatMinute",
+    "StatSummary",
     "Tenant",
     "Worker",
 ]

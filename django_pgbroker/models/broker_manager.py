@@ -1,10 +1,14 @@
 """The manager of every model: it goes where ``PGBROKER["DATABASE"]`` says, as the operations do."""
 
+from contextvars import ContextVar
 from typing import Any
 
 from django.db import models
 
 from django_pgbroker.conf import get_settings
+
+#: The replica that the current request reads from, if any.
+replica_alias: ContextVar[str | None] = ContextVar("pgbroker_replica_alias", default=None)
 
 
 class BrokerManager(models.Manager[Any]):
@@ -28,4 +32,4 @@ class BrokerManager(models.Manager[Any]):
         if self._db:
             return rows
         instance = self._hints.get("instance")  # type: ignore[attr-defined]
-        return rows.using((instance and instance._state.db) or get_settings().database)
+        return rows.using((instance and instance._state.db) or replica_alias.get() or get_settings().database)

@@ -26,6 +26,7 @@ _LABELS = {
     "stopped": pgettext_lazy("state", "stopped"),
     "active": pgettext_lazy("state", "active"),
     "paused": pgettext_lazy("state", "paused"),
+    "no_worker": pgettext_lazy("state", "no worker"),
     "held_by_breaker": pgettext_lazy("state", "held by breaker"),
     "quarantined": pgettext_lazy("state", "quarantined"),
     "muted": pgettext_lazy("state", "muted"),

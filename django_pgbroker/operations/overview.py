@@ -125,11 +125,11 @@ def read_overview(using: str | None = None) -> Overview:
         django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
     """
     database = using or get_settings().database
-    unknown = find_unknown_types(open_caller_gateway(database), UNKNOWN_TYPES_BATCH)
+    unknown = list_unknown_types(database, UNKNOWN_TYPES_BATCH)
     return Overview(
         queues=tuple(list_queues(database)),
         workers=tuple(list_workers(database)),
-        unknown_types=tuple(UnknownType(row.name, row.waiting) for row in unknown),
+        unknown_types=unknown,
         tripped_breakers=tuple(
             Breaker.objects.using(database).filter(state__gt=0).order_by("name").values_list("name", flat=True)
         ),
@@ -141,6 +141,11 @@ def read_overview(using: str | None = None) -> Overview:
         ),
         quarantined_errors=_list_quarantined_errors(database),
     )
+
+
+def list_unknown_types(database: str, batch: int) -> tuple[UnknownType, ...]:
+    """Return the job types that no live worker accepts, among parked jobs and the first ``batch`` of each queue."""
+    return tuple(UnknownType(*row) for row in find_unknown_types(open_caller_gateway(database), batch))
 
 
 def _list_quarantined_errors(database: str) -> tuple[str, ...]:

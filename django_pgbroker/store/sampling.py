@@ -1,6 +1,6 @@
 """Figures that pages and back-pressure read instead of counting. Called by the sampler and the stat pruner."""
 
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway, Row
 
 #: A sampled count that equals this bound means "this many or more".
 COUNT_BOUND = 100_001
@@ -24,6 +24,11 @@ def sample_queues(gateway: Gateway, batch: int, max_age_seconds: float) -> int:
         "sample_queues",
         {"batch": batch, "max_age_seconds": max_age_seconds, "bound": COUNT_BOUND, "head": _HEAD},
     )
+
+
+def measure_queues(gateway: CallerGateway, bound: int) -> list[Row]:
+    """Sample every queue without storing the result, counting up to ``bound`` jobs per state."""
+    return gateway.fetch("measure_queues", {"bound": bound, "head": bound})
 
 
 def prune_stats(gateway: Gateway, batch: int) -> int:

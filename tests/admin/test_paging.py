@@ -273,7 +273,9 @@ def test_a_full_list_costs_as_many_queries_as_one_of_5_and_counts_nothing(operat
     assert len(with_many) <= 9
     for query_text in (captured["sql"].lower() for captured in [*with_5, *with_many]):
         # The jobs that wait for a signal or a limit are counted up to a bound.
-        assert "count(" not in query_text or "as awaited_jobs" in query_text or "as all_parked" in query_text
+        assert "count(" not in query_text or any(
+            each in query_text for each in ("as awaited_jobs", "as all_parked", "from sample")
+        )
         # one of nothing only keeps the planner from joining otherwise
         assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0)", ")")
 

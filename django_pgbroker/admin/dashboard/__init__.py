@@ -1,0 +1,1 @@
+"""The dashboard, which replaces the index page of the app."""

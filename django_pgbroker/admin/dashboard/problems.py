@@ -1,0 +1,131 @@
+"""The problems at the top of the dashboard, most urgent first."""
+
+import shlex
+from collections.abc import Iterator, Sequence
+from datetime import timedelta
+from typing import NamedTuple
+
+from django.db.models import OuterRef, Subquery
+from django.utils.translation import gettext as _
+
+from django_pgbroker.admin.display import duration_between, shorten, shorten_error
+from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.domain.failures.breaker_states import BreakerState
+from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
+from django_pgbroker.models import Breaker, ErrorGroup, ErrorGroupMember, Job, JobType, Queue, Schedule
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.overview import list_unknown_types
+from django_pgbroker.operations.queue_status import QueueStatus
+from django_pgbroker.operations.schedules.schedule_overview import condition_of
+
+#: The most problems of one kind. A link leads to the rest.
+SHOWN = 5
+
+#: An error is new for this long after it first occurs.
+NEW_FOR = timedelta(hours=24)
+
+
+class Problem(NamedTuple):
+    """``tone`` is the label of a badge colour. ``subject`` is a link."""
+
+    kind: str
+    tone: str
+    subject: str
+    detail: str = ""
+    command: str = ""
+
+
+def find_problems(viewer: Viewer, queues: Sequence[QueueStatus]) -> list[Problem]:
+    problems = []
+    for model, finder in (
+        (Queue, _queues_without_worker(viewer, queues)),
+        (JobType, _unknown_types(viewer)),
+        (Queue, _paused_queues(viewer, queues)),
+        (Breaker, _open_breakers(viewer)),
+        (JobType, _quarantined_types(viewer)),
+        (ErrorGroup, _new_errors(viewer)),
+        (Schedule, _late_schedules(viewer)),
+    ):
+        found = list(finder)
+        problems += found[:SHOWN]
+        if len(found) > SHOWN:
+            problems.append(Problem(found[SHOWN].kind, found[SHOWN].tone, viewer.link(_("Show more"), model)))
+    return problems
+
+
+def _queues_without_worker(viewer: Viewer, queues: Sequence[QueueStatus]) -> Iterator[Problem]:
+    for status in queues:
+        if not status.workers and any(depth.jobs for depth in status.depths.values()):
+            queue = status.queue
+            yield Problem(
+                _("No worker"),
+                "failed",
+                viewer.link(queue.name, Queue, queue.pk),
+                _("Its jobs wait until you start one:"),
+                f"manage.py pgbroker_worker --queues {shlex.quote(queue.name)}",
+            )
+
+
+def _unknown_types(viewer: Viewer) -> Iterator[Problem]:
+    # Workers park these jobs within seconds, and parked jobs are found by index, so a small batch is enough.
+    for each in list_unknown_types(Job.objects.all().db, batch=10) if viewer.can_view(Job) else ():
+        subject = viewer.link(each.name, Job, q=f"type:{each.name}")
+        yield Problem(
+            _("Unknown type"), "failed", subject, _("Its jobs are waiting, but no running worker accepts them.")
+        )
+
+
+def _paused_queues(viewer: Viewer, queues: Sequence[QueueStatus]) -> Iterator[Problem]:
+    for queue in (status.queue for status in queues if status.queue.is_paused):
+        age = _("paused for %(duration)s") % {"duration": duration_between(queue.paused_at, queue.read_at)}
+        detail = _join(age, queue.paused_by, queue.pause_reason)
+        yield Problem(_("Paused queue"), "paused", viewer.link(queue.name, Queue, queue.pk), detail)
+
+
+def _open_breakers(viewer: Viewer) -> Iterator[Problem]:
+    rows = viewer.rows(Breaker).filter(state__gt=BreakerState.CLOSED).order_by("name")
+    columns = rows.values_list("pk", "name", "state", "change_reason", "changed_at", Clock())
+    for pk, name, state, reason, changed_at, now in columns[: SHOWN + 1]:
+        label = BreakerState(state).label
+        age = _("%(state)s for %(duration)s") % {
+            "state": state_label(label),
+            "duration": duration_between(changed_at, now),
+        }
+        yield Problem(_("Open breaker"), "open", viewer.link(name, Breaker, pk), _join(age, reason))
+
+
+def _quarantined_types(viewer: Viewer) -> Iterator[Problem]:
+    rows = viewer.rows(JobType).filter(quarantined_at__isnull=False).order_by("name")
+    for pk, name, reason in rows.values_list("pk", "name", "quarantine_reason")[: SHOWN + 1]:
+        yield Problem(_("Quarantined"), "quarantined", viewer.link(name, JobType, pk), _join(reason))
+
+
+def _new_errors(viewer: Viewer) -> Iterator[Problem]:
+    since = Clock() - NEW_FOR
+    # Only last_seen_at has an index.
+    rows = viewer.rows(ErrorGroup).filter(last_seen_at__gt=since, first_seen_at__gt=since, muted_at=None)
+    members = ErrorGroupMember.objects.filter(fingerprint=OuterRef("pk")).order_by("-seen_count")
+    columns = rows.order_by("-first_seen_at", "pk").values_list(
+        "pk", "error_class", "message", Subquery(members.values("job_type__name")[:1]), "first_seen_at", Clock()
+    )
+    for pk, error_class, message, job_type, first_seen_at, now in columns[: SHOWN + 1]:
+        age = _("first seen %(duration)s ago") % {"duration": duration_between(first_seen_at, now)}
+        subject = viewer.link(shorten_error(error_class, message, 70), ErrorGroup, pk)
+        yield Problem(_("New error"), "failed", subject, _join(job_type, age))
+
+
+def _late_schedules(viewer: Viewer) -> Iterator[Problem]:
+    rows = viewer.rows(Schedule).filter(condition_of(ScheduleStanding.LATE) | condition_of(ScheduleStanding.FAILING))
+    columns = rows.order_by("next_run_at", "pk").values_list("pk", "name", "failures", "next_run_at", Clock())
+    for pk, name, failures, next_run_at, now in columns[: SHOWN + 1]:
+        subject = viewer.link(name, Schedule, pk)
+        if failures:
+            yield Problem(_("Failing schedule"), "failed", subject, _("Its last run could not be enqueued."))
+        else:
+            detail = _("due %(duration)s ago") % {"duration": duration_between(next_run_at, now)}
+            yield Problem(_("Late schedule"), "paused", subject, detail)
+
+
+def _join(*parts: str | None) -> str:
+    return " · ".join(shorten(part) for part in parts if part)

@@ -1,0 +1,97 @@
+"""Build the dashboard from the models that the user can view."""
+
+from typing import Any
+from urllib.parse import urlencode
+
+from django.contrib.admin import AdminSite
+from django.http import HttpRequest
+from django.template.response import TemplateResponse
+from django.urls import reverse
+from django.utils import timezone
+from django.utils.translation import gettext as _
+from django.utils.translation import gettext_lazy
+
+from django_pgbroker.admin.dashboard.charts import build_charts
+from django_pgbroker.admin.dashboard.problems import find_problems
+from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, main_pages
+from django_pgbroker.admin.queue_cells import read_queue_cells
+from django_pgbroker.admin.replica import read_from_replica
+from django_pgbroker.admin.themes import theme_media
+from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.domain.actions import PAUSE_QUEUE, RESUME_QUEUE
+from django_pgbroker.domain.activity import RANGES
+from django_pgbroker.models import Breaker, DeadLetter, ErrorGroup, Execution, Job, Queue, Schedule
+from django_pgbroker.models.broker_manager import replica_alias
+from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.activity import read_activity
+from django_pgbroker.operations.queue_status import DEPTH_STATES, Depth, with_status
+
+_RANGE_NAMES = {
+    "1h": gettext_lazy("1 hour"),
+    "6h": gettext_lazy("6 hours"),
+    "24h": gettext_lazy("24 hours"),
+    "7d": gettext_lazy("7 days"),
+}
+
+_COUNTED_DEAD_LETTERS = 10_000
+
+
+@read_from_replica
+def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResponse) -> None:
+    """Turn the site's index page for this app into the dashboard."""
+    viewer = Viewer(site, request)
+    queues = list(with_status(viewer.rows(Queue)).order_by("name"))
+    cells = read_queue_cells(viewer, queues)
+    response.context_data = {
+        **(response.context_data or {}),
+        "title": _("Dashboard"),
+        "media": theme_media() + NAVIGATION_MEDIA,
+        "related_pages": main_pages(viewer),
+        "updated_at": f"{timezone.localtime(timezone.now().astimezone()):%H:%M:%S %Z}",
+        "replica": replica_alias.get(),
+        "search_url": viewer.url(Job),
+        "problems": find_problems(viewer, [each.status for each in cells]),
+        "sees_all_problems": all(map(viewer.can_view, (Queue, Breaker, ErrorGroup, Schedule))),
+        "dead_letters": _link_dead_letters(viewer),
+        "sees_queues": viewer.can_view(Queue),
+        "states": [state_label(state.label) for state in DEPTH_STATES],
+        "queues": [(each, _pause_button(viewer, each.status.queue)) for each in cells],
+        **(_activity(viewer, queues) if viewer.can_view(Execution) else {}),
+    }
+    # A refresh doesn't render the whole page, which would consume the messages that are meant for another tab.
+    if "X-Pgbroker-Refresh" in request.headers:
+        response.template_name = "django_pgbroker/admin/dashboard_content.html"
+    else:
+        response.template_name = ["admin/django_pgbroker/app_index.html", "django_pgbroker/admin/dashboard.html"]
+
+
+def _activity(viewer: Viewer, queues: list[Queue]) -> dict[str, Any]:
+    chosen = viewer.request.GET
+    since = chosen["since"] if chosen.get("since") in RANGES else "1h"
+    queue_id = next((queue.pk for queue in queues if str(queue.pk) == chosen.get("queue")), None)
+    activity = read_activity(Execution.objects.all().db, RANGES[since], queue_id)
+    return {
+        "activity": activity,
+        "charts": build_charts(viewer, activity, {"since": since, "queue": queue_id}),
+        "ranges": _RANGE_NAMES,
+        "since": since,
+        "queue_id": queue_id,
+    }
+
+
+def _link_dead_letters(viewer: Viewer) -> str:
+    count = viewer.rows(DeadLetter).order_by().values("pk")[: _COUNTED_DEAD_LETTERS + 1].count()
+    depth = Depth(min(count, _COUNTED_DEAD_LETTERS), is_exact=count <= _COUNTED_DEAD_LETTERS)
+    return viewer.link(_("Dead letters: %(count)s") % {"count": depth}, DeadLetter) if count else ""
+
+
+def _pause_button(viewer: Viewer, queue: Queue) -> dict[str, str] | None:
+    action = RESUME_QUEUE if queue.is_paused else PAUSE_QUEUE
+    queue_admin: Any = viewer.site.get_model_admin(Queue)
+    # A project may have registered a ModelAdmin of its own, without actions.
+    if not hasattr(queue_admin, "is_offered_for_one") or not queue_admin.is_offered_for_one(
+        viewer.request, action, queue
+    ):
+        return None
+    url = reverse(f"admin:django_pgbroker_queue_{action.slug}_one", args=[queue.pk], current_app=viewer.site.name)
+    return {"label": _(action.label), "url": f"{url}?{urlencode({'next': viewer.request.get_full_path()})}"}

@@ -1,0 +1,56 @@
+"""The figures of a queue as HTML, shared by the dashboard and the queue pages."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from django.utils.text import capfirst
+
+from django_pgbroker.admin.display import NOTHING, badge, duration_between
+from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Job, Queue, Worker
+from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.overview import list_workers
+from django_pgbroker.operations.queue_status import QueueStatus, read_queue_statuses
+
+
+@dataclass(frozen=True)
+class QueueCells:
+    viewer: Viewer
+    status: QueueStatus
+
+    def name(self) -> str:
+        return self.viewer.link(self.status.queue.name, Queue, self.status.queue.pk)
+
+    def badge(self) -> str:
+        return badge(self.status.label, "failed" if self.status.label == "no_worker" else "")
+
+    def oldest_pending(self) -> str:
+        if self.status.oldest_pending_at is None:
+            return NOTHING
+        age = duration_between(self.status.oldest_pending_at, self.status.queue.read_at)
+        return self._link_jobs(age, JobState.PENDING)
+
+    def depth(self, state: JobState) -> str:
+        return self._link_jobs(str(self.status.depths[state]), state)
+
+    def depths(self) -> list[tuple[str, int, str]]:
+        """Return the name, count and link of each state."""
+        return [
+            (capfirst(state_label(state.label)), depth.jobs, self.depth(state))
+            for state, depth in self.status.depths.items()
+        ]
+
+    def workers(self) -> str:
+        if not self.viewer.can_view(Worker):
+            return NOTHING
+        return self.viewer.link(self.status.workers, Worker, stopped=0)
+
+    def _link_jobs(self, text: str, state: JobState) -> str:
+        return self.viewer.link(text, Job, state=state.value, queue=self.status.queue.pk)
+
+
+def read_queue_cells(viewer: Viewer, queues: Sequence[Any]) -> list[QueueCells]:
+    workers = list_workers(queues[0]._state.db) if queues else []
+    return [QueueCells(viewer, status) for status in read_queue_statuses(queues, workers)]

@@ -1,0 +1,44 @@
+"""Add the dashboard and the menu to an ``AdminSite``.
+
+Django has no hook for an app to order its menu entries or to provide the view of its index page. So two methods are
+wrapped on each site that has our models. Both call the site's own method first, and leave other apps unchanged.
+"""
+
+from functools import wraps
+from typing import Any
+from weakref import WeakSet
+
+from django.contrib.admin import AdminSite
+from django.http import HttpRequest
+from django.template.response import TemplateResponse
+
+from django_pgbroker.admin.dashboard.view import show_dashboard
+from django_pgbroker.admin.navigation import arrange_menu
+
+_APP = "django_pgbroker"
+_extended: WeakSet[AdminSite] = WeakSet()
+
+
+def extend_site(site: AdminSite) -> None:
+    if site in _extended:
+        return
+    _extended.add(site)
+    site_app_index = site.app_index
+    assigned_app_list = vars(site).get("get_app_list")
+
+    def get_app_list(request: HttpRequest, *args: Any, **kwargs: Any) -> list[Any]:
+        # Projects often replace this method on the class, and may do so later.
+        original = assigned_app_list or type(site).get_app_list.__get__(site)
+        return [
+            {**app, "models": arrange_menu(app, request)} if app.get("app_label") == _APP else app
+            for app in original(request, *args, **kwargs)
+        ]
+
+    @wraps(site_app_index)
+    def app_index(request: HttpRequest, app_label: str, *args: Any, **kwargs: Any) -> TemplateResponse:
+        response = site_app_index(request, app_label, *args, **kwargs)
+        if app_label == _APP and isinstance(response, TemplateResponse):
+            show_dashboard(request, site, response)
+        return response
+
+    vars(site).update(get_app_list=get_app_list, app_index=app_index)

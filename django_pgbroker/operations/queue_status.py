@@ -1,0 +1,93 @@
+"""The depth and the workers of each queue, also while no worker is running to sample them."""
+
+from collections import Counter
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime, timedelta
+from typing import Any, NamedTuple
+
+from django.db.models import Exists, OuterRef, QuerySet
+
+from django_pgbroker.domain.presence import Presence
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import Breaker
+from django_pgbroker.models.clock import Clock
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.overview import WorkerOverview
+from django_pgbroker.store.sampling import COUNT_BOUND, measure_queues
+
+DEPTH_STATES = (JobState.PENDING, JobState.RUNNING, JobState.SCHEDULED, JobState.BLOCKED, JobState.PARKED)
+
+#: These states have no index by queue, so all queues share one limit on the jobs that are counted.
+_SHARED_LIMIT = (JobState.RUNNING, JobState.BLOCKED, JobState.PARKED)
+
+#: Workers sample every five seconds. After two missed samples, the reader counts for itself.
+_SAMPLE_LIFETIME = timedelta(seconds=12)
+
+
+class Depth(NamedTuple):
+    """A number of jobs. There may be more if ``is_exact`` is false."""
+
+    jobs: int
+    is_exact: bool = True
+
+    def __str__(self) -> str:
+        return f"{self.jobs:,}" + ("" if self.is_exact else "+")
+
+
+@dataclass(frozen=True)
+class QueueStatus:
+    """``workers`` is the number of live workers that claim jobs from the queue."""
+
+    queue: Any
+    depths: dict[JobState, Depth]
+    oldest_pending_at: datetime | None
+    workers: int
+
+    @property
+    def label(self) -> str:
+        if self.queue.is_paused:
+            return "paused"
+        if self.queue.is_held:
+            return "held_by_breaker"
+        return "active" if self.workers else "no_worker"
+
+
+def with_status(queues: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+    """Add the annotations that ``read_queue_statuses`` needs."""
+    tripped = Breaker.objects.filter(queue_id=OuterRef("pk"), state__gt=0)
+    annotated: QuerySet[Any, Any] = queues.annotate(read_at=Clock(), is_held=Exists(tripped))
+    return annotated
+
+
+def read_queue_statuses(queues: Sequence[Any], workers: Sequence[WorkerOverview]) -> list[QueueStatus]:
+    """Use the stored sample of each queue if it is recent, or else count up to a lower limit with one query."""
+    stored = [
+        (queue.pk, queue.oldest_pending_at, *[getattr(queue, f"{state.label}_count") or 0 for state in DEPTH_STATES])
+        for queue in queues
+        if queue.sampled_at and queue.read_at - queue.sampled_at < _SAMPLE_LIFETIME
+    ]
+    samples = _read_samples(stored, COUNT_BOUND)
+    if len(stored) < len(queues):
+        bound = 1_001 if len(queues) <= 20 else 101
+        samples = _read_samples(measure_queues(open_caller_gateway(queues[0]._state.db), bound), bound) | samples
+    served = Counter(
+        name
+        for worker in workers
+        if worker.presence is Presence.ALIVE
+        for name in worker.queues
+        if name not in worker.paused_queues
+    )
+    return [QueueStatus(queue, *samples[queue.pk], served[queue.name]) for queue in queues]
+
+
+def _read_samples(rows: Sequence[Any], bound: int) -> dict[int, tuple[dict[JobState, Depth], datetime | None]]:
+    totals = [sum(column) for column in zip(*[row[2:] for row in rows], strict=True)]
+    samples = {}
+    for queue_id, oldest, *counts in rows:
+        depths = {
+            state: Depth(min(count, bound - 1), is_exact=(total if state in _SHARED_LIMIT else count) < bound)
+            for state, count, total in zip(DEPTH_STATES, counts, totals, strict=True)
+        }
+        samples[queue_id] = depths, oldest
+    return samples

@@ -1,0 +1,23 @@
+"""Write and read the statistics behind the dashboard's charts."""
+
+from django_pgbroker.domain.activity import RANGES, Resolution
+from django_pgbroker.store.gateway import CallerGateway, Gateway, Row
+
+#: The most rows that a chart reads from the minutes that aren't summarized yet.
+RECENT_ROWS = 20_000
+
+
+def summarize_stats(gateway: Gateway, batch: int) -> int:
+    """Summarize about ``batch`` rows of ``stat_minute``, and return how many. Only one caller may run at a time."""
+    steps = [each.step_seconds for each in RANGES.values()]
+    [(count,)] = gateway.fetch("summarize_stats", {"batch": batch, "steps": steps})
+    if count:
+        gateway.execute("prune_stat_summary", {"steps": steps, "kept": max(each.points for each in RANGES.values())})
+    return int(count)
+
+
+def read_activity_rows(gateway: CallerGateway, resolution: Resolution, queue_id: int | None) -> list[Row]:
+    step, points = resolution
+    return gateway.fetch(
+        "read_activity", {"step": step, "points": points, "queue_id": queue_id or 0, "bound": RECENT_ROWS}
+    )

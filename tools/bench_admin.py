@@ -1,0 +1,117 @@
+"""Measure the admin with 10 million archived and 1 million live jobs, beside a plain ModelAdmin on the same tables.
+
+    createdb admin_bench
+    DATABASE_URL=postgres:///admin_bench .venv/bin/python -m tools.bench_admin [PAGE ...]
+
+The first run fills the database, which takes a few minutes and 6 GB. The exit status is 1 if a page is over its budget.
+"""
+
+import os
+import sys
+import threading
+import time
+from collections.abc import Callable
+from pathlib import Path
+from statistics import median
+from typing import Any
+
+import django
+
+os.environ["DJANGO_SETTINGS_MODULE"] = "example_project.settings"
+django.setup()
+
+# ruff: noqa: E402
+from django.contrib import admin
+from django.contrib.auth.models import Permission, User
+from django.core.management import call_command
+from django.db import connection
+from django.test import Client, override_settings
+from django.urls import path
+
+from django_pgbroker.domain.activity import RANGES
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.stat_summarizer import StatSummarizer
+from django_pgbroker.models import ArchivedJob, Job
+from tests.admin.screens import MODELS
+from tests.factories import ScheduleFactory
+
+RUNS = 7
+MOST_MILLISECONDS = 100
+MOST_QUERIES = 15
+
+FILTERS = ["queue=3", "queue=20", "job_type=50", "tenant=100", "since=1h", "since=7d&queue=20"]
+SEARCHES = ["42", "tag:order:420", "tag:billing", "order_id%3D9999990", "order_id%3D0", "work_7", "refused", "nothing"]
+PAGES = [
+    *[f"?since={since}{queue}" for since in RANGES for queue in ("", "&queue=3")],
+    *[f"{model}/" for model in MODELS],
+    *[f"job/?state={state.value}{more}" for state in JobState for more in ("", "&queue=3", "&job_type=50")],
+    *[f"{model}/?{query}" for model in ("job", "archivedjob", "deadletter") for query in FILTERS],
+    *[f"job/?q={search}" for search in SEARCHES],
+    *[f"execution/?outcome={outcome}&since={since}" for outcome in (2, 6) for since in ("1h", "7d")],
+    *["job/?worker=7", "job/?run_group=10500", "archivedjob/?before=5000000", "job/?q=nothing&since=7d"],
+]
+
+plain = admin.AdminSite(name="plain")
+plain.register([Job, ArchivedJob], list_display=["id", "state", "created_at"])
+urlpatterns = [path("admin/", admin.site.urls), path("plain/", plain.urls)]
+
+
+def fill() -> None:
+    call_command("migrate", verbosity=0)
+    with connection.cursor() as cursor:
+        cursor.execute(Path(__file__).with_suffix(".sql").read_text())
+        ScheduleFactory.create_batch(200)
+        MaintenanceRunner("default", [StatSummarizer], threading.Event(), label="bench").run_once()
+        cursor.execute("vacuum analyze")
+    User.objects.create_user("bench", is_staff=True).user_permissions.set(Permission.objects.all())
+
+
+def load(client: Client, url: str) -> tuple[float, float, int]:
+    """Return the page's database time and total time in milliseconds, and its number of queries."""
+    durations = []
+
+    def timed(execute: Callable[..., Any], *args: Any) -> Any:
+        started = time.perf_counter()
+        try:
+            return execute(*args)
+        finally:
+            durations.append(time.perf_counter() - started)
+
+    # By default, Django opens a connection per request, so PostgreSQL's catalog caches are empty.
+    connection.close()
+    connection.ensure_connection()
+    started = time.perf_counter()
+    with connection.execute_wrapper(timed):
+        response = client.get(url)
+    if response.status_code == 302 and "e=1" not in response["Location"]:
+        return load(client, response["Location"])
+    assert response.status_code == 200, (url, response.status_code)
+    return sum(durations) * 1000, (time.perf_counter() - started) * 1000, len(durations)
+
+
+def measure(client: Client, url: str) -> bool:
+    """Print the page's medians, and return whether it is within the budget."""
+    database, total, queries = map(median, zip(*[load(client, url) for _ in range(RUNS)], strict=True))
+    is_fast = database < MOST_MILLISECONDS and queries <= MOST_QUERIES
+    print(f"{database:11.1f} {total:8.0f} {queries:7} {'' if is_fast else 'OVER':4} {url}", flush=True)
+    return is_fast
+
+
+@override_settings(ROOT_URLCONF=__name__, DEBUG=False, ALLOWED_HOSTS=["testserver"])
+def main() -> int:
+    if connection.settings_dict["NAME"] != "admin_bench":
+        sys.exit(__doc__)
+    if not connection.introspection.table_names():
+        fill()
+    client = Client()
+    client.force_login(User.objects.get(username="bench"))
+    print("database ms total ms queries")
+    results = [measure(client, f"/admin/django_pgbroker/{page}") for page in sys.argv[1:] or PAGES]
+    for model in ("job", "archivedjob"):
+        measure(client, f"/plain/django_pgbroker/{model}/")
+    return 0 if all(results) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())
