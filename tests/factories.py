@@ -310,6 +310,7 @@ class ScheduleFactory(DjangoModelFactory):
             {"job": "shop.send_receipt", "arguments": {"order_id": 7}, "cron": "0 7 * * *", "tz": "Europe/Berlin"}
         ).as_json()
     )
+    created_at = _ago(days=100)
     counts_from = _ago(minutes=5)
     next_run_at = _ago(hours=-3)
     wake_at = factory.SelfAttribute("next_run_at")

@@ -1,5 +1,6 @@
 """The screen of the audit log: what operators did, from wherever. Nobody changes anything here."""
 
+from collections.abc import Iterable
 from typing import Any
 
 from django.contrib import admin, messages
@@ -9,8 +10,11 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import NOTHING, is_key, moment
+from django_pgbroker.admin.failures.error_names import name_errors, parse_fingerprint
 from django_pgbroker.admin.filters import ActFilter, ActorFilter, SourceFilter
+from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
+from django_pgbroker.admin.visibility import can_view
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
@@ -35,6 +39,14 @@ _KINDS = {
 }
 
 
+class AuditChangeList(KeysetChangeList):
+    """Reads the names of all error groups on the page with one query."""
+
+    def get_results(self, request: HttpRequest) -> None:
+        super().get_results(request)
+        _add_error_names(request, self.result_list)
+
+
 @admin.register(AuditEntry)
 class AuditEntryScreen(ReadOnlyScreen):
     """Acts, the latest first."""
@@ -49,6 +61,9 @@ class AuditEntryScreen(ReadOnlyScreen):
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With the tenant joined."""
         return super().get_queryset(request).select_related("tenant")
+
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        return AuditChangeList
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
         """The actions on the job with this number, by the index of targets."""
@@ -66,7 +81,7 @@ class AuditEntryScreen(ReadOnlyScreen):
 
     @admin.display(description=gettext_lazy("target"))
     def done_to(self, entry: AuditEntry) -> str:
-        return describe_target(entry.target)
+        return getattr(entry, "error_name", "") or describe_target(entry.target)
 
     @admin.display(description=gettext_lazy("source"))
     def source_name(self, entry: AuditEntry) -> str:
@@ -77,9 +92,10 @@ class AuditEntryScreen(ReadOnlyScreen):
         return moment(entry.occurred_at, entry.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
+        _add_error_names(request, [obj])
         facts = [
             (_("Action"), obj.action),
-            (_("Target"), describe_target(obj.target)),
+            (_("Target"), self.done_to(obj)),
             (_("Count"), obj.count),
             (_("Actor"), obj.actor),
             (_("Source"), source_label(obj.source)),
@@ -90,6 +106,19 @@ class AuditEntryScreen(ReadOnlyScreen):
         stored = ((_("Target"), obj.target), (_("Before"), obj.before), (_("After"), obj.after))
         texts = [Section(title, text=pretty_json(value)) for title, value in stored if value is not None]
         return [Section(_("Action"), facts), *texts]
+
+
+def _add_error_names(request: HttpRequest, entries: Iterable[Any]) -> None:
+    if not can_view(request, "errorgroup"):
+        return
+    fingerprints = {
+        entry: parse_fingerprint(str(entry.target["error"]))
+        for entry in entries
+        if isinstance(entry.target, dict) and "error" in entry.target
+    }
+    names = name_errors(fingerprints.values())
+    for entry, fingerprint in fingerprints.items():
+        entry.error_name = names.get(fingerprint, "")
 
 
 def describe_target(target: Any) -> str:

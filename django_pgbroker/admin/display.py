@@ -14,7 +14,9 @@ from django.utils.safestring import SafeString
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
+from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.presenters.text import format_count
 
 #: What stands where there is no value.
 NOTHING = "\N{EN DASH}"
@@ -79,13 +81,34 @@ def local_time(when: datetime) -> SafeString:
     return format_html('{} {} <span class="pgb-quiet">{}</span>', weekday, wall_time(when), f"{when:%:z}")
 
 
-def draw_bar(percent: float, tone: str = "") -> SafeString:
+def draw_bar(percent: float) -> SafeString:
     """Return a progress bar. The percentage is rounded down, so only finished work shows 100."""
     return format_html(
-        '<span class="pgb-progress {}"><progress max="100" value="{}" aria-hidden="true"></progress> {} %</span>',
-        f"pgb-bar-{tone}" if tone else "",
+        '<span class="pgb-progress"><progress max="100" value="{}" aria-hidden="true"></progress> {} %</span>',
         f"{percent:.1f}",
         int(percent),
+    )
+
+
+def draw_stacked_bar(counts: GroupCounts) -> SafeString:
+    """Return a bar with a segment per outcome and the percentage completed. Even one job gets a visible segment."""
+    parts = {
+        "completed": counts.completed,
+        "dead": counts.failed,
+        "expired": counts.expired,
+        "cancelled": counts.cancelled,
+        "unfinished": counts.open,
+    }
+    widths = {name: max(count / counts.members, 0.03) for name, count in parts.items() if count > 0}
+    segments, left, scale = [], 0.0, 100 / sum(widths.values())
+    for name, width in widths.items():
+        segments.append((name, f"{left:.1f}", f"{width * scale:.1f}"))
+        left += width * scale
+    return format_html(
+        '<span class="pgb-progress"><svg class="pgb-stack" role="img"><title>{}</title>{}</svg> {} %</span>',
+        ", ".join(f"{format_count(parts[name])} {state_label(name)}" for name in widths),
+        format_html_join("", '<rect class="pgb-stack-{}" x="{}%" width="{}%" height="100%"/>', segments),
+        min(100, 100 * counts.completed // counts.members),
     )
 
 
@@ -107,22 +130,26 @@ def duration_between(start: datetime | None, end: datetime | None) -> str:
 
 def link(site: AdminSite, model: type[Model], object_id: object, text: object) -> SafeString | str:
     """A link to the detail page of one object on ``site``; plain text where that screen is not registered."""
-    return _link(site, f"{model._meta.app_label}_{model._meta.model_name}_change", text, object_id)
+    return _link(admin_url(site, str(model._meta.model_name), object_id), text)
 
 
 def list_link(site: AdminSite, model: type[Model], text: object, **filters: object) -> SafeString | str:
     """A link to a list on ``site``, filtered; plain text where that screen is not registered."""
-    return _link(site, f"{model._meta.app_label}_{model._meta.model_name}_changelist", text, **filters)
+    return _link(admin_url(site, str(model._meta.model_name), **filters), text)
 
 
-def _link(site: AdminSite, name: str, text: object, *args: object, **query: object) -> SafeString | str:
+def admin_url(site: AdminSite, model_name: str, object_id: object = None, **query: object) -> str:
+    """Return the URL of an object, or of the list. It is empty if the model is not registered on ``site``."""
+    view, args = ("changelist", ()) if object_id is None else ("change", (object_id,))
     try:
-        url = reverse(f"admin:{name}", args=args, current_app=site.name)
+        url = reverse(f"admin:django_pgbroker_{model_name}_{view}", args=args, current_app=site.name)
     except NoReverseMatch:
-        return str(text)
-    if query:
-        url += "?" + urlencode(query)
-    return format_html('<a href="{}">{}</a>', url, text)
+        return ""
+    return f"{url}?{urlencode(query)}" if query else url
+
+
+def _link(url: str, text: object) -> SafeString | str:
+    return format_html('<a href="{}">{}</a>', url, text) if url else str(text)
 
 
 def _write_exact(when: datetime) -> str:

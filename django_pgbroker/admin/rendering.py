@@ -14,6 +14,7 @@ from django_pgbroker.admin.display import (
     badge,
     breakable,
     draw_bar,
+    draw_stacked_bar,
     exact_moment,
     link,
     list_link,
@@ -21,10 +22,13 @@ from django_pgbroker.admin.display import (
     moment,
     shorten,
 )
+from django_pgbroker.admin.failures.error_names import name_errors
 from django_pgbroker.admin.long_values import truncate_section
 from django_pgbroker.admin.schedules.schedule_strip import draw_strip
+from django_pgbroker.admin.visibility import can_view
 from django_pgbroker.admin.workflows.signal_links import send_button
 from django_pgbroker.domain.durations import describe_seconds
+from django_pgbroker.models import ErrorGroup
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_history import HeatStrip
 from django_pgbroker.presenters.text import format_count
@@ -62,7 +66,7 @@ class HtmlRenderer:
         return [
             replace(
                 each,
-                facts=[(label, self._field(value)) for label, value in each.facts],
+                facts=[(label, self._field(value) or NOTHING) for label, value in each.facts],
                 table=self._table(each.table) if each.table and each.table.rows else None,
                 drawing=each.drawing and self.value(each.drawing),
                 remark=each.remark and self.value(each.remark),
@@ -92,8 +96,8 @@ class HtmlRenderer:
                 return state_label(label)
             case Badge(label, tone):
                 return badge(label, tone)
-            case Bar(percent, tone):
-                return draw_bar(percent, tone)
+            case Bar(percent, counts):
+                return draw_stacked_bar(counts) if counts else draw_bar(percent)
             case Styled("name", text):
                 return breakable(text)
             case Styled("excerpt", text):
@@ -104,6 +108,10 @@ class HtmlRenderer:
                 return format_html("<code>{}</code>", text)
             case Styled("note", text):
                 return format_html('<span class="pgb-clock-note">{}</span>', text)
+            case Link(model) | ListLink(model) if self.request and not can_view(self.request, model):
+                return value.text if isinstance(value, Link) or value.plain else ""
+            case Link("errorgroup", pk, text) if self.request:
+                return link(self.site, ErrorGroup, pk, name_errors([pk]).get(pk, text))
             case Link(model, pk, text):
                 return link(self.site, apps.get_model("django_pgbroker", model), pk, text)
             case ListLink(model, filters, text):
@@ -114,7 +122,8 @@ class HtmlRenderer:
             case SendSignal(name, tenant):
                 return send_button(self.site, self.request, name, tenant) if self.request else ""
             case Joined(separator, parts):
-                return format_html_join(conditional_escape(separator), "{}", [(self.value(part),) for part in parts])
+                shown = filter(None, map(self.value, parts))
+                return format_html_join(conditional_escape(separator), "{}", [(part,) for part in shown])
             case HeatStrip():
                 return draw_strip(value)
         return value if isinstance(value, str) else str(value)

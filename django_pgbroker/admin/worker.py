@@ -1,39 +1,90 @@
 """The screen of workers: who is alive, what each may run, what it runs now."""
 
+from collections import defaultdict
+from datetime import datetime
 from typing import Any
 
 from django.contrib import admin
+from django.db.models import Case, When
 from django.http import HttpRequest
+from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, moment
+from django_pgbroker.admin.display import NOTHING, badge, breakable, duration_between, is_key, link, list_link, moment
 from django_pgbroker.admin.filters import StoppedFilter
+from django_pgbroker.admin.keyset import Key, KeysetChangeList
+from django_pgbroker.admin.screen import Rows
+from django_pgbroker.admin.visibility import RestrictedColumns, can_view
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.presence import describe_queues
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, JobType, Worker
-from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.job import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.overview import presence_of
-from django_pgbroker.presenters.values import Section, Table, job_link
+from django_pgbroker.presenters.text import format_count
+from django_pgbroker.presenters.values import ListLink, Section, Table, first_rows, job_link, joined, name
 
 _SHOWN_JOBS = 100
+#: The list names this many running jobs per worker, and reads this many claimed jobs in total.
+_NAMED_JOBS, _MAX_CLAIMED = 3, 20_000
+
+
+def _claimed_jobs() -> Rows:
+    # The state and the order lead to the small index of running jobs. The worker's column has no index.
+    return Job.objects.filter(state=JobState.RUNNING).order_by("id")
+
+
+class WorkerChangeList(KeysetChangeList):
+    """Reads the current jobs of all workers on the page at once."""
+
+    def get_results(self, request: HttpRequest) -> None:
+        super().get_results(request)
+        if "current_jobs" not in self.list_display:
+            return
+        claimed = _claimed_jobs().filter(worker_id__in=[worker.pk for worker in self.result_list])
+        columns = ("id", "worker_id", "job_type_id", "started_at", "prefetched")
+        jobs = list(claimed.annotate(prefetched=PREFETCHED).values_list(*columns, named=True)[:_MAX_CLAIMED])
+        names = dict(JobType.objects.filter(pk__in={job.job_type_id for job in jobs}).values_list("pk", "name"))
+        found = defaultdict(list)
+        for job in jobs:
+            found[job.worker_id, job.prefetched].append((job.id, names.get(job.job_type_id, ""), job.started_at))
+        for worker in self.result_list:
+            worker.running_jobs, worker.prefetched_jobs = found[worker.pk, False], found[worker.pk, True]
+            worker.may_have_more_jobs = len(jobs) == _MAX_CLAIMED and worker.is_live
+
+    def _parse_key(self, text: str) -> Key:
+        """Also accept a worker's ID alone as the position."""
+        if is_key(text):
+            return int(Worker.objects.running().filter(pk=int(text)).exists()), int(text)
+        return super()._parse_key(text)
 
 
 @admin.register(Worker)
 @with_actions("worker")
-class WorkerScreen(ActingScreen):
-    """Worker processes, the latest started first."""
+class WorkerScreen(RestrictedColumns, ActingScreen):
+    """Worker processes, live ones first."""
 
-    list_display = ("name", "presence", "heartbeat", "running", "queue_names", "started", "ended")
+    key = ("is_live", "id")
+    list_display = ("name", "presence", "current_jobs", "running", "queue_names", "heartbeat", "started")
+    column_models = {"current_jobs": "job"}
     list_filter = (StoppedFilter,)
     search_fields = ()
-    note = gettext_lazy("Worker processes, most recently started first. Stopped workers are listed for a week.")
+    note = gettext_lazy(
+        "Live workers come first. Busy slots are as of the last heartbeat. Stopped workers are listed for a week."
+    )
     empty_note = gettext_lazy("There are no workers. Run “manage.py pgbroker_worker” to start one.")
+
+    def get_queryset(self, request: HttpRequest) -> Rows:
+        rows: Rows = super().get_queryset(request).annotate(is_live=Case(When(stopped_at=None, then=1), default=0))
+        return rows
+
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        return WorkerChangeList
 
     def index_serves(self, chosen: Any) -> bool:
         """The table is small."""
@@ -44,13 +95,42 @@ class WorkerScreen(ActingScreen):
 
     @admin.display(description=gettext_lazy("status"))
     def presence(self, worker: Any) -> SafeString:
-        return badge(presence_of(worker, worker.read_at).value)
+        status = badge(presence_of(worker, worker.read_at).value)
+        return (
+            format_html('{} <span class="pgb-under">{}</span>', status, self.ended(worker))
+            if worker.stopped_at
+            else status
+        )
+
+    @admin.display(description=gettext_lazy("current jobs"))
+    def current_jobs(self, worker: Any) -> str:
+        lines: list[str] = [
+            format_html(
+                '{} <span class="pgb-quiet pgb-nowrap">#{} · {}</span>',
+                link(self.admin_site, Job, pk, breakable(job_type)),
+                pk,
+                _time_since(started_at, worker.read_at),
+            )
+            for pk, job_type, started_at in worker.running_jobs[:_NAMED_JOBS]
+        ]
+        rest = []
+        if unnamed := worker.running_jobs[_NAMED_JOBS:]:
+            rest.append(_("%(count)s more running") % {"count": format_count(len(unnamed))})
+        if worker.prefetched_jobs:
+            prefetched = _("%(count)s prefetched") % {"count": format_count(len(worker.prefetched_jobs))}
+            rest.append(format_html('<span title="{}">{}</span>', PREFETCHED_HELP, prefetched))
+        if worker.may_have_more_jobs:
+            rest = [_("View all claimed jobs")]
+        lines += [
+            list_link(self.admin_site, Job, text, state=JobState.RUNNING.value, worker=worker.pk) for text in rest
+        ]
+        return format_html_join("", "<div>{}</div>", ((line,) for line in lines)) or NOTHING
 
     @admin.display(description=gettext_lazy("heartbeat"))
     def heartbeat(self, worker: Any) -> SafeString | str:
         return moment(worker.heartbeat_at, worker.read_at)
 
-    @admin.display(description=gettext_lazy("running"))
+    @admin.display(description=gettext_lazy("busy slots"))
     def running(self, worker: Worker) -> str:
         return f"{worker.running_count}/{worker.concurrency}"
 
@@ -73,14 +153,14 @@ class WorkerScreen(ActingScreen):
             Section(_("Timing"), self._times(obj)),
             Section(_("Registered job types"), text="\n".join(known) or _("none")),
         ]
-        if request.user.has_perm("django_pgbroker.view_job"):
-            sections.insert(2, self._running_jobs(obj))
+        if can_view(request, "job"):
+            sections[1:1] = self._job_sections(obj)
         return sections + audit_sections(request, AuditQuery(worker_id=obj.pk))
 
     def _facts(self, worker: Any) -> list[tuple[str, Any]]:
         return [
             (_("Status"), self.presence(worker)),
-            (_("Running"), self.running(worker)),
+            (_("Busy slots"), self.running(worker)),
             (_("Queues"), self.queue_names(worker)),
             (_("Paused queues"), ", ".join(worker.paused_queues) or NOTHING),
             (_("Requested concurrency"), worker.ordered_concurrency),
@@ -101,16 +181,36 @@ class WorkerScreen(ActingScreen):
             (_("Stopped"), worker.stopped_at),
         ]
 
-    def _running_jobs(self, worker: Worker) -> Section:
-        # The state leads to the small index of running jobs; the worker's column has none.
-        running = Job.objects.filter(state=JobState.RUNNING, worker_id=worker.pk).annotate(read_at=Clock())
-        jobs = list(running.select_related("job_type", "queue").order_by("id")[:_SHOWN_JOBS])
-        rows = [
-            (job_link(job.pk), job.job_type.name, job.queue.name, job.read_at - job.leased_at, job.lease_expires_at)
-            for job in jobs
+    def _job_sections(self, worker: Any) -> list[Section]:
+        claimed = _claimed_jobs().filter(worker_id=worker.pk).prefetch_related("job_type", "queue")
+        running = _job_table(claimed.exclude(PREFETCHED), _("Running for"), worker.read_at)
+        prefetched = _job_table(claimed.filter(PREFETCHED), _("Claimed for"), worker.read_at)
+        everything = ListLink("job", {"state": JobState.RUNNING.value, "worker": worker.pk}, _("View all claimed jobs"))
+        remark = joined(" ", [first_rows(running.rows, _SHOWN_JOBS), everything])
+        explanation = joined(" ", [first_rows(prefetched.rows, _SHOWN_JOBS), str(PREFETCHED_HELP)])
+        return [
+            Section(_("Running jobs"), table=running, remark=remark if running.rows else _("No jobs are running.")),
+            Section(_("Prefetched jobs"), table=prefetched, remark=explanation if prefetched.rows else ""),
         ]
-        table = Table((_("Job"), _("Job type"), _("Queue"), _("Lease age"), _("Lease expires")), rows)
-        return Section(_("Claimed jobs"), table=table, remark="" if rows else _("This worker has no claimed jobs."))
+
+
+def _job_table(jobs: Rows, duration_heading: str, now: datetime) -> Table:
+    rows = [
+        (
+            job_link(job.pk),
+            name(job.job_type.name),
+            job.queue.name,
+            _time_since(job.started_at or job.leased_at, now),
+            job.lease_expires_at,
+        )
+        for job in jobs[:_SHOWN_JOBS]
+    ]
+    return Table((_("Job"), _("Job type"), _("Queue"), duration_heading, _("Lease expires")), rows)
+
+
+def _time_since(start: datetime, now: datetime) -> str:
+    """The clock was read with the worker, so a job may have started since."""
+    return duration_between(min(start, now), now)
 
 
 def _skew_words(seconds: float) -> str:

@@ -1,6 +1,9 @@
 """Errors that are the same fault: how many, since when, and what operators decided about them."""
 
+from collections.abc import Sequence
+
 from django.db import models
+from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.actions import permissions_of
@@ -31,6 +34,9 @@ class ErrorGroup(models.Model):
     noted_at = Moment(null=True, blank=True)
     noted_by = models.TextField(null=True, blank=True)
 
+    #: The admin annotates this.
+    job_type_names: Sequence[str] = ()
+
     objects = BrokerManager()
 
     class Meta:
@@ -42,4 +48,11 @@ class ErrorGroup(models.Model):
         verbose_name_plural = _("error groups")
 
     def __str__(self) -> str:
-        return f"{self.error_class} ({self.fingerprint:016x})"
+        error = self.error_class.rpartition(".")[2] or gettext("Unknown error")
+        job_types = sorted(set(filter(None, self.job_type_names)))
+        if not job_types:
+            return error
+        values = {"error": error, "job_type": job_types[0]}
+        if len(job_types) == 1:
+            return gettext("%(error)s in %(job_type)s") % values
+        return gettext("%(error)s in %(job_type)s and other job types") % values

@@ -45,6 +45,8 @@ _LABELS = {
     "sent": pgettext_lazy("state", "sent"),
     "not sent": pgettext_lazy("state", "not sent"),
     "awaited": pgettext_lazy("state", "awaited"),
+    "finished": pgettext_lazy("state", "finished"),
+    "unfinished": pgettext_lazy("state", "unfinished"),
     "ended": pgettext_lazy("state", "ended"),
     # Schedules and occurrences
     "enabled": pgettext_lazy("state", "enabled"),

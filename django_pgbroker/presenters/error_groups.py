@@ -23,7 +23,6 @@ def error_group_sections(detail: ErrorDetail) -> list[Section]:
     group = detail.group
     fingerprint, dead = write_fingerprint(group.fingerprint), group.dead_count
     fields = [
-        (_("Fingerprint"), Styled("code", fingerprint)),
         (_("Exception class"), name(group.error_class)),
         (_("Count"), group.seen_count),
         (
@@ -33,6 +32,7 @@ def error_group_sections(detail: ErrorDetail) -> list[Section]:
         (_("First seen"), group.first_seen_at),
         (_("Last seen"), group.last_seen_at),
         (_("Latest job"), job_link(group.last_job_id)),
+        (_("Fingerprint"), Styled("code", fingerprint)),
     ]
     note = [(_("Author"), group.noted_by), (_("Added"), group.noted_at)] if group.note else []
     sample = [(_("Recorded"), group.sampled_at)] if group.traceback else []
@@ -41,8 +41,8 @@ def error_group_sections(detail: ErrorDetail) -> list[Section]:
         Section(_("Note"), note, text=group.note, is_prose=True),
         decision(_("Muted"), group.muted_at, group.muted_by, group.mute_reason),
         decision(_("Quarantined"), group.quarantined_at, group.quarantined_by, group.quarantine_reason),
-        _members(detail),
         Section(_("Sample traceback"), sample, text=group.traceback),
+        _members(detail),
         _dead_letters(detail),
     ]
 

@@ -105,7 +105,9 @@ def queue_limits_section(overviews: Sequence[LimitOverview]) -> Section:
         )
         for each in overviews
     ]
-    return Section(_("Limits"), fields, remark="" if fields else _("This queue has no limits of its own."))
+    return Section(
+        _("Limits"), fields, remark="" if fields else _("This queue has no limits of its own."), permission="view_limit"
+    )
 
 
 def wait_sections(job: Any, waits: Sequence[LimitWait]) -> list[Section]:

@@ -6,7 +6,6 @@ from typing import Any
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.edges import Edge
 from django_pgbroker.operations.workflows.group_overview import MOST_COUNTED, SHOWN_ROWS, GroupDetail, GroupOverview
 from django_pgbroker.presenters.dependencies import edge_cells, group_badge, job_cells
@@ -49,8 +48,8 @@ def run_group_sections(detail: GroupDetail) -> list[Section]:
     return [
         Section(_("Run group"), _fields(detail)),
         Section(_("Timing"), times),
-        _members(_("Dead letters"), dead, first_rows(dead, SHOWN_ROWS)),
-        _members(_("Unfinished jobs"), unfinished, joined(" ", [remark, Joined(" · ", lists)])),
+        _members(_("Dead letters"), dead, first_rows(dead, SHOWN_ROWS), "view_deadletter"),
+        _members(_("Unfinished jobs"), unfinished, joined(" ", [remark, Joined(" · ", lists)]), "view_job"),
         _dependents(_("Callbacks"), detail.callbacks, detail),
         _dependents(_("Dependent jobs"), detail.waiting, detail),
         _nested(detail.nested),
@@ -62,8 +61,7 @@ def group_status(overview: GroupOverview) -> Joined:
 
 
 def group_bar(overview: GroupOverview) -> Bar | None:
-    tone = "" if overview.state is GroupState.OPEN else overview.state.label
-    return Bar(overview.counts.percent, tone) if overview.counts.members else None
+    return Bar(overview.counts.percent, counts=overview.counts) if overview.counts.members else None
 
 
 def _marks(overview: GroupOverview) -> list[Badge]:
@@ -85,17 +83,17 @@ def _fields(detail: GroupDetail) -> list[Field]:
     ]
 
 
-def _members(title: str, jobs: Sequence[Any], remark: Any) -> Section:
+def _members(title: str, jobs: Sequence[Any], remark: Any, permission: str) -> Section:
     rows = []
     for job in jobs:
         is_dead = job.state == JobState.DEAD
-        link = job_link(job.pk, "archivedjob" if is_dead else "job", is_id_column=True)
+        link = job_link(job.pk, "deadletter" if is_dead else "job", is_id_column=True)
         common = (link, Badge(JobState(job.state).label), name(job.job_type.name), job.queue.name, job.created_at)
         error = error_excerpt(job.error_class, job.error_message) if is_dead else None
         rows.append((*common, error, job.finished_at if is_dead else None, None if is_dead else job.available_at))
     headings = (_("Job"), _("State"), _("Job type"), _("Queue"), _("Created"), _("Error"), _("Finished"), _("Due"))
     table = Table(headings, rows, "job,state,type,queue,created,error,finished,due")
-    return Section(title, table=table, remark=remark, permission="view_job")
+    return Section(title, table=table, remark=remark, permission=permission)
 
 
 def _dependents(title: str, edges: Sequence[Edge], detail: GroupDetail) -> Section:

@@ -1,6 +1,7 @@
 """The page of a schedule, and the preview of a definition that is not stored."""
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -48,20 +49,22 @@ def schedule_sections(detail: ScheduleDetail) -> list[Section]:
     if overview.spec is None or preview is None:
         return [*sections, _invalid(overview.schedule), _history(detail, UTC_NAME)]
     cron, zone = overview.spec.recurrence.cron, overview.spec.recurrence.zone
+    upcoming, past = run_time_sections(preview, detail.past_runs, is_inactive=overview.is_resting)
     timing = optional((_("Cron expression"), cron and Styled("code", cron)), (_("Time zone"), zone))
     return [
         *sections,
+        _history(detail, zone),
+        upcoming,
+        *_calendar(detail, zone),
         Section(_("Timing"), [(_("Description"), preview.words), *timing, *policy_fields(preview)]),
         _target(overview.spec),
-        *_calendar(detail, zone),
-        *run_time_sections(preview, detail.past_runs, is_inactive=overview.is_resting),
-        _history(detail, zone),
+        replace(past, permission="view_schedulerun"),
     ]
 
 
 def preview_sections(spec: ScheduleSpec, preview: SchedulePreview) -> list[Section]:
     summary = [(_("Description"), preview.words), (_("Target"), describe_target(spec)), *policy_fields(preview)]
-    return [Section(_("Summary"), summary), *run_time_sections(preview)]
+    return [Section(_("Summary"), summary), *run_time_sections(replace(preview, past=[]))]
 
 
 def policy_fields(preview: SchedulePreview) -> list[Field]:
@@ -191,7 +194,7 @@ def _calendar(detail: ScheduleDetail, zone: str) -> list[Section]:
     remark = _("Weeks start on Monday. Dates are in %(zone)s.") % {"zone": zone}
     if detail.strip.is_cut:
         remark += " " + _("Only the latest %(count)s occurrences are counted.") % {"count": format_count(MOST_IN_STRIP)}
-    return [Section(_("Recent weeks"), drawing=detail.strip, remark=remark)]
+    return [Section(_("Recent weeks"), drawing=detail.strip, remark=remark, permission="view_schedulerun")]
 
 
 def _history(detail: ScheduleDetail, zone: str) -> Section:
@@ -207,11 +210,10 @@ def _history(detail: ScheduleDetail, zone: str) -> Section:
         for each in detail.runs
     ]
     headings = (_("Due"), _("Delay"), _("Cause"), _("Outcome"), _("Job or run group"), _("Missed"))
-    more = ListLink(
-        "schedulerun", {"schedule": detail.overview.pk}, _("View all occurrences"), permission="view_schedulerun"
-    )
+    more = ListLink("schedulerun", {"schedule": detail.overview.pk}, _("View all occurrences"))
     table = Table(headings, rows, "due,delay,cause,outcome,created,missed")
-    return Section(_("Recent occurrences"), table=table, remark=more if rows else _("There are no occurrences."))
+    remark = more if rows else _("There are no occurrences.")
+    return Section(_("Recent occurrences"), table=table, remark=remark, permission="view_schedulerun")
 
 
 def _invalid(schedule: Any) -> Section:

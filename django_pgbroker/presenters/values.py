@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from django.utils.translation import gettext as _
 
+from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.presenters.text import job_label
 
 type Field = tuple[str, Any]
@@ -55,8 +56,10 @@ class ListLink(NamedTuple):
 
 
 class Bar(NamedTuple):
+    """A progress bar. With ``counts``, the admin draws one segment per outcome."""
+
     percent: float
-    tone: str = ""
+    counts: GroupCounts | None = None
 
 
 class ExactTime(NamedTuple):

@@ -40,8 +40,8 @@ def test_the_list_tells_what_how_often_and_what_was_decided(operator: Client):
     make(dead_count=1_234, seen_count=5_678, muted_at=timezone.now(), note="known")
     page = operator.get(list_url("errorgroup")).content.decode()
     for words in (
-        HEX,
-        "CardRefused: the bank refused card 7",
+        "CardRefused",
+        "the bank refused card 7",
         "1,234",
         "5,678",
         'pgb-muted">muted</span>',

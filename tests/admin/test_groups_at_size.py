@@ -7,6 +7,7 @@ from django.db import connection
 from django.test.utils import CaptureQueriesContext
 
 from django_pgbroker.models import Job, RunGroup
+from django_pgbroker.operations.workflows.graph_sample import MAX_EDGES
 from django_pgbroker.operations.workflows.group_overview import MOST_COUNTED, MOST_UNFOLDED
 from django_pgbroker.runtime.connections import open_gateway
 from tests import factories
@@ -100,7 +101,7 @@ def test_the_list_touches_a_page_of_groups(crowd, operator):
 
 
 def test_the_page_of_the_group_touches_bounded_parts_and_says_so(crowd, operator):
-    page = look(operator, detail_url("rungroup", crowd.pk), max(MOST_COUNTED, MOST_UNFOLDED) + 4 * PAGE, 20)
+    page = look(operator, detail_url("rungroup", crowd.pk), 4 * MAX_EDGES, 26)
 
     assert f"{MOST_COUNTED:,}" in page
 

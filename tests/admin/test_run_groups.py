@@ -102,27 +102,19 @@ def test_the_page_has_members_edges_nested_groups_and_a_drawing(operator: Client
     text = words(page)
     tables = [str(each.table.rows) for each in sections_of(operator, detail_url("rungroup", group.pk)) if each.table]
     for listed in (
-        detail_url("archivedjob", dead.pk),
+        detail_url("deadletter", dead.pk),
         *(detail_url("job", job.pk) for job in (load, told, child)),
         "inner",
     ):
         assert any(listed in table for table in tables), listed
     assert "2 of 2" in text
     assert "it failed" in text
-    assert detail_url("archivedjob", dead.pk) in page
+    assert detail_url("deadletter", dead.pk) in page
     assert f"{list_url('job')}?run_group={group.pk}" in page
     assert detail_url("rungroup", outer.pk) in page
     drawing = page.split("pgb-drawing")[1].split("</section>")[0]
-    assert drawing.count("<ul") == drawing.count("</ul>") > 0
-    assert drawing.count("<li") == drawing.count("</li>") == 7
-    assert drawing.index(f"job {extract.pk}") < drawing.index(">load<")
-    assert "pgb-chained" in drawing
-
-
-def test_where_nothing_waits_nothing_is_drawn(operator: Client, group):
-    factories.JobFactory.create_batch(3, run_group=group)
-
-    assert "pgb-tree" not in read(operator, detail_url("rungroup", group.pk))
+    assert drawing.count('class="pgb-node ') == 7
+    assert drawing.index(f"#{extract.pk}<") < drawing.index(">load<")
 
 
 def test_a_large_group_costs_as_many_queries_as_a_small_one(operator: Client, group):
@@ -309,5 +301,5 @@ def test_a_name_made_of_an_id_is_short_and_whole_in_its_title(operator: Client):
     page = read(operator, list_url("rungroup"))
 
     assert f'<span title="{name}">chain:0b9d5e2c…</span>' in page
-    assert "pgb-bar-failed" in page
+    assert "pgb-stack-dead" in page
     assert "0 of 1 completed, 1 dead" in page

@@ -39,14 +39,14 @@ def test_a_preview_shows_the_next_ten_instants_and_stores_nothing(operator: Clie
 
     shown = page.partition('id="preview"')[2]
     assert mentions(shown, "02:30", "Europe/Berlin")
-    assert shown.count("+01:00") + shown.count("+02:00") == 20
+    assert shown.count("+01:00") + shown.count("+02:00") == 10
     assert 'value="30 2 * * *"' in page
     assert not Schedule.objects.exists()
     assert not AuditEntry.objects.exists()
 
 
 def test_a_preview_says_what_the_clock_does(operator: Client):
-    changes = {"cron": "30 2 29 3 *", "tz": "Europe/Berlin", "start": "2026-03-01", "end": "2099-01-01"}
+    changes = {"cron": "30 2 25-31 3 *", "tz": "Europe/Berlin", "start": "2090-03-01", "end": "2099-01-01"}
     page = send(operator, button="preview", **changes).content.decode()
     assert any(mentions(cell, "02:30", "03:00") for cell in page.partition('id="preview"')[2].split("<td>")[1:])
 

@@ -1,6 +1,7 @@
 """What fits on a screen: lists on a desk, pages on a phone."""
 
-from itertools import pairwise
+from itertools import combinations, pairwise
+from random import Random
 
 import pytest
 from playwright.sync_api import Page, expect
@@ -21,7 +22,8 @@ def width_beyond(page: Page, selector: str) -> int:
 
 def make_jobs() -> None:
     kind = factories.JobTypeFactory(name="example_project.reports.tasks.build_monthly_report")
-    factories.JobFactory.create_batch(3, job_type=kind, running=True)
+    worker_id, now = factories.WorkerFactory().pk, factories.timezone.now()
+    factories.JobFactory.create_batch(3, job_type=kind, running=True, worker_id=worker_id, started_at=now)
     factories.ArchivedJobFactory.create_batch(
         3, job_type=kind, dead=True, error_class="shop.errors.PaymentRefused",
         error_message="The bank refused the payment of order 7001 for the third time today",
@@ -44,7 +46,17 @@ def make_jobs() -> None:
 def test_a_list_fits_a_desk_with_all_its_columns(page: Page):
     make_jobs()
     page.set_viewport_size(DESK)
-    for model in ("job", "archivedjob", "deadletter", "errorgroup", "rungroup", "schedule", "schedulerun", "limit"):
+    for model in (
+        "job",
+        "archivedjob",
+        "deadletter",
+        "errorgroup",
+        "rungroup",
+        "schedule",
+        "schedulerun",
+        "limit",
+        "worker",
+    ):
         page.goto(f"{model}/")
         expect(page.locator("#result_list")).to_be_visible()
         assert width_beyond(page, ".results") == 0, model
@@ -59,9 +71,35 @@ def test_the_drawing_of_a_deep_workflow_fits_a_phone(page: Page):
     factories.JobDependencyFactory(job_id=jobs[9].pk, depends_on_job_id=jobs[1].pk)
     page.set_viewport_size(PHONE)
     page.goto(f"rungroup/{group.pk}/change/")
-    expect(page.locator(".pgb-tree").first).to_be_visible()
+    expect(page.locator(".pgb-graph").first).to_be_visible()
     assert width_beyond(page, "html") == 0
     assert width_beyond(page, ".pgb-drawing") == 0
+
+
+def test_arrows_avoid_nodes_and_the_keyboard_reaches_every_node(page: Page, theme: str):
+    group, choose = factories.RunGroupFactory(member_count=16), Random(1)
+    jobs = [factories.JobFactory(run_group=group, job_type__name=f"step{number}") for number in range(16)]
+    for job in jobs[::3]:
+        factories.JobNameFactory(job_id=job.pk, run_group=group, name=f"taller {job.pk}")
+    for parent, child in choose.sample(list(combinations(jobs, 2)), 30):
+        factories.JobDependencyFactory(job_id=child.pk, depends_on_job_id=parent.pk)
+    page.goto(f"rungroup/{group.pk}/change/")
+    expect(page.locator(".pgb-graph")).to_be_visible()
+    crossings = page.locator(".pgb-arrow").evaluate_all("""arrows => arrows.map(arrow => {
+        const boxes = [...document.querySelectorAll(".pgb-node rect")].map(rect => rect.getBoundingClientRect());
+        for (let length = 3; length < arrow.getTotalLength(); length += 3) {
+            const {x, y} = arrow.getPointAtLength(length).matrixTransform(arrow.getScreenCTM());
+            if (boxes.some(box => x > box.left && x < box.right && y > box.top && y < box.bottom)) return true;
+        }
+        return false;
+    })""")
+    assert crossings == [False] * 30
+    page.locator(".pgb-drawing").focus()
+    for node in page.locator(".pgb-node a").all():
+        page.keyboard.press("Tab")
+        expect(node).to_be_focused()
+    page.keyboard.press("Enter")
+    page.wait_for_url("**/job/*/change/")
 
 
 def test_the_page_of_a_schedule_with_its_calendar_fits_a_phone(page: Page):

@@ -17,11 +17,11 @@ from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.whole_list import WholeChangeList
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.models import Breaker, Job, JobType, Queue
+from django_pgbroker.models import Breaker, Job, JobType
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.failures.breaker_overview import count_lately, read_history
 from django_pgbroker.presenters.text import format_count, job_label
-from django_pgbroker.presenters.values import Badge, Joined, Section, Table
+from django_pgbroker.presenters.values import Badge, Joined, Section, Table, named_link
 
 
 @admin.register(Breaker)
@@ -117,7 +117,7 @@ class BreakerScreen(ActingScreen):
             (_("Probe jobs"), obj.probe_count),
             (_("Declared"), obj.declared_at),
         ]
-        guarded = [(_("Queue"), link(self.admin_site, Queue, obj.queue.pk, obj.queue.name))] if obj.queue else []
+        guarded: list[tuple[str, Any]] = [(_("Queue"), named_link("queue", obj.queue))] if obj.queue else []
         if obj.job_type_ids:
             guarded.append((_("Job types"), self._type_links(obj)))
         acts = audit_sections(request, AuditQuery(breaker=obj.name))
@@ -129,11 +129,9 @@ class BreakerScreen(ActingScreen):
             *acts,
         ]
 
-    def _type_links(self, breaker: Breaker) -> SafeString:
+    def _type_links(self, breaker: Breaker) -> Joined:
         types = JobType.objects.filter(pk__in=breaker.job_type_ids).order_by("name")
-        return format_html_join(
-            ", ", "{}", [(link(self.admin_site, JobType, each.pk, breakable(each.name)),) for each in types]
-        )
+        return Joined(", ", [named_link("jobtype", each) for each in types])
 
 
 def _history(breaker: Any) -> Section:

@@ -8,11 +8,14 @@ from django.db.models import OuterRef, Q, QuerySet, Subquery
 from django.http import HttpRequest
 from django.utils.translation import gettext_lazy
 
-from django_pgbroker.admin.display import is_key, shorten_error
+from django_pgbroker.admin.display import is_key, shorten
+from django_pgbroker.admin.failures.error_names import parse_fingerprint, with_job_types
 from django_pgbroker.admin.filters import JobTypeFilter, QueueFilter, SwitchFilter
+from django_pgbroker.admin.visibility import can_view
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.models import ErrorGroup, ErrorGroupMember
+from django_pgbroker.models.left import Left
 from django_pgbroker.models.querysets import ArchivedJobQuerySet
 
 #: So many errors with dead letters are offered beside the list of these; others work in a link.
@@ -80,12 +83,15 @@ class FingerprintFilter(SimpleListFilter):
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The latest errors with dead letters, and the chosen one."""
-        latest = ErrorGroup.objects.filter(dead_count__gt=0).order_by("-last_seen_at", "-fingerprint")[:_OFFERED]
-        offered = {
-            write_fingerprint(number): shorten_error(error_class, message, 40)
-            for number, error_class, message in latest.values_list("fingerprint", "error_class", "message")
-        }
-        if chosen := request.GET.get(self.parameter_name):
+        chosen, offered = request.GET.get(self.parameter_name, ""), {}
+        if can_view(request, "errorgroup"):
+            groups = with_job_types(ErrorGroup.objects.only("error_class").annotate(start=Left("message", 41)))
+            shown = groups.filter(dead_count__gt=0).order_by("-last_seen_at", "-fingerprint")[:_OFFERED]
+            if (fingerprint := parse_fingerprint(chosen)) is not None:
+                shown = shown.union(groups.filter(pk=fingerprint), all=True)
+            for group in shown:
+                offered[write_fingerprint(group.pk)] = f"{group}: {shorten(group.start or '', 40)}".removesuffix(": ")
+        if chosen:
             offered.setdefault(chosen, chosen)
         return list(offered.items())
 

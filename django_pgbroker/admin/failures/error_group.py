@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from django.contrib import admin, messages
+from django.contrib import admin
 from django.db.models import Q
 from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
@@ -18,7 +18,7 @@ from django_pgbroker.admin.display import (
     NOTHING,
     badge,
     moment,
-    shorten_error,
+    shorten,
 )
 from django_pgbroker.admin.failures.error_filters import (
     DeadFilter,
@@ -27,11 +27,11 @@ from django_pgbroker.admin.failures.error_filters import (
     MutedFilter,
     QuarantinedFilter,
 )
+from django_pgbroker.admin.failures.error_names import parse_fingerprint, with_job_types
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
+from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
 from django_pgbroker.models import ErrorGroup
 from django_pgbroker.models.left import Left
@@ -41,9 +41,17 @@ from django_pgbroker.presenters.error_groups import error_group_sections
 from django_pgbroker.presenters.text import format_count
 from django_pgbroker.presenters.values import Section
 
+#: No index serves a text search, so a page searches only this many groups.
+_SEARCHED_GROUPS = 10_000
+
 
 class ErrorGroupChangeList(KeysetChangeList):
     """Paged by the time at which groups were seen last; a position has it in microseconds."""
+
+    def get_results(self, request: HttpRequest) -> None:
+        if self.query:
+            self.window_rows = min(self.window_rows, _SEARCHED_GROUPS)
+        super().get_results(request)
 
     def _key_of(self, row: Any) -> Key:
         return (to_microseconds(row.last_seen_at), row.fingerprint)
@@ -73,17 +81,16 @@ class ErrorGroupScreen(ActingScreen):
     key = ("last_seen_at", "fingerprint")
     search_column = "fingerprint"
     search_fields = ("fingerprint",)
-    search_help_text = gettext_lazy("Search by fingerprint (16 hexadecimal digits).")
-    list_display = ("number", "error", "seen", "dead", "last_seen", "flags")
+    search_help_text = gettext_lazy("Search by exception, message or fingerprint.")
+    list_display = ("error", "seen", "dead", "last_seen", "flags")
     list_filter = (DeadFilter, MutedFilter, QuarantinedFilter, MemberQueueFilter, MemberJobTypeFilter)
     list_defer = ("message", "traceback")
-    note = gettext_lazy("Failures grouped by fingerprint, most recently seen first. Counts may be a few seconds old.")
+    note = gettext_lazy("Similar failures are grouped, most recently seen first. Counts may be a few seconds old.")
     empty_note = gettext_lazy("There are no error groups.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         """With the start of the message for the list."""
-        rows: Rows = super().get_queryset(request).annotate(error_start=Left("message", 200))
-        return rows
+        return with_job_types(super().get_queryset(request).annotate(error_start=Left("message", 200)))
 
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         """Page by time and fingerprint."""
@@ -91,24 +98,21 @@ class ErrorGroupScreen(ActingScreen):
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
         """Those with dead letters have an index of their own."""
-        return chosen == {_("dead letters"): "1"}
+        return chosen == {DeadFilter.parameter_name: "1"}
 
     def get_search_results(self, request: HttpRequest, queryset: Rows, search_term: str) -> tuple[Rows, bool]:
-        """The error with this fingerprint."""
-        term = search_term.strip().removeprefix("#")
+        term = search_term.strip().replace("\x00", "")
         if not term:
             return queryset, False
-        try:
-            return queryset.filter(fingerprint=read_fingerprint(term)), False
-        except InvalidOption:
-            self.message_user(request, str(self.search_help_text), messages.WARNING)
-            return queryset.none(), False
+        if (fingerprint := parse_fingerprint(term)) is not None:
+            return queryset.filter(fingerprint=fingerprint), False
+        return queryset.filter(Q(error_class__icontains=term) | Q(error_start__icontains=term)), False
+
+    def serves_search(self, term: str) -> bool:
+        return parse_fingerprint(term) is not None
 
     def phrase_of(self, row: ErrorGroup) -> str:
-        return _("error group %(fingerprint)s (%(error)s)") % {
-            "fingerprint": write_fingerprint(row.fingerprint),
-            "error": row.error_class or _("unknown"),
-        }
+        return _("“%(name)s”") % {"name": row}
 
     def short_phrase_of(self, row: ErrorGroup) -> str:
         return _("this error group")
@@ -126,17 +130,17 @@ class ErrorGroupScreen(ActingScreen):
         ) % {"count": format_count(row.dead_count)}
 
     def heading_of(self, obj: ErrorGroup) -> str:
-        return shorten_error(obj.error_class, obj.message) or _("Error group %(name)s") % {
-            "name": write_fingerprint(obj.fingerprint)
-        }
+        return str(obj)
 
     @admin.display(description=gettext_lazy("fingerprint"))
     def number(self, group: ErrorGroup) -> SafeString:
+        """An optional column for subclasses."""
         return format_html("<code>{}</code>", write_fingerprint(group.fingerprint))
 
     @admin.display(description=gettext_lazy("error"))
-    def error(self, group: Any) -> str:
-        return shorten_error(group.error_class, group.error_start) or NOTHING
+    def error(self, group: Any) -> SafeString:
+        message = shorten(" ".join((group.error_start or "").split()))
+        return format_html('{} <span class="pgb-under">{}</span>', str(group), message)
 
     @admin.display(description=gettext_lazy("count"))
     def seen(self, group: ErrorGroup) -> str:

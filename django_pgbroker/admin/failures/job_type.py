@@ -11,14 +11,14 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
-from django_pgbroker.admin.display import NOTHING, badge, breakable, list_link, moment
+from django_pgbroker.admin.display import NOTHING, badge, breakable, moment
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.whole_list import WholeChangeList
 from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.models import Breaker, Job, JobType
+from django_pgbroker.models import Breaker, JobType
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.presenters.text import format_count
-from django_pgbroker.presenters.values import Section, Table, decision, named_link
+from django_pgbroker.presenters.values import ListLink, Section, Table, decision, named_link
 from django_pgbroker.registry import registry
 
 
@@ -79,7 +79,7 @@ class JobTypeScreen(ActingScreen):
             (_("Registered in this process"), _("Yes") if registry.knows(obj.name) else _("No")),
             (_("Worker crashes"), self.deaths(obj)),
             (_("Crashes counted since"), obj.deaths_since),
-            (_("Jobs"), list_link(self.admin_site, Job, _("View waiting and running jobs"), job_type=obj.pk)),
+            (_("Jobs"), ListLink("job", {"job_type": obj.pk}, _("View waiting and running jobs"))),
             (_("Created"), obj.created_at),
         ]
         return [
@@ -93,4 +93,9 @@ class JobTypeScreen(ActingScreen):
         guarding = [each for each in Breaker.objects.order_by("name") if job_type.pk in each.job_type_ids]
         rows = [(named_link("breaker", each), badge(BreakerState(each.state).label)) for each in guarding]
         remark = "" if rows else _("This job type has no circuit breaker.")
-        return Section(_("Circuit breakers"), table=Table((_("Circuit breaker"), _("State")), rows), remark=remark)
+        return Section(
+            _("Circuit breakers"),
+            table=Table((_("Circuit breaker"), _("State")), rows),
+            remark=remark,
+            permission="view_breaker",
+        )

@@ -23,6 +23,7 @@ from django_pgbroker.admin.schedules.schedule_filters import (
 )
 from django_pgbroker.admin.schedules.schedule_pages import with_schedule_pages
 from django_pgbroker.admin.screen import Rows
+from django_pgbroker.admin.visibility import RestrictedColumns, can_view
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.schedule_words import describe_owner
@@ -34,7 +35,7 @@ from django_pgbroker.operations.schedules.schedule_overview import (
     overview_schedules,
     read_schedule_detail,
 )
-from django_pgbroker.presenters.schedules import schedule_badge, schedule_sections
+from django_pgbroker.presenters.schedules import created_link, schedule_badge, schedule_sections
 from django_pgbroker.presenters.values import Section
 
 
@@ -44,22 +45,25 @@ class ScheduleChangeList(KeysetChangeList):
     def get_results(self, request: HttpRequest) -> None:
         """Read the page, then the occurrences of all of it at once."""
         super().get_results(request)
-        for overview in overview_schedules(self.result_list):
+        for overview in overview_schedules(self.result_list, self.queryset.db):
             overview.schedule.overview = overview
+            created = created_link(overview.last) if overview.last else None
+            overview.schedule.last_created = created if created and can_view(request, created.model) else None
 
 
 @admin.register(Schedule)
 @with_schedule_pages
 @with_actions("schedule")
-class ScheduleScreen(ActingScreen):
+class ScheduleScreen(RestrictedColumns, ActingScreen):
     """Schedules, the newest first."""
 
     kind = "schedule"
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by the start of a name, or by ID (#12).")
-    list_display = ("title", "state", "due", "next_due", "last")
+    list_display = ("title", "state", "last", "next_due", "due")
     # the link is on the name alone
     list_display_links = None
+    column_models = {"last": "schedulerun"}
     list_filter = (ScheduleStateFilter, OwnerFilter, TenantFilter, ScheduledTypeFilter)
     note = gettext_lazy("Newest first. Times are in each schedule's time zone.")
     empty_note = gettext_lazy("There are no schedules. Create one here, or declare one with @job(schedule=…).")
@@ -141,8 +145,10 @@ class ScheduleScreen(ActingScreen):
         late = last.latency.total_seconds() if last.cause is Cause.DUE else 0
         words = _("%(duration)s late") % {"duration": describe_seconds(late)} if late >= 1 else ""
         return format_html(
-            '{} <span class="pgb-under">{}</span><span class="pgb-under">{}</span>',
-            badge(*schedule_badge(last.outcome)), moment(last.run.scheduled_for, schedule.read_at), words,
+            '{} {}<span class="pgb-under">{}</span><span class="pgb-under">{}</span>',
+            badge(*schedule_badge(last.outcome)),
+            self.html(schedule, schedule.last_created) if schedule.last_created else "",
+            moment(last.run.scheduled_for, schedule.read_at), words,
         )  # fmt: skip
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:

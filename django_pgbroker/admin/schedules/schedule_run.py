@@ -14,11 +14,12 @@ from django_pgbroker.admin.display import NOTHING, breakable, link
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
 from django_pgbroker.admin.schedules.schedule_filters import CauseFilter, OccurrenceStateFilter, ScheduleFilter
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
+from django_pgbroker.admin.visibility import RestrictedColumns
 from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_history import overview_runs
 from django_pgbroker.presenters.schedules import created_link, delay_of, missed_by, schedule_badge
-from django_pgbroker.presenters.values import Section
+from django_pgbroker.presenters.values import Section, named_link
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 _TICK = timedelta(microseconds=1)
@@ -45,7 +46,7 @@ class OccurrenceChangeList(KeysetChangeList):
     def get_results(self, request: HttpRequest) -> None:
         """Read the page, then the jobs and groups of all of it at once."""
         super().get_results(request)
-        for overview in overview_runs(self.result_list):
+        for overview in overview_runs(self.result_list, self.queryset.db):
             overview.run.overview = overview
 
     def _beyond(self, key: Key, direction: str) -> Q:
@@ -58,11 +59,12 @@ class OccurrenceChangeList(KeysetChangeList):
 
 
 @admin.register(ScheduleRun)
-class ScheduleRunScreen(ReadOnlyScreen):
+class ScheduleRunScreen(RestrictedColumns, ReadOnlyScreen):
     """Occurrences, the newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ()
     list_display = ("due", "schedule_link", "outcome", "why", "made", "lateness", "missed")
+    column_models = {"schedule_link": "schedule", "made": "job"}
     list_filter = (ScheduleFilter, OccurrenceStateFilter, CauseFilter)
     note = gettext_lazy(
         "Created, missed and skipped occurrences, newest first. To see those of one schedule, follow the "
@@ -121,7 +123,7 @@ class ScheduleRunScreen(ReadOnlyScreen):
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         [overview] = overview_runs([obj])
         facts = [
-            (_("Schedule"), self.schedule_link(obj)),
+            (_("Schedule"), named_link("schedule", _schedule_of(obj))),
             (_("Due"), obj.scheduled_for),
             (_("Outcome"), schedule_badge(overview.outcome)),
             (_("Cause"), state_label(overview.cause.label)),

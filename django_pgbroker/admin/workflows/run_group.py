@@ -18,7 +18,8 @@ from django_pgbroker.admin.display import breakable, is_key, moment
 from django_pgbroker.admin.filters import SwitchFilter
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.workflows.graph_list import graph_sections
+from django_pgbroker.admin.visibility import RestrictedColumns, can_view
+from django_pgbroker.admin.workflows.graph import graph_section
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import RunGroup
@@ -86,18 +87,19 @@ class RunGroupChangeList(KeysetChangeList):
     def get_results(self, request: HttpRequest) -> None:
         """Read the page, then count for all of it at once."""
         super().get_results(request)
-        for overview in overview_groups(self.result_list):
+        for overview in overview_groups(self.result_list, self.queryset.db):
             overview.group.overview = overview
 
 
 @admin.register(RunGroup)
 @with_actions("run_group")
-class RunGroupScreen(ActingScreen):
+class RunGroupScreen(RestrictedColumns, ActingScreen):
     """Run groups, the newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by part of a name (case-insensitive), or by ID.")
     list_display = ("title", "state_badge", "progress_bar", "culprit", "counted", "created")
+    column_models = {"culprit": "job"}
     list_filter = (GroupStateFilter, TopLevelFilter, UnsealedFilter, OverdueFilter)
     note = gettext_lazy("Newest first. Counts are current, but a group's state may take a moment to update.")
     empty_note = gettext_lazy("There are no run groups. Create one in your code with run_group().")
@@ -176,6 +178,6 @@ class RunGroupScreen(ActingScreen):
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
         detail = read_group(obj)
         sections = run_group_sections(detail)
-        if detail.overview.counts.members and request.user.has_perm("django_pgbroker.view_job"):
-            sections += graph_sections(self.admin_site, obj.pk)
+        if detail.overview.counts.members and can_view(request, "job"):
+            sections.insert(1, graph_section(self.admin_site, request, obj.pk))
         return sections + audit_sections(request, AuditQuery(run_group=obj.pk))

@@ -1,4 +1,4 @@
-"""A graph of jobs and what they wait for, laid out as a tree of lines: for the command and the screen that draw it."""
+"""A graph of jobs and what they wait for, laid out as a tree of lines: for the command that prints it."""
 
 from collections import defaultdict
 from collections.abc import Mapping
@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 
 from django_pgbroker.domain.workflows.dependency_states import Callback, OnFailure
-from django_pgbroker.domain.workflows.edges import RELEASED_BY, Standing
+from django_pgbroker.domain.workflows.edges import RELEASED_BY, Edge, Standing, job_key
 
 
 class NodeKind(StrEnum):
@@ -29,7 +29,7 @@ class Node:
         name: what people call it; empty for a job without a name.
         detail: the job type; or of a group how far it is.
         state: a word.
-        run_group_id: of a job, the group that it is a member of.
+        run_group_id: the group that it is a member of.
     """
 
     key: str
@@ -54,6 +54,10 @@ class Link:
     on_failure: OnFailure = OnFailure.CANCEL
     callback: Callback | None = None
     reason: str | None = None
+
+    @classmethod
+    def of(cls, edge: Edge) -> "Link":
+        return cls(edge.parent, job_key(edge.job_id), edge.standing, edge.on_failure, edge.callback, edge.reason)
 
     @property
     def remark(self) -> str:

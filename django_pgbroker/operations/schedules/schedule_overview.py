@@ -2,9 +2,10 @@
 
 import json
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from functools import cached_property
+from itertools import dropwhile
 from typing import Any
 
 from django.db.models import F, Q, QuerySet
@@ -15,6 +16,7 @@ from django_pgbroker.domain.schedules.schedule_filter import EVERY_SCHEDULE, Sch
 from django_pgbroker.domain.schedules.schedule_plan import read_definition
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
 from django_pgbroker.domain.schedules.schedule_words import describe_target, describe_when
+from django_pgbroker.domain.schedules.time_zones import find_zone
 from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -195,6 +197,11 @@ def read_schedule_detail(schedule: Any, using: str | None = None, count: int = S
     past = ScheduleRun.objects.using(database).filter(schedule_id=schedule.pk, scheduled_for__in=times)
     past_runs = {each.run.scheduled_for: each for each in overview_runs(past, database)}
     strip = read_heat_strip(schedule.pk, overview.spec.recurrence.zone, schedule.read_at, using=database)
+    # Before the schedule existed, only backfilled occurrences are real.
+    real = [each for each in preview.past if each.instant >= schedule.created_at or each.instant in past_runs]
+    created_on = min(schedule.created_at, schedule.read_at).astimezone(find_zone(overview.spec.recurrence.zone)).date()
+    days = dropwhile(lambda day: day.day < created_on and day.worst == "none", strip.days)
+    preview, strip = replace(preview, past=real), replace(strip, days=tuple(days))
     return ScheduleDetail(overview, preview, runs, past_runs, strip)
 
 

@@ -1,4 +1,4 @@
-"""Read the graph around a run group or a job: who waits for whom, and how that stands. For commands and screens."""
+"""Read the graph around a run group or a job: who waits for whom, and how that stands. For commands."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
@@ -119,14 +119,7 @@ class _Walk:
         """The graph; of the nodes named, only those on which an edge hangs. Dead members hang on their groups."""
         jobs = group_reads.describe_jobs(self._gateway, _ids(self._keys, "job"))
         edges = [edge.beside(jobs) for edge in sorted(self._edges.values(), key=lambda edge: edge.job_id)]
-        links = [
-            Link(
-                edge.parent, job_key(edge.job_id), edge.standing, edge.on_failure, edge.callback,
-                edge.reason,
-            )
-            for edge in edges
-            if edge.parent in self._keys and job_key(edge.job_id) in self._keys
-        ]  # fmt: skip
+        links = [Link.of(edge) for edge in edges if edge.parent in self._keys and job_key(edge.job_id) in self._keys]
         groups = group_reads.name_groups(self._gateway, _ids(self._keys, "group"))
         members = [(group.parent_id, group_key(group.id)) for group in groups.values() if group.parent_id is not None]
         members += [(group_id, job_key(job_id)) for job_id, group_id in dead.items()]
@@ -140,7 +133,7 @@ class _Walk:
         hanging: dict[str, list[Edge]] = defaultdict(list)
         for edge in edges:
             hanging[edge.parent].append(edge)
-        nodes = tuple(_make_node(key, hanging[key], jobs, groups, self._counts) for key in sorted(keys, key=_order))
+        nodes = tuple(make_node(key, hanging[key], jobs, groups, self._counts) for key in sorted(keys, key=_order))
         return Graph(nodes, tuple(links), len(self._beyond))
 
     def _admit(self, key: str) -> bool:
@@ -164,13 +157,14 @@ def _order(key: str) -> tuple[int, int, str]:
     return (("job", "group", "signal", "deferred").index(kind), number, key)
 
 
-def _make_node(
+def make_node(
     key: str,
     hanging: Sequence[Edge],
     jobs: Mapping[int, JobLabel],
     groups: Mapping[int, GroupLabel],
     counts: Mapping[int, GroupCounts],
 ) -> Node:
+    """Return the node for a key. ``hanging`` are the edges that wait for it."""
     kind, _, rest = key.partition(":")
     if kind == NodeKind.JOB:
         job = jobs.get(int(rest))

@@ -73,6 +73,14 @@ def find_first_members(gateway: CallerGateway, group_id: int, most: int) -> list
     return [int(job_id) for (job_id,) in gateway.fetch("find_first_members", {"group_id": group_id, "most": most})]
 
 
+def sample_members(gateway: CallerGateway, group_ids: Iterable[int], per_end: int, most: int) -> dict[int, JobLabel]:
+    """Return the first and last ``per_end`` live and finished members of each group, and as many dead letters."""
+    rows = gateway.fetch(
+        "sample_members", {"group_ids": array_of_integers(group_ids), "per_end": per_end, "most": most}
+    )
+    return {pk: JobLabel(pk, JobState(state), job_type, name, None, group) for pk, state, job_type, name, group in rows}
+
+
 def find_nested_groups(gateway: CallerGateway | Gateway, group_id: int, most: int) -> list[int]:
     """A group and up to ``most`` within it, however deep, by ascending id.
 
@@ -105,13 +113,15 @@ def find_failed_members(
     return FailedMembers(reached, list(ids))
 
 
-def read_edges(gateway: CallerGateway, ids: Iterable[int], group_ids: Iterable[int], most: int) -> list[Edge]:
+def read_edges(
+    gateway: CallerGateway, ids: Iterable[int], group_ids: Iterable[int], most: int, total: int | None = None
+) -> list[Edge]:
     """What these jobs wait for, and what waits for them and for these groups: up to ``most`` edges of each.
 
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    params = {"ids": array_of_integers(ids), "group_ids": array_of_integers(group_ids), "most": most}
+    params = {"ids": array_of_integers(ids), "group_ids": array_of_integers(group_ids), "most": most, "total": total}
     found = []
     for row in gateway.fetch("read_edges", params):
         edge = Edge(*row)

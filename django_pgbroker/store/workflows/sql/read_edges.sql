@@ -1,5 +1,6 @@
 -- purpose: read what jobs wait for and what waits for them or for groups, a bounded number of edges of each
--- params:  ids bigint[] (jobs), group_ids bigint[], most bigint (edges of each job or group, in each direction)
+-- params:  ids bigint[] (jobs), group_ids bigint[], most bigint (edges of each job or group, in each direction),
+--          total bigint (edges of all of them, in each direction; null for no limit)
 -- returns: id, job_id, depends_on_job_id, depends_on_group_id, signal, wanted, is_deferred, callback, satisfied,
 --          on_failure, failed_at, reason, deadline_at, sent_at (of its signal, when that was sent)
 -- moves:
@@ -26,6 +27,7 @@ where id = any (
             order by job_id
             limit %(most)s::bigint
         ) as found
+        limit %(total)s::bigint
     )
     || array(
         select found.id
@@ -38,6 +40,7 @@ where id = any (
             order by depends_on_job_id, job_id
             limit %(most)s::bigint
         ) as found
+        limit %(total)s::bigint
     )
     || array(
         select found.id
@@ -50,6 +53,7 @@ where id = any (
             order by depends_on_group_id, job_id
             limit %(most)s::bigint
         ) as found
+        limit %(total)s::bigint
     )
 )
 order by id
