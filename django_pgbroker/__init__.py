@@ -112,6 +112,7 @@ from django_pgbroker.operations.schedules.schedule_verbs import (
     enable_schedule,
 )
 from django_pgbroker.operations.signatures import Signature
+from django_pgbroker.operations.tags import ajobs_for, jobs_for
 from django_pgbroker.operations.workers import (
     drain_worker,
     pause_queue_on_worker,
@@ -227,6 +228,7 @@ __all__ = [
     "WorkerNotFound",
     "aenqueue",
     "aenqueue_many",
+    "ajobs_for",
     "asend_signal",
     "at_least",
     "backfill_schedule",
@@ -254,6 +256,7 @@ __all__ = [
     "find_group",
     "group",
     "job",
+    "jobs_for",
     "list_errors",
     "move_jobs",
     "mute_error",

@@ -93,6 +93,7 @@ class JobType:
         schedules: those that are declared with it.
         concurrency, rate_limit, sequence_key: as in ``@job``. They are read into ``limits`` and ``sequence``.
         unique, debounce: as in ``@job``. They are read into ``deduplication``.
+        tags: added to every job of this type.
 
     Raises:
         ConfigurationError: a name or the handler's signature is impossible.
@@ -131,6 +132,7 @@ class JobType:
     unique: bool | Unique = False
     debounce: Debounce | None = None
     upcasters: Mapping[int, Upcaster] = field(default_factory=dict)
+    tags: tuple[str, ...] = ()
     types: HandlerTypes = field(init=False)
     deduplication: Deduplication | None = field(init=False, default=None)
     limits: tuple[Limit, ...] = field(init=False)

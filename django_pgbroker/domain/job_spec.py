@@ -56,3 +56,4 @@ class NewJob(NamedTuple):
     item: int | None = None
     keys: tuple[JobKey, ...] = ()
     ignores_quotas: bool = False
+    tags: tuple[str, ...] = ()

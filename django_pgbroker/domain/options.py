@@ -1,6 +1,6 @@
 """The options of one job as a caller gives them, checked before any SQL. Used by enqueue."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from typing import Any, NamedTuple, TypedDict
@@ -58,6 +58,7 @@ class EnqueueOptions(TypedDict, total=False):
     name: str | None
     key: str | None
     idempotency_key: str | int | UUID | None
+    tags: Any
 
 
 @dataclass(frozen=True)
@@ -81,9 +82,13 @@ class JobOptions:
     name: str | None = None
     key: str | None = None
     idempotency_key: str | int | UUID | None = None
+    tags: Any = None
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
+        # Options are reused. isinstance() would evaluate a lazy request.user, which fails in async code.
+        if self.tags is not None and issubclass(type(self.tags), Iterator):
+            object.__setattr__(self, "tags", tuple(self.tags))
         if self.delay is not None and self.run_at is not None:
             raise InvalidOption("delay and run_at cannot be used together.")
         if self.expires is None and self.deadline is None:

@@ -1,4 +1,4 @@
-"""Forget the edges, names, signals, run groups and occurrences of jobs whose history is gone."""
+"""Forget the edges, names, tags, signals, run groups and occurrences of jobs whose history is gone."""
 
 from collections.abc import Callable
 
@@ -12,6 +12,7 @@ from django_pgbroker.store.workflows.workflow_pruning import (
     prune_run_groups,
     prune_schedule_runs,
     prune_signals,
+    prune_tags,
 )
 
 #: Edges first: a group stays while one names it.
@@ -21,6 +22,7 @@ _PRUNINGS: tuple[Callable[[Gateway, int, int, int], Pruned], ...] = (
     prune_signals,
     prune_run_groups,
     prune_schedule_runs,
+    prune_tags,
 )
 
 

@@ -59,6 +59,7 @@ def enqueue(
         key: A name that is unique within the tenant, up to 200 characters.
         idempotency_key: A string, integer or UUID that identifies the request. For `IDEMPOTENCY_SECONDS`, enqueueing
             with the same key in the same tenant returns the same job.
+        tags: A list of up to 100 strings or saved model instances to find the job by. See `jobs_for()`.
 
     Raises:
         UnknownJobType: The job type is not registered.

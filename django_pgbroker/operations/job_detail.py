@@ -14,7 +14,7 @@ from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read_occurrence
 from django_pgbroker.domain.states import JobState, ParkedReason
-from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, Schedule
+from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.operations.failures.retry_outlook import RetryOutlook, foresee_retries
@@ -60,6 +60,7 @@ class JobDetail:
     retries: RetryOutlook | None
     occurrence: JobOccurrence | None
     schedule_id: int | None
+    tags: tuple[str, ...]
 
     @property
     def state(self) -> JobState:
@@ -112,6 +113,7 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
         retries=foresee_retries(job, carrier),
         occurrence=occurrence,
         schedule_id=schedules.filter(name=occurrence.schedule).first() if occurrence else None,
+        tags=tuple(sorted(JobTag.objects.using(database).filter(job_id=job.pk).values_list("tag", flat=True))),
     )
 
 

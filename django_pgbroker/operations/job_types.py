@@ -1,7 +1,7 @@
 """``@job``: turn a function into a job type that can still be called, and be enqueued. For the jobs.py of apps."""
 
 import functools
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Never, cast
 
@@ -25,6 +25,7 @@ from django_pgbroker.domain.failures.breakers import CircuitBreaker, read_breake
 from django_pgbroker.domain.failures.retry_by_error import read_policy
 from django_pgbroker.domain.limits.declared import ConcurrencyOption, RateLimitOption
 from django_pgbroker.domain.limits.deduplication import Debounce, Unique
+from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.domain.options import (
     Duration,
@@ -36,6 +37,7 @@ from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, read_job_schedules
 from django_pgbroker.domain.schedules.job_plan import JobPlan
+from django_pgbroker.domain.tags import Tag, read_tags
 from django_pgbroker.domain.typed.handler_types import Upcaster
 from django_pgbroker.operations.declared_job import DECLARED_OPTIONS, DeclaredJob, Producer
 from django_pgbroker.operations.job_typing import JobDecorator
@@ -105,6 +107,7 @@ def job(
     sequence_key: str | None = None,
     unique: bool | Unique = False,
     debounce: Debounce | None = None,
+    tags: Tag | Iterable[Tag] | None = None,
     **unknown: Never,
 ) -> Callable[[Callable[..., Any]], DeclaredJob[..., Any]]:
     """Register a sync or async function as the handler of a job type.
@@ -164,6 +167,7 @@ def job(
             in the order they were enqueued, even if they have different job types.
         unique: `True` or a `Unique`. Enqueueing a duplicate of an unfinished job returns that job.
         debounce: A `Debounce` that merges a burst of enqueues into one job.
+        tags: Tags for every job of this type, in addition to those passed to `enqueue()`.
 
     Raises:
         ConfigurationError: The name, an option or the handler's signature is invalid.
@@ -198,6 +202,8 @@ def job(
     statement_timeout_seconds = _read_limit(name, "statement_timeout", statement_timeout)
     lock_timeout_seconds = _read_limit(name, "lock_timeout", lock_timeout)
     executor_kind = _read_executor(name, executor)
+    with blaming(f"Job type {name!r}"):
+        fixed_tags = () if tags is None else read_tags(tags)
 
     def declare[**P, R](handler: Callable[P, R]) -> DeclaredJob[P, R]:
         declared: DeclaredJob[P, R] = DeclaredJob(
@@ -234,6 +240,7 @@ def job(
             sequence_key=sequence_key,
             unique=unique,
             debounce=debounce,
+            tags=fixed_tags,
         )
         _check_scheduled_arguments(declared)
         _look_like(declared, handler)

@@ -63,9 +63,9 @@ def edit_job(gateway: CallerGateway, job_id: int, arguments: str, version: int, 
 
 def find_job_to_clone(gateway: CallerGateway, job: HeldJob, default_timeout_seconds: int) -> NewJob | None:
     """Return a new job with the options and payload of a live or archived job; None if its payload is gone."""
-    for tenant, arguments, headers, columns in gateway.fetch("find_job_to_clone", {"id": job.id}):
+    for tenant, arguments, headers, columns, tags in gateway.fetch("find_job_to_clone", {"id": job.id}):
         options = {name: value for name, value in json.loads(columns).items() if name in JobSpec._fields}
         options["timeout_seconds"] = options["timeout_seconds"] or default_timeout_seconds
         spec = JobSpec(job.queue, job.job_type, tenant, **options)
-        return NewJob(spec, arguments, headers, gateway.alias)
+        return NewJob(spec, arguments, headers, gateway.alias, tags=tuple(tags))
     return None

@@ -160,8 +160,11 @@ def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
     context = {"form": form, "back_url": screen.page_url(pk), "submit": _("Save"), "hidden": [(STORED, seen)]}
     if begun and CONFIRMED in request.POST and form.is_valid():
         reason = form.cleaned_data["reason"] or None
+        definition = form.definition()
+        if "job" in definition and isinstance(row.definition, dict):
+            definition["tags"] = row.definition.get("tags")  # The form has no field for them.
         try:
-            changed = edit_schedule(row.pk, form.definition(), actor=request.user, reason=reason, source="ui")
+            changed = edit_schedule(row.pk, definition, actor=request.user, reason=reason, source="ui")
         except NotPermitted as error:
             raise PermissionDenied(str(error)) from error
         except PgbrokerError as error:

@@ -1,6 +1,6 @@
 """The further words that ``cron()``, ``every()`` and ``once()`` take, for editors and type checkers."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any, TypedDict
 
@@ -18,6 +18,7 @@ class ScheduleWords(TypedDict, total=False):
     timeout: timedelta | int
     expires: timedelta | int
     deadline: timedelta | int
+    tags: Sequence[str]
     has_seconds: bool
     day_rule: str
     missing: str

@@ -9,13 +9,14 @@ from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.names import OWN_JOB_TYPES, check_job_type_name, check_queue_name, suggest
 from django_pgbroker.domain.options import JobOptions, read_required_text, read_seconds, read_whole
 from django_pgbroker.domain.payload import TYPES_KEY, encode_arguments
+from django_pgbroker.domain.tags import read_tags
 from django_pgbroker.domain.typed.encoding import encode
 
 #: Spans of whole seconds, from the moment in which the job is made.
 _SPANS = ("timeout", "expires", "deadline")
 
 #: The words that describe one job.
-JOB_WORDS = ("job", "arguments", "queue", "priority", "max_attempts", *_SPANS)
+JOB_WORDS = ("job", "arguments", "queue", "priority", "max_attempts", *_SPANS, "tags")
 
 _LARGEST_ARGUMENTS = 1_000_000
 LONGEST_JOB_SECONDS = 366 * 86_400
@@ -41,6 +42,7 @@ class JobPlan:
     timeout: int | None = None
     expires: int | None = None
     deadline: int | None = None
+    tags: list[str] | None = None
 
     def as_json(self) -> dict[str, Any]:
         """As values that JSON has; ``read_job`` reads them."""
@@ -53,7 +55,7 @@ class JobPlan:
         Args:
             more: further options.
         """
-        named = ("queue", "priority", "max_attempts", *_SPANS)
+        named = ("queue", "priority", "max_attempts", *_SPANS, "tags")
         return JobOptions(**{word: getattr(self, word) for word in named}, **more)
 
 
@@ -87,6 +89,8 @@ def read_job(given: Mapping[str, Any]) -> JobPlan:
     for word in _SPANS:
         if word in values:
             values[word] = read_seconds(word, values[word], 1, LONGEST_JOB_SECONDS)
+    if "tags" in values:
+        values["tags"] = list(read_tags(values["tags"])) or None
     return JobPlan(**values)
 
 

@@ -27,6 +27,7 @@ from django_pgbroker.store.errors import (
 )
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.deduplication import insert_keyed_job
+from django_pgbroker.store.tags import insert_tags
 from django_pgbroker.store.workflows.linked_jobs import StoredEdge, link_jobs
 
 #: The limits of one insert statement. Parsing JSON can take PostgreSQL 80 times the size of the text in memory.
@@ -78,6 +79,16 @@ def send_job_enqueued(alias: str, jobs: Sequence[NewJob], ids: Sequence[int]) ->
 
 def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     """Store all jobs that are not duplicates, or none. An error leaves the caller's transaction usable."""
+    if not any(job.tags for job in jobs):
+        return _store_untagged(gateway, jobs)
+    with gateway.all_or_nothing(read_committed=True):
+        stored = _store_untagged(gateway, jobs)
+        new = (position for position in range(len(jobs)) if position not in stored.duplicates)
+        insert_tags(gateway, {stored.ids[position]: jobs[position] for position in new})
+    return stored
+
+
+def _store_untagged(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
     if get_settings().payload_storage:
         return store_with_files(gateway, jobs, _store_rows)
     return _store_rows(gateway, jobs)

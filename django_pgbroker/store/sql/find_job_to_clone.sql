@@ -1,13 +1,14 @@
 -- purpose: read what a clone copies from a live or archived job
 -- params:  id bigint
--- returns: tenant (name), arguments and headers as text, and the other kept columns as a JSON object; no row when the job
+-- returns: tenant (name), arguments and headers as text, the other kept columns as a JSON object, tags; no row when the job
 --          or its payload does not exist
 -- moves:
 -- locks:   none
--- index:   job_pkey, job_payload_pkey, archived_job_pkey
+-- index:   job_pkey, job_payload_pkey, archived_job_pkey, job_tag_job
 select
     (select name from pgbroker.tenant where tenant.id = tenant_id), arguments::text, headers::text,
-    (to_jsonb(original) - 'arguments' - 'headers' - 'run_group_id')::text
+    (to_jsonb(original) - 'arguments' - 'headers' - 'run_group_id')::text,
+    array(select tag from pgbroker.job_tag where job_id = %(id)s::bigint)
 from (
     select {{ kept_job_columns }}, {{ kept_payload_columns }}
     from pgbroker.job

@@ -1,4 +1,4 @@
-"""Forget edges, names, signals, run groups and occurrences with the history of their jobs. For the workflow pruner."""
+"""Forget edges, names, tags, signals, run groups and occurrences with the history of their jobs."""
 
 from typing import NamedTuple
 
@@ -29,6 +29,11 @@ def prune_edges(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
 def prune_job_names(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
     """A name is as old as its job, and may be given to another one when that is gone."""
     return _read(gateway.fetch_one("prune_job_names", {"after": after, "days": days, "batch": batch}))
+
+
+def prune_tags(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:
+    """Delete the tags of deleted jobs. ``after`` is a job ID."""
+    return _read(gateway.fetch_one("prune_tags", {"after": after, "days": days, "batch": batch}))
 
 
 def prune_signals(gateway: Gateway, after: int, days: int, batch: int) -> Pruned:

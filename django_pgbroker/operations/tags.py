@@ -1,0 +1,53 @@
+"""Find jobs by tag."""
+
+from asgiref.sync import sync_to_async
+from django.db import DatabaseError, InterfaceError
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.names import check_tenant_name
+from django_pgbroker.domain.options import LARGEST_ID, read_whole
+from django_pgbroker.domain.tags import Tag, read_tag
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.handles import JobHandle
+from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.tags import find_tagged_jobs
+
+
+def jobs_for(
+    tag: Tag, *, limit: int | None = None, tenant: str | None = None, using: str | None = None
+) -> list[JobHandle]:
+    """Return the handles of the jobs with a tag, in any state, newest first.
+
+    Args:
+        tag: A model instance or a string, as passed in `tags`.
+        limit: The maximum number of jobs. By default, all are returned.
+        tenant: Return only this tenant's jobs.
+        using: The database alias. Defaults to the `DATABASE` setting.
+
+    Raises:
+        InvalidOption: The tag or the limit is invalid.
+        BrokerDatabaseError: A database error occurred.
+
+    Examples:
+        ```python
+        send_receipt.using(tags=[order]).enqueue(order_id=order.pk)
+
+        for handle in jobs_for(order):
+            print(handle.id, handle.status())
+        ```
+    """
+    text = read_tag(tag)
+    limit = None if limit is None else read_whole("limit", limit, 0, LARGEST_ID)
+    tenant = None if tenant is None else check_tenant_name(tenant)
+    gateway = open_caller_gateway(using or get_settings().database)
+    try:
+        return [JobHandle(job_id, gateway.alias) for job_id in find_tagged_jobs(gateway, text, tenant, limit)]
+    except (DatabaseError, InterfaceError) as error:
+        raise wrap_database_error(error, f"find the jobs tagged {text!r}") from error
+
+
+async def ajobs_for(
+    tag: Tag, *, limit: int | None = None, tenant: str | None = None, using: str | None = None
+) -> list[JobHandle]:
+    """Async version of `jobs_for()`."""
+    return await sync_to_async(jobs_for)(tag, limit=limit, tenant=tenant, using=using)
