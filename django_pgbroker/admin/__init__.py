@@ -14,6 +14,7 @@ from django_pgbroker.admin.failures.breaker import BreakerScreen
 from django_pgbroker.admin.failures.error_group import ErrorGroupScreen
 from django_pgbroker.admin.failures.job_type import JobTypeScreen
 from django_pgbroker.admin.job import JobScreen
+from django_pgbroker.admin.jobs_link import jobs_link
 from django_pgbroker.admin.limit import LimitAdmin
 from django_pgbroker.admin.queue import QueueScreen
 from django_pgbroker.admin.schedules.schedule import ScheduleScreen
@@ -93,4 +94,5 @@ __all__ = [
     "WorkerAdmin",
     "WorkerScreen",
     "register_all",
+    "jobs_link",
 ]

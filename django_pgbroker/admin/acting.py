@@ -30,6 +30,7 @@ from django_pgbroker.admin.filters import RunGroupFilter
 from django_pgbroker.admin.keyset import AFTER, BEFORE
 from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.screen import ReadOnlyScreen
+from django_pgbroker.admin.submissions import submit_once
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import actions_on
 from django_pgbroker.domain.errors import PgbrokerError
@@ -183,6 +184,10 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         name = f"admin:{self.opts.app_label}_{self.opts.model_name}_change"
         return reverse(name, args=(pk,), current_app=self.admin_site.name)
 
+    def find_page_url(self, request: HttpRequest, pk: int) -> str | None:
+        """Return the URL of the page that shows the object now, or ``None`` if there is none."""
+        return None if self.get_object(request, str(pk)) is None else self.page_url(pk)
+
     def act_on_one(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
         """The button on the page of a row; a row that is gone leads to that page, which says so."""
         self.require(request, action)
@@ -199,8 +204,8 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
             remark=self.remark_on(action, row),
         )
         response = confirm_or_carry_out(self, request, action, choice)
-        if response.status_code == 302 and self.get_object(request, str(pk)) is None:
-            return HttpResponseRedirect(self.list_url())
+        if response.status_code == 302:
+            return HttpResponseRedirect(self.find_page_url(request, pk) or self.list_url())
         return response
 
     def act_on_selection(self, request: HttpRequest, action: Action) -> HttpResponse | None:
@@ -296,7 +301,7 @@ def _make_button_for_all(action: Action) -> tuple[str, Any]:
 
 def _make_list_action(action: Action) -> Callable[..., HttpResponse | None]:
     def run(screen: ActingScreen, request: HttpRequest, _: Any) -> HttpResponse | None:
-        return screen.act_on_selection(request, action)
+        return submit_once(screen, request, lambda: screen.act_on_selection(request, action), request.get_full_path())
 
     run.__name__ = action.slug
     run.short_description = gettext_lazy(action.label)  # type: ignore[attr-defined]

@@ -21,12 +21,14 @@ from django_pgbroker.admin.confirmation import CONFIRMED
 from django_pgbroker.admin.display import link
 from django_pgbroker.admin.outcome import show_result
 from django_pgbroker.admin.post_button import make_button
+from django_pgbroker.admin.submissions import record_result, token_input
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
 from django_pgbroker.models import Job
 from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name, is_for_hands
 from django_pgbroker.operations.enqueue_form import list_fields
+from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.job_verbs import clone_job, edit_job
 from django_pgbroker.presenters.text import job_label
 from django_pgbroker.registry import JobType, registry
@@ -103,7 +105,7 @@ def _enqueue_type(screen: ActingScreen, request: HttpRequest, job_type: JobType)
     if handle is None:
         return _draw(screen, request, title, {**context, "form": form})
     duplicate = _("{job} already exists, so no new job was created.")
-    _tell_new_job(screen, request, handle.id, duplicate if handle.is_duplicate else _("{job} was enqueued."))
+    _tell_new_job(screen, request, handle, duplicate if handle.is_duplicate else _("{job} was enqueued."))
     return HttpResponseRedirect(screen.list_url())
 
 
@@ -112,7 +114,7 @@ def _clone(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
         handle = clone_job(
             pk, arguments=arguments, actor=request.user, source="ui", reason=_reason(form), **form.values()
         )
-        _tell_new_job(screen, request, handle.id, _("{job} was enqueued as a clone of job {original}."), original=pk)
+        _tell_new_job(screen, request, handle, _("{job} was enqueued as a clone of job {original}."), original=pk)
         return HttpResponseRedirect(screen.page_url(pk))
 
     return _answer_about_one(screen, request, pk, CLONE_JOB, CloneForm, carry_out)
@@ -200,11 +202,13 @@ def _attempt[T](form: ArgumentsForm, carry_out: Callable[[dict[str, Any]], T]) -
 def _draw(screen: ActingScreen, request: HttpRequest, title: str, context: dict[str, Any]) -> HttpResponse:
     request.current_app = screen.admin_site.name
     shared = {**screen.admin_site.each_context(request), "opts": screen.opts, "media": screen.media}
-    return TemplateResponse(request, TEMPLATE, {**shared, "title": title, "confirmed": CONFIRMED, **context})
+    shared |= {"title": title, "confirmed": CONFIRMED, "token_input": token_input(request)}
+    return TemplateResponse(request, TEMPLATE, {**shared, **context})
 
 
-def _tell_new_job(screen: ActingScreen, request: HttpRequest, job_id: int, message: str, **values: object) -> None:
-    words = format_html(message, job=link(screen.admin_site, Job, job_id, capfirst(job_label(job_id))), **values)
+def _tell_new_job(screen: ActingScreen, request: HttpRequest, job: JobHandle, message: str, **values: object) -> None:
+    record_result(request, job)
+    words = format_html(message, job=link(screen.admin_site, Job, job.id, capfirst(job_label(job.id))), **values)
     screen.message_user(request, words, messages.SUCCESS)
 
 

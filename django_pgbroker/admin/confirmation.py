@@ -12,7 +12,9 @@ from django.utils.translation import gettext as _
 from django_pgbroker.admin.action_form import ActionForm
 from django_pgbroker.admin.choice import Choice
 from django_pgbroker.admin.outcome import show_result
+from django_pgbroker.admin.submissions import token_input
 from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.actions import REDRIVE_JOB, RETRY_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.verb_report import RefusalKind
@@ -39,7 +41,9 @@ def confirm_or_carry_out(screen: Any, request: HttpRequest, action: Action, choi
     if not form.is_valid():
         return _ask(screen, request, action, choice, form)
     reason = form.cleaned_data["reason"] or None
-    call = partial(load_function(action), **form.values(), actor=request.user, reason=reason, source="ui")
+    call = partial(
+        load_function(action, in_admin=True), **form.values(), actor=request.user, reason=reason, source="ui"
+    )
     try:
         if choice.target is None:
             result = call()
@@ -70,6 +74,8 @@ def _ask(screen: Any, request: HttpRequest, action: Action, choice: Choice, form
         "prompt": _(action.prompt) % {"target": choice.short or choice.phrase},
         "action": action,
         "consequence": _(action.consequence),
+        "explains_retry": action in (RETRY_JOB, REDRIVE_JOB) and not action.offered_on,
+        "token_input": token_input(request),
         "choice": choice,
         "form": form,
         "confirmed": CONFIRMED,

@@ -11,6 +11,7 @@ from django.utils.translation import ngettext
 
 from django_pgbroker.admin.choice import describe_more
 from django_pgbroker.admin.display import link
+from django_pgbroker.admin.submissions import record_result
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.models import Job, RunGroup
@@ -47,5 +48,6 @@ class _ResultHTML(ResultText):
 
 def show_result(screen: "ModelAdmin[Any]", request: HttpRequest, action: Action, target: str, result: object) -> None:
     """Add messages for the return value of an action's function. ``target`` names the object in words."""
+    record_result(request, result)
     for text, is_warning in _ResultHTML(screen.admin_site, action, target).describe(result):
         screen.message_user(request, text, messages.WARNING if is_warning else messages.SUCCESS)

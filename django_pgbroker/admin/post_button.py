@@ -5,7 +5,7 @@ What its handler leaves open is closed here: no method but POST, staff of whatev
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, cast, override
+from typing import Any, override
 from urllib.parse import urljoin
 
 from admin_extra_buttons.buttons import StandardButton
@@ -20,6 +20,7 @@ from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.keyset import AFTER, BEFORE
+from django_pgbroker.admin.submissions import submit_once, token_input
 from django_pgbroker.domain.action import Action
 from django_pgbroker.presenters.text import Text
 
@@ -36,6 +37,10 @@ class PostButton(StandardButton):
     def html_attrs(self) -> dict[str, str]:
         """Made anew each time: the base class would add to one dict for as long as the process lives."""
         return {"type": "submit", "class": f"pgb-button {self.handler.config['tone']}".rstrip()}
+
+    @property
+    def token_input(self) -> str:
+        return token_input()
 
     @property
     def is_apart(self) -> bool:
@@ -84,8 +89,10 @@ class PostHandler(ButtonHandler):
         return answer
 
     def _answer(self, model_admin: Any, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
+        back_url = model_admin.page_url(kwargs["pk"]) if "pk" in kwargs else model_admin.list_url()
         if request.method == "POST":
-            return cast("HttpResponseBase", self.func(model_admin, request, *args, **kwargs))
+            view: View = partial(self.func, model_admin, request, *args, **kwargs)
+            return submit_once(model_admin, request, view, back_url)
         request.current_app = model_admin.admin_site.name
         context = {
             **model_admin.admin_site.each_context(request),
@@ -93,7 +100,7 @@ class PostHandler(ButtonHandler):
             "media": model_admin.media,
             "title": _("Nothing was changed"),
             "label": self.config["label"],
-            "back_url": model_admin.page_url(kwargs["pk"]) if "pk" in kwargs else model_admin.list_url(),
+            "back_url": back_url,
         }
         refused = TemplateResponse(request, "django_pgbroker/admin/post_only.html", context, status=405)
         refused["Allow"] = "POST"

@@ -76,6 +76,7 @@ class Action:
         role: The lowest role that has the permission by default.
         function: The dotted path of the function that performs the action. It receives the target, the parameters,
             ``actor``, ``reason``, ``source`` and ``using``. It is a path because models import the declarations.
+        admin_function: Replaces ``function`` in the admin, if that can take too long for a request.
         parameters: The values that the form and the subcommand accept.
         states: The job states that the action applies to. Empty for actions that change no jobs.
         by_filter: The states that a filter can select. Defaults to ``states``. Empty for actions on a single job.
@@ -102,6 +103,7 @@ class Action:
     role: Role
     _: KW_ONLY
     function: str = ""
+    admin_function: str = ""
     parameters: tuple[Parameter, ...] = ()
     states: frozenset[JobState] = frozenset()
     by_filter: frozenset[JobState] | None = None

@@ -67,6 +67,7 @@ RETRY_JOB = Action(
     # Selecting dead letters with a filter requires the permission to redrive.
     by_filter=frozenset({JobState.SCHEDULED}),
     title=_("Retry %(target)s now"), prompt=_("Are you sure you want to retry %(target)s now?"),
+    consequence=_("Scheduled jobs skip the rest of their delay and keep their attempt count."),
     help="Retry jobs now. Scheduled jobs become due; dead, cancelled and expired jobs return to their queues. Filters "
     "match only scheduled jobs; use pgbroker_redrive for dead letters.",
     examples="--state scheduled --queue mail --yes",
@@ -190,7 +191,7 @@ RESUME_QUEUE = Action(
 )
 SET_QUEUE = Action(
     "queue.set", _("Change settings"), _("changed"), "set_queue", Role.ADMIN,
-    function=f"{_OPERATIONS}.queues.set_queue",
+    function=f"{_OPERATIONS}.queues.set_queue", admin_function=f"{_OPERATIONS}.reorder_job.set_queue_in_background",
     parameters=(Parameter(
         "ageing_seconds", Kind.INTEGER, _("Ageing interval in seconds"),
         _("Waiting this many seconds counts as one priority level. Use 0 to ignore priorities and run the oldest job "
@@ -199,7 +200,7 @@ SET_QUEUE = Action(
         initial=lambda queue: queue.ageing_seconds,
     ),),
     title=_("Change the settings of %(target)s"),
-    consequence=_("Waiting jobs are reordered to match the new settings."),
+    consequence=_("New jobs use the new settings immediately. Waiting jobs are reordered in the background."),
     help="Change a queue's priority ageing and reorder its jobs.", examples="mail --ageing 10",
 )
 PURGE_QUEUE = Action(
@@ -416,6 +417,7 @@ QUARANTINE_ERROR = Action(
 RELEASE_ERROR = Action(
     "error.release", _("Release"), _("released"), "quarantine_error", Role.OPERATOR,
     function=f"{_OPERATIONS}.failures.quarantine.release_error",
+    admin_function=f"{_OPERATIONS}.failures.quarantine.release_error_in_background",
     unchanged=_("%(target)s is not quarantined and has no parked jobs."),
     title=_("Release %(target)s"), consequence=_("Jobs held by this quarantine can run immediately."),
     condition=lambda group: group.quarantined_at is not None,

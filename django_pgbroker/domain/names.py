@@ -15,8 +15,11 @@ BULK_JOB_TYPE = "pgbroker.change_jobs"
 #: The job type that carries out verbs on run groups with very many members.
 GROUP_JOB_TYPE = "pgbroker.change_run_group"
 
+REORDER_JOB_TYPE = "pgbroker.reorder_queue"
+RELEASE_JOB_TYPE = "pgbroker.release_error"
+
 #: Job types of the broker itself: nobody writes the arguments of their jobs, copies them or brings them back.
-OWN_JOB_TYPES = frozenset({BULK_JOB_TYPE, GROUP_JOB_TYPE})
+OWN_JOB_TYPES = frozenset({BULK_JOB_TYPE, GROUP_JOB_TYPE, REORDER_JOB_TYPE, RELEASE_JOB_TYPE})
 
 _JOB_TYPE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:-]{0,199}")
 _QUEUE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}")

@@ -36,7 +36,7 @@ def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
         "parked_by": [{"name": name, "next_step": step} for name, step in _list_bars(detail)],
         "limited_by": [_encode_wait(wait) for wait in detail.limit_waits],
         "tags": list(detail.tags),
-        "is_prefetched": is_live and job.is_prefetched,
+        "is_prefetched": detail.is_prefetched,
         "run_group_id": job.run_group_id,
         **{field.name: getattr(carrier, field.name, None) for field in PayloadFields._meta.fields},
         "cancel_requested_by": job.cancel_requested_by if is_live else None,

@@ -75,7 +75,8 @@ class Job(models.Model):
         verbose_name_plural = _("jobs")
 
     def __str__(self) -> str:
-        return gettext("job %(id)s (%(state)s)") % {"id": self.pk, "state": state_label(JobState(self.state).label)}
+        label = "prefetched" if self.is_prefetched else JobState(self.state).label
+        return gettext("job %(id)s (%(state)s)") % {"id": self.pk, "state": state_label(label)}
 
     @property
     def is_prefetched(self) -> bool:

@@ -26,9 +26,9 @@ _CHANGED = {
 }
 
 
-def load_function(action: Action) -> Callable[..., Any]:
+def load_function(action: Action, *, in_admin: bool = False) -> Callable[..., Any]:
     """Return the function that performs an action."""
-    function: Callable[..., Any] = import_string(action.function)
+    function: Callable[..., Any] = import_string((in_admin and action.admin_function) or action.function)
     return function
 
 

@@ -8,27 +8,21 @@ from typing import Any
 
 from django.contrib.auth import get_user_model
 
-from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS, get_settings
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import get_action
 from django_pgbroker.domain.directives import Cancel
-from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import BULK_JOB_TYPE
-from django_pgbroker.domain.options import JobOptions
-from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.actors import Actor
+from django_pgbroker.operations.background import background_job, run_in_background
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
 from django_pgbroker.operations.databases import committing, open_caller_gateway
-from django_pgbroker.operations.enqueue import store_job
 from django_pgbroker.operations.job_batch import JobChange
-from django_pgbroker.operations.job_types import job
 from django_pgbroker.operations.permissions import is_allowed
 from django_pgbroker.registry import JobType
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import Cutoff, count_matching, find_bulk_progress
-from django_pgbroker.store.queue_service import find_queue_service
 
 #: The total that is shown is counted up to here.
 _COUNTED = 100_000_000
@@ -37,14 +31,7 @@ _COUNTED = 100_000_000
 _GLANCE_SECONDS = 0.2
 
 
-@job(
-    name=BULK_JOB_TYPE,
-    executor=ExecutorKind.THREAD.value,
-    timeout=LONGEST_TIMEOUT_SECONDS,
-    max_attempts=20,
-    # a deploy that goes wrong may kill its workers often, and it goes on where it was
-    quarantine_after=20,
-)
+@background_job(BULK_JOB_TYPE)
 def change_jobs_in_background(
     *,
     verb: str,
@@ -68,16 +55,13 @@ def change_jobs_in_background(
         return request.run(Cutoff(cutoff["job_id"], datetime.fromisoformat(cutoff["at"])))
 
 
-def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> int:
+def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> VerbReport:
     """Enqueue the broker's own job that carries a change out; in the caller's transaction.
 
     Args:
         change: the verb, its options and its actor.
         chosen: which jobs.
         cutoff: what is there now.
-
-    Returns:
-        The id of that job.
 
     Raises:
         BrokerDatabaseError: the database refused; nothing is stored.
@@ -89,29 +73,8 @@ def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> int:
         "options": dict(change.options),
         "actor": write_actor(actor),
         "cutoff": {"job_id": cutoff.job_id, "at": cutoff.at.isoformat()},
-        "using": change.gateway.alias,
     }
-    options = JobOptions(queue=name_bulk_queue(), priority=HIGHEST_PRIORITY, created_by=actor.name)
-    return store_job(BULK_JOB, BULK_JOB.bind((), arguments), options, change.gateway.alias).id
-
-
-def name_bulk_queue() -> str:
-    """The queue in which the broker's own jobs wait."""
-    settings = get_settings()
-    return settings.bulk_queue or settings.default_queue
-
-
-def describe_obstacle(gateway: CallerGateway) -> str:
-    """Why nobody would carry such a job out now, in words; empty where somebody will.
-
-    Raises:
-        django.db.DatabaseError: the database did not answer.
-    """
-    queue = name_bulk_queue()
-    is_paused, is_served = find_queue_service(gateway, queue)
-    if is_paused:
-        return f"queue {queue!r} is paused"
-    return "" if is_served else f"no running worker serves queue {queue!r}"
+    return run_in_background(BULK_JOB, arguments, change.verb, change.actor, change.gateway)
 
 
 #: Registered under its name.

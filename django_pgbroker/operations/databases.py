@@ -1,9 +1,11 @@
 """Reach the broker's tables by the alias that a caller names. Used by every operation."""
 
-from contextlib import AbstractContextManager
+from collections.abc import Iterator
+from contextlib import AbstractContextManager, contextmanager
 
 from django.db import connections
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.plain import plain
@@ -11,6 +13,8 @@ from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: Keys of a database's settings, and the connection options that can take their place.
 _PLACE = {"NAME": "dbname", "HOST": "host", "PORT": "port"}
+
+_REQUEST_LOCK_TIMEOUT_MILLISECONDS = 3_000
 
 
 def open_caller_gateway(alias: str) -> CallerGateway:
@@ -37,6 +41,13 @@ def open_caller_gateway(alias: str) -> CallerGateway:
 def committing(alias: str) -> AbstractContextManager[None]:
     """Commit the block's work even with ``AUTOCOMMIT = False``. For commands, which have no caller to commit it."""
     return autocommit(connections[alias])
+
+
+@contextmanager
+def limiting_lock_waits() -> Iterator[None]:
+    """Make an action in a web request fail with ``BrokerDatabaseError`` instead of waiting for a long transaction."""
+    with open_caller_gateway(get_settings().database).limiting_lock_waits(_REQUEST_LOCK_TIMEOUT_MILLISECONDS):
+        yield
 
 
 def is_same_database(alias: str, other: str) -> bool:

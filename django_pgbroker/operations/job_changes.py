@@ -15,7 +15,7 @@ from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
-from django_pgbroker.operations.bulk_job import describe_obstacle, leave_to_job
+from django_pgbroker.operations.bulk_job import leave_to_job
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.named_changes import change_named, read_ids, wrapping_errors
@@ -157,8 +157,7 @@ def _change_matching(change: JobChange, chosen: JobFilter, in_background: bool |
         in_background = pace.per_second is not None or not _is_small(change, chosen)
     cutoff = held_jobs.find_cutoff(change.gateway)
     if in_background:
-        job_id, remark = leave_to_job(change, chosen, cutoff), describe_obstacle(change.gateway)
-        return VerbReport(change.verb.name, background_job_id=job_id, obstacle=remark)
+        return leave_to_job(change, chosen, cutoff)
     return BulkChange(change, chosen, cutoff, pace).run()
 
 

@@ -16,6 +16,7 @@ from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.job import PREFETCHED_HELP
 from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.operations.failures.retry_outlook import RetryOutlook, foresee_retries
 from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits
@@ -69,6 +70,14 @@ class JobDetail:
     @property
     def is_live(self) -> bool:
         return isinstance(self.job, Job)
+
+    @property
+    def is_prefetched(self) -> bool:
+        return self.is_live and self.job.is_prefetched
+
+    @property
+    def state_help(self) -> str:
+        return str(PREFETCHED_HELP) if self.is_prefetched else ""
 
 
 def with_job_names(jobs: QuerySet[Any, Any]) -> QuerySet[Any, Any]:

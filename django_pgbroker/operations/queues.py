@@ -17,7 +17,7 @@ from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.reordering import reorder_queue
+from django_pgbroker.operations.reordering import Reordering, reorder_queue
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.store import pause
 from django_pgbroker.store.errors import wrap_database_error
@@ -135,14 +135,26 @@ def set_queue(
     """
     queue, seconds = plain(queue), read_ageing(ageing_seconds)
     acting = read_actor(actor, source, reason)
+    is_changed = store_ageing(queue, seconds, acting, using)
+    return QueueChange(is_changed, *apply_ageing(queue, seconds, acting, using))
+
+
+def store_ageing(queue: str, seconds: int, acting: Actor, using: str | None) -> bool:
+    """Change the setting for new jobs, and return whether it was different."""
 
     def change(gateway: CallerGateway, acting: Actor) -> bool:
         return set_queue_ageing(gateway, queue, seconds, acting.name, acting.source, acting.reason)
 
-    is_changed = _change(actions.SET_QUEUE, change, queue, acting, using)
+    return _change(actions.SET_QUEUE, change, queue, acting, using)
+
+
+def apply_ageing(
+    queue: str, seconds: int, acting: Actor, using: str | None, on_batch: Callable[[int], None] | None = None
+) -> Reordering:
+    """Reorder the existing jobs by the stored setting. ``seconds`` is only for the audit log."""
     gateway = open_caller_gateway(using or get_settings().database)
     try:
-        moved, is_complete = reorder_queue(gateway, queue)
+        moved, is_complete = reorder_queue(gateway, queue, on_batch)
         if moved:
             after = {"ageing_seconds": seconds, "reordered": moved}
             ActionRun(actions.SET_QUEUE, acting, gateway).audit({"queue": queue}, after=after, count=moved)
@@ -150,7 +162,7 @@ def set_queue(
         raise wrap_database_error(error, f"reorder the jobs in queue {queue!r}") from error
     if moved:
         _announce(queue, using)
-    return QueueChange(is_changed, moved, is_complete)
+    return Reordering(moved, is_complete)
 
 
 def read_ageing(value: object) -> int:

@@ -1,6 +1,7 @@
 """Bring the jobs of a queue into the order that its ageing says, in bounded batches. Called by ``set_queue``."""
 
 import time
+from collections.abc import Callable
 from typing import NamedTuple
 
 from django_pgbroker.store.gateway import CallerGateway
@@ -23,7 +24,7 @@ class Reordering(NamedTuple):
     is_complete: bool
 
 
-def reorder_queue(gateway: CallerGateway, queue: str) -> Reordering:
+def reorder_queue(gateway: CallerGateway, queue: str, on_batch: Callable[[int], None] | None = None) -> Reordering:
     """Bring all jobs of a queue into order. Outside a transaction each batch is committed; it can be done again.
 
     A transaction that enqueued before the new ageing was committed shows its jobs when it commits, and a row that is
@@ -33,17 +34,18 @@ def reorder_queue(gateway: CallerGateway, queue: str) -> Reordering:
     Args:
         gateway: the caller's.
         queue: its name.
+        on_batch: receives the number of jobs that each batch moved; may raise to stop.
 
     Raises:
         django.db.DatabaseError: as the server answered; the batches before it stay.
     """
     if gateway.is_in_transaction:
-        moved, _ = _pass_over(gateway, queue)
+        moved, _ = _pass_over(gateway, queue, on_batch)
         return Reordering(moved, is_complete=False)
     writers, total = find_job_writers(gateway), 0
     for seconds in _PATIENCE_SECONDS:
         writers = _wait_for(gateway, writers, seconds)
-        moved, left = _pass_over(gateway, queue)
+        moved, left = _pass_over(gateway, queue, on_batch)
         total += moved
         if not (writers or left):
             return Reordering(total, is_complete=True)
@@ -60,7 +62,7 @@ def _wait_for(gateway: CallerGateway, writers: frozenset[str], seconds: float) -
     return writers
 
 
-def _pass_over(gateway: CallerGateway, queue: str) -> tuple[int, int]:
+def _pass_over(gateway: CallerGateway, queue: str, on_batch: Callable[[int], None] | None) -> tuple[int, int]:
     """Look at all live jobs once: how many have moved, and how many should have."""
     moved = left = 0
     last_id: int | None = 0
@@ -69,4 +71,6 @@ def _pass_over(gateway: CallerGateway, queue: str) -> tuple[int, int]:
         moved += batch.moved
         left += batch.astray - batch.moved
         last_id = batch.last_id
+        if on_batch:
+            on_batch(batch.moved)
     return moved, left

@@ -1,14 +1,17 @@
 """The page of a live job, an archived job or a dead letter."""
 
 import json
+from dataclasses import dataclass
 from datetime import timedelta
-from typing import Any
+from typing import Any, Literal
 
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
+from django_pgbroker.domain.typed.decoding import split_types
 from django_pgbroker.operations.job_detail import SHOWN_ROWS, JobDetail
 from django_pgbroker.presenters.dependencies import dependency_sections, describe_unmet
 from django_pgbroker.presenters.limits import wait_sections
@@ -19,6 +22,7 @@ from django_pgbroker.presenters.values import (
     Field,
     Label,
     Link,
+    ListLink,
     Section,
     Styled,
     Table,
@@ -31,20 +35,41 @@ from django_pgbroker.presenters.values import (
 )
 
 
+@dataclass(frozen=True)
+class JobSection(Section):
+    """A section with its own layout in the admin. Sections with ``half`` or ``traceback`` can share a row."""
+
+    layout: Literal["summary", "half", "traceback", "timeline"] = "half"
+
+
 def job_sections(detail: JobDetail) -> list[Section]:
     job = detail.job
     return [
-        Section(_("Job"), _job_fields(detail)),
-        *(wait_sections(job, detail.limit_waits) if detail.is_live else _outcome(job)),
+        _summary(detail),
+        *_arguments(detail),
+        *_traceback(detail),
+        *(wait_sections(job, detail.limit_waits) if detail.is_live else [*_result(job), *_outcome(job)]),
         *_progress(detail),
+        _executions(detail),
         *_steps(detail),
-        *_occurrence(detail),
         *dependency_sections(detail.dependencies, job.tenant.name),
-        *(_live_times(job) if detail.is_live else _finished_times(job)),
+        *_occurrence(detail),
         *_retries(detail),
-        *_executions(detail),
-        *_payload(detail),
+        *(_live_times(job) if detail.is_live else _finished_times(job)),
+        Section(_("Details"), _detail_fields(detail)),
+        Section(
+            _("Headers"), text=pretty_json(headers) if (headers := getattr(detail.carrier, "headers", None)) else None
+        ),
     ]
+
+
+def state_badge(detail: JobDetail) -> Badge:
+    return Badge("prefetched" if detail.is_prefetched else detail.state.label)
+
+
+def tag_search(tag: str) -> str:
+    """Return the text that finds a tag in the admin's search box."""
+    return f"tag:{tag}"
 
 
 def describe_attempts(job: Any) -> str:
@@ -62,22 +87,33 @@ def run_time(execution: Any) -> timedelta | None:
     return execution.finished_at - execution.leased_at if execution.leased_at else None
 
 
-def _job_fields(detail: JobDetail) -> list[Field]:
+def _summary(detail: JobDetail) -> Section:
     job, group_id = detail.job, detail.job.run_group_id
-    return [
-        (_("State"), Badge(detail.state.label)),
-        *(_waiting_fields(detail) if detail.is_live else ()),
+    tags = [ListLink("job", {"q": tag_search(tag)}, tag, tag) for tag in detail.tags]
+    fields = [
+        (_("State"), state_badge(detail)),
         (_("Job type"), name(job.job_type.name)),
         (_("Queue"), named_link("queue", job.queue)),
-        (_("Priority"), job.priority),
         (_("Attempts"), describe_attempts(job)),
+        *(_waiting_fields(detail) if detail.is_live else ()),
+        *optional(
+            (_("Run group"), group_id and (named_link("rungroup", job.run_group) or f"#{group_id}")),
+            (_("Tags"), joined(", ", tags)),
+        ),
+    ]
+    return JobSection(_("Job"), fields, remark=detail.state_help, layout="summary")
+
+
+def _detail_fields(detail: JobDetail) -> list[Field]:
+    job = detail.job
+    return [
+        (_("Priority"), job.priority),
         (_("Worker crashes"), job.deaths),
         (_("Interruptions"), job.interruptions),
         (_("Timeout"), _("%(seconds)s s") % {"seconds": job.timeout_seconds} if job.timeout_seconds else None),
         (_("Tenant"), job.tenant.name),
         (_("Created by"), getattr(detail.carrier, "created_by", None)),
         (_("Correlation ID"), getattr(detail.carrier, "correlation_id", None)),
-        (_("Run group"), group_id and (named_link("rungroup", job.run_group) or f"#{group_id}")),
         *optional((_("Name in run group"), job.title), (_("Key"), job.key)),
     ]
 
@@ -116,7 +152,7 @@ def _outcome(job: Any) -> list[Section]:
         (_("Root cause"), job_link(job.culprit_id)), (_("Error group"), error_group_link(job.fingerprint))
     )
     fields = [(_("Error"), name(job.error_class)), (_("Reason"), job.reason), *causes]
-    return [Section(_("Outcome"), fields, text=job.error_message)]
+    return [JobSection(_("Outcome"), fields, text=job.error_message)]
 
 
 def _progress(detail: JobDetail) -> list[Section]:
@@ -133,7 +169,7 @@ def _progress(detail: JobDetail) -> list[Section]:
         (_("Stage"), stored.get("stage")),
         *optional((_("Updated"), detail.progress_at)),
     ]
-    return [Section(_("Progress"), fields)]
+    return [JobSection(_("Progress"), fields)]
 
 
 def _steps(detail: JobDetail) -> list[Section]:
@@ -197,15 +233,15 @@ def _retries(detail: JobDetail) -> list[Section]:
     return [Section(_("Retries"), optional((_("Policy"), detail.retries.policy), (_("Next delays"), delays)))]
 
 
-def _executions(detail: JobDetail) -> list[Section]:
+def execution_link(execution: Any) -> Link:
+    text = _("attempt %(number)s") % {"number": execution.attempt}
+    return Link("execution", f"{execution.job_id}-{execution.lease_token}", text, str(execution.attempt))
+
+
+def _executions(detail: JobDetail) -> Section:
     rows = [
         (
-            Link(
-                "execution",
-                f"{each.job_id}-{each.lease_token}",
-                _("attempt %(number)s") % {"number": each.attempt},
-                str(each.attempt),
-            ),
+            execution_link(each),
             Badge(Outcome(each.outcome).label),
             each.leased_at,
             each.finished_at,
@@ -220,20 +256,28 @@ def _executions(detail: JobDetail) -> list[Section]:
     remark = "" if rows else _("No attempt has finished yet.")
     if len(rows) == SHOWN_ROWS:
         remark = _("Showing the latest %(count)s. Search Executions for the job ID to see all.") % {"count": SHOWN_ROWS}
-    sections = [Section(_("Executions"), table=table, remark=remark, permission="view_execution")]
-    if failure := detail.last_failure:
-        title = _("Traceback of attempt %(number)s") % {"number": failure.attempt}
-        sections.insert(0, Section(title, text=failure.traceback, permission="view_execution"))
-    return sections
+    return JobSection(_("Executions"), table=table, remark=remark, permission="view_execution", layout="timeline")
 
 
-def _payload(detail: JobDetail) -> list[Section]:
+def _traceback(detail: JobDetail) -> list[Section]:
+    if (failure := detail.last_failure) is None:
+        return []
+    title = _("Traceback of attempt %(number)s") % {"number": failure.attempt}
+    error = error_excerpt(failure.error_class, failure.error_message)
+    return [JobSection(title, text=failure.traceback, remark=error, permission="view_execution", layout="traceback")]
+
+
+def _arguments(detail: JobDetail) -> list[Section]:
     if (carrier := detail.carrier) is None:
         return []
-    result = getattr(carrier, "result", None)
+    arguments, remark = split_types(carrier.arguments)[0], ""
+    if isinstance(arguments, dict) and FILE_KEY in arguments:
+        arguments = dict(arguments)
+        remark = _("Only short arguments are shown. All of them are in PAYLOAD_STORAGE, in the file %(name)s.")
+        remark %= {"name": arguments.pop(FILE_KEY)}
     title = _("Arguments (payload version %(version)s)") % {"version": carrier.version}
-    return [
-        Section(_("Result"), text=None if result is None else pretty_json(result)),
-        Section(title, text=pretty_json(carrier.arguments)),
-        Section(_("Headers"), text=pretty_json(carrier.headers) if carrier.headers else None),
-    ]
+    return [JobSection(title, text=pretty_json(arguments), remark=remark)]
+
+
+def _result(job: Any) -> list[Section]:
+    return [] if job.result is None else [JobSection(_("Result"), text=pretty_json(split_types(job.result)[0]))]

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager, suppress
+from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cache
 from typing import Any
@@ -113,6 +114,9 @@ class Gateway:
         self.connection.execute("begin")
 
 
+_default_lock_timeout: ContextVar[int | None] = ContextVar("pgbroker_lock_timeout", default=None)
+
+
 class CallerGateway:
     """Runs the named statements on the caller's Django connection, inside the caller's transaction.
 
@@ -214,6 +218,8 @@ class CallerGateway:
             django.db.DatabaseError: as the server answered.
         """
         connection = self.connection
+        if lock_timeout_milliseconds is None:
+            lock_timeout_milliseconds = _default_lock_timeout.get()
         is_own = not (connection.in_atomic_block or self.is_in_transaction)
         if is_own or connection.in_atomic_block:
             with transaction.atomic(using=self.alias):
@@ -233,6 +239,17 @@ class CallerGateway:
                 self._roll_back_to_savepoint()
                 raise
             cursor.execute(f"release savepoint {_SAVEPOINT}")
+
+    @contextmanager
+    def limiting_lock_waits(self, milliseconds: int) -> Iterator[None]:
+        """Give the block's transactions a default lock timeout. An open transaction keeps it until it ends."""
+        if self.is_in_transaction:
+            self.execute("set_default_lock_timeout", {"milliseconds": milliseconds})
+        token = _default_lock_timeout.set(milliseconds)
+        try:
+            yield
+        finally:
+            _default_lock_timeout.reset(token)
 
     def send_closing(self, name: str, params: Params) -> int:
         """Run the last statement of the caller's transaction, and return its number of rows.

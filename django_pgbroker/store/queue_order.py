@@ -2,7 +2,8 @@
 
 from typing import NamedTuple
 
-from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.domain.names import REORDER_JOB_TYPE
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
 class Reordered(NamedTuple):
@@ -25,7 +26,7 @@ def set_queue_ageing(  # noqa: PLR0917
     return bool(gateway.fetch_guarded("set_queue_ageing", params))
 
 
-def reorder_jobs(gateway: CallerGateway, queue: str, after: int, batch: int) -> Reordered:
+def reorder_jobs(gateway: CallerGateway | Gateway, queue: str, after: int, batch: int) -> Reordered:
     """Bring jobs of the queue into order, among the next ``batch`` jobs behind the id ``after``.
 
     Raises:
@@ -42,3 +43,13 @@ def find_job_writers(gateway: CallerGateway) -> frozenset[str]:
         django.db.DatabaseError: as the server answered.
     """
     return frozenset(str(transaction) for (transaction,) in gateway.fetch_guarded("find_job_writers"))
+
+
+def move_to_front(gateway: CallerGateway, job_id: int) -> None:
+    """Make a waiting job the next in its queue. Reordering the queue leaves it there."""
+    gateway.execute("move_to_front", {"id": job_id})
+
+
+def find_paused_reorders(gateway: Gateway) -> dict[int, str]:
+    """Return the IDs of the reorder jobs in paused queues, each with the queue that it would reorder."""
+    return dict(gateway.fetch("find_paused_reorders", {"job_type": REORDER_JOB_TYPE}))

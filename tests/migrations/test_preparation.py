@@ -61,6 +61,8 @@ def test_the_job_types_of_installed_apps_are_added(project: Project, tmp_path: P
     assert project.database.query("select name from pgbroker.job_type order by name") == [
         ("pgbroker.change_jobs",),
         ("pgbroker.change_run_group",),
+        ("pgbroker.release_error",),
+        ("pgbroker.reorder_queue",),
         ("shop.send_receipt",),
     ]
 

@@ -22,6 +22,7 @@ from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.admin.schedules.schedule_form import ScheduleForm
 from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_time
+from django_pgbroker.admin.submissions import record_result, token_input
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.actions import BACKFILL_SCHEDULE, CREATE_SCHEDULE, EDIT_SCHEDULE
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
@@ -220,6 +221,7 @@ def _backfill(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpRespon
 
 def _tell_backfill(screen: ActingScreen, request: HttpRequest, row: Any, found: Backfill) -> HttpResponse:
     if found.made:
+        record_result(request, found)
         words = ngettext(
             "%(count)s occurrence of schedule %(name)s was created.",
             "%(count)s occurrences of schedule %(name)s were created.",
@@ -264,5 +266,5 @@ def _draw(
 ) -> HttpResponse:
     request.current_app = screen.admin_site.name
     shared = {**screen.admin_site.each_context(request), "opts": screen.opts, "media": screen.media}
-    words = {"title": title, "confirmed": CONFIRMED, "preview": PREVIEW}
+    words = {"title": title, "confirmed": CONFIRMED, "preview": PREVIEW, "token_input": token_input(request)}
     return TemplateResponse(request, template, {**shared, **words, **context})

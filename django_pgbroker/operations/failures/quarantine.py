@@ -7,9 +7,12 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import ErrorGroupNotFound, UnknownJobType
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
-from django_pgbroker.domain.names import check_job_type_name, suggest
+from django_pgbroker.domain.names import RELEASE_JOB_TYPE, check_job_type_name, suggest
+from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
+from django_pgbroker.operations.background import background_job, run_in_background
+from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.gates_news import announce_gates_on_commit
@@ -119,6 +122,35 @@ def release_error(
     return _decide_error(actions.RELEASE_ERROR, fingerprint, read_actor(actor, source, reason), using)
 
 
+def release_error_in_background(
+    fingerprint: int | str, *, actor: Acting, reason: str | None, source: str
+) -> bool | VerbReport:
+    """Like ``release_error()``, but release one batch of jobs and leave the rest to a background job."""
+    acting, number = read_actor(actor, source, reason), read_fingerprint(fingerprint)
+    name = write_fingerprint(number)
+    with performing(actions.RELEASE_ERROR, acting, None, f"release error group {name}") as run:
+        is_changed, woken = _change_error(run, number, _BATCH)
+        if woken < _BATCH:
+            return is_changed
+        return run_in_background(release_job, {"fingerprint": name}, run.action, acting, run.gateway)
+
+
+@background_job(RELEASE_JOB_TYPE)
+def release_job(*, fingerprint: str, using: str, ctx: Any) -> dict[str, int]:
+    """Release an error group's parked jobs in batches. Stop if the group is quarantined again."""
+    gateway, number, total = open_caller_gateway(using), read_fingerprint(fingerprint), 0
+    with committing(using):
+        while True:
+            ctx.raise_if_stopped()
+            with gateway.all_or_nothing(read_committed=True):
+                held = hold_error_group(gateway, number)
+                woken = 0 if held and held.is_quarantined else _wake(gateway, -number, _BATCH)
+            total += woken
+            ctx.progress(total, None, actions.RELEASE_ERROR.done)
+            if woken < _BATCH:
+                return {"released": total}
+
+
 def _decide_type(action: Action, name: str, acting: Actor, using: str | None) -> bool:
     name = check_job_type_name(name)
     with performing(action, acting, using, f"change the quarantine of job type {name!r}") as run:
@@ -149,18 +181,23 @@ def _change_type(run: ActionRun, name: str, held: HeldType) -> bool:
 
 def _decide_error(action: Action, fingerprint: int | str, acting: Actor, using: str | None) -> bool:
     number = read_fingerprint(fingerprint)
-    name, wanted = write_fingerprint(number), action is actions.QUARANTINE_ERROR
-    with performing(action, acting, using, f"change the quarantine of error group {name}") as run:
-        held = hold_error_group(run.gateway, number)
-        if held is None:
-            raise ErrorGroupNotFound(f"Error group {name} does not exist. New errors take a few seconds to appear.")
-        is_changed = held.is_quarantined is not wanted
-        if is_changed:
-            set_error_quarantine(run.gateway, number, is_quarantined=wanted, actor=acting.name, reason=acting.reason)
-        woken = 0 if wanted else _wake(run.gateway, -number, _MOST_WOKEN)
-        if is_changed or woken:
-            _audit_and_announce(run, {"error": name, "class": held.error_class}, held.reason, woken)
-        return is_changed or woken > 0
+    with performing(action, acting, using, f"change the quarantine of error group {write_fingerprint(number)}") as run:
+        return _change_error(run, number, _MOST_WOKEN)[0]
+
+
+def _change_error(run: ActionRun, number: int, most_woken: int) -> tuple[bool, int]:
+    """Return whether anything changed, and the number of jobs that were released."""
+    name, wanted = write_fingerprint(number), run.action is actions.QUARANTINE_ERROR
+    held = hold_error_group(run.gateway, number)
+    if held is None:
+        raise ErrorGroupNotFound(f"Error group {name} does not exist. New errors take a few seconds to appear.")
+    is_changed = held.is_quarantined is not wanted
+    if is_changed:
+        set_error_quarantine(run.gateway, number, is_quarantined=wanted, actor=run.actor.name, reason=run.actor.reason)
+    woken = 0 if wanted else _wake(run.gateway, -number, most_woken)
+    if is_changed or woken:
+        _audit_and_announce(run, {"error": name, "class": held.error_class}, held.reason, woken)
+    return is_changed or woken > 0, woken
 
 
 def _wake(gateway: CallerGateway, key: int, most: int) -> int:

@@ -4,19 +4,14 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any
 
-from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS
 from django_pgbroker.domain.actions import get_action
 from django_pgbroker.domain.directives import Cancel
-from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.names import GROUP_JOB_TYPE
-from django_pgbroker.domain.options import JobOptions
-from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.operations.bulk_job import name_bulk_queue, read_stored_actor, write_actor
+from django_pgbroker.operations.background import background_job, run_in_background
+from django_pgbroker.operations.bulk_job import read_stored_actor, write_actor
 from django_pgbroker.operations.databases import committing, open_caller_gateway
-from django_pgbroker.operations.enqueue import store_job
 from django_pgbroker.operations.job_batch import JobChange
-from django_pgbroker.operations.job_types import job
 from django_pgbroker.operations.permissions import is_allowed
 from django_pgbroker.operations.workflows.group_members import MEMBER_VERBS, change_members, estimate_members
 from django_pgbroker.registry import JobType
@@ -27,14 +22,7 @@ from django_pgbroker.store.workflows.group_reads import find_nested_groups
 MOST_NESTED = 10_000
 
 
-@job(
-    name=GROUP_JOB_TYPE,
-    executor=ExecutorKind.THREAD.value,
-    timeout=LONGEST_TIMEOUT_SECONDS,
-    max_attempts=20,
-    # a deploy that goes wrong may kill its workers often, and what it has done it does not find again
-    quarantine_after=20,
-)
+@background_job(GROUP_JOB_TYPE)
 def change_group_in_background(
     *,
     verb: str,
@@ -70,16 +58,13 @@ def change_group_in_background(
     return {"changed": report.changed, "refused": report.refused}
 
 
-def leave_group_to_job(change: JobChange, run_group: int, origin: Mapping[str, Any]) -> int:
+def leave_group_to_job(change: JobChange, run_group: int, origin: Mapping[str, Any]) -> VerbReport:
     """Enqueue the broker's own job that carries a change of a group out; in the caller's transaction.
 
     Args:
         change: the verb, its options and its actor.
         run_group: id of the group.
         origin: what the audit's target says beside the jobs.
-
-    Returns:
-        The id of that job.
 
     Raises:
         BrokerDatabaseError: the database refused; nothing is stored.
@@ -91,10 +76,8 @@ def leave_group_to_job(change: JobChange, run_group: int, origin: Mapping[str, A
         "origin": dict(origin),
         "actor": write_actor(change.actor),
         "asked_at": find_cutoff(change.gateway).at.isoformat(),
-        "using": change.gateway.alias,
     }
-    options = JobOptions(queue=name_bulk_queue(), priority=HIGHEST_PRIORITY, created_by=change.actor.name)
-    return store_job(GROUP_JOB, GROUP_JOB.bind((), arguments), options, change.gateway.alias).id
+    return run_in_background(GROUP_JOB, arguments, change.verb, change.actor, change.gateway)
 
 
 #: Registered under its name.

@@ -11,7 +11,6 @@ from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.bulk_job import describe_obstacle
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.job_changes import MOST_AT_ONCE
@@ -250,8 +249,7 @@ def _change(change: JobChange, group: FoundGroup, within: Sequence[int], in_back
         found, is_complete = estimate_members(change, within)
         in_background = found > MOST_AT_ONCE or not is_complete
     if in_background:
-        job_id = leave_group_to_job(change, group.id, _target(group))
-        return VerbReport(change.verb.name, background_job_id=job_id, obstacle=describe_obstacle(change.gateway))
+        return leave_group_to_job(change, group.id, _target(group))
     return change_members(change, within)
 
 

@@ -7,6 +7,7 @@
 -- index:   job_pkey
 with seen as materialized (
     select job.id, own.id is not null
+        and claim_order <> {{ front_of_queue }}
         and claim_order <> {{ claim_order(available_at, priority, own.ageing_seconds) }} as is_astray
     from (
         select id, queue_id, claim_order, available_at, priority

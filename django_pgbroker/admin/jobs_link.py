@@ -1,0 +1,37 @@
+"""Link from your own admin pages to the jobs of an object."""
+
+from typing import Any
+
+from django.contrib import admin
+from django.db.models import Model
+from django.utils.translation import gettext_lazy as _
+
+from django_pgbroker.admin.display import NOTHING, list_link
+from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.tags import read_tags
+from django_pgbroker.models import Job
+from django_pgbroker.presenters.jobs import tag_search
+
+
+def jobs_link(site: admin.AdminSite = admin.site) -> Any:
+    """Return a field for `list_display` or `readonly_fields` that links to the jobs tagged with the object.
+
+    Args:
+        site: The admin site that has the job list.
+
+    Examples:
+        ```python
+        class OrderAdmin(admin.ModelAdmin):
+            readonly_fields = [jobs_link()]
+        ```
+    """
+
+    @admin.display(description=_("Jobs"))
+    def pgbroker_jobs(obj: Model) -> str:
+        try:
+            [tag] = read_tags(obj)
+        except InvalidOption:  # The add page has an unsaved object.
+            return NOTHING
+        return list_link(site, Job, _("View jobs"), q=tag_search(tag)) if site.is_registered(Job) else NOTHING
+
+    return pgbroker_jobs

@@ -1,0 +1,29 @@
+"""Reorder a queue while its reorder job is held up by a pause."""
+
+from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.queue_order import find_paused_reorders, reorder_jobs
+
+
+class Reorderer(Duty):
+    """Makes one pass, so that the queue resumes in the new order. The job then catches any rows that were missed."""
+
+    name = "reorderer"
+    interval_seconds = 10
+    batch_size = 5_000
+    is_routine = True
+
+    def __init__(self) -> None:
+        #: For each reorder job, the last ID that was read, or ``None`` when the pass is complete.
+        self._positions: dict[int, int | None] = {}
+
+    def tick(self, gateway: Gateway, batch: int) -> Swept:
+        """Read the next ``batch`` jobs for the first incomplete pass."""
+        queues = find_paused_reorders(gateway)
+        self._positions = {job_id: self._positions.get(job_id, 0) for job_id in queues}
+        for job_id, position in self._positions.items():
+            if position is not None:
+                result = reorder_jobs(gateway, queues[job_id], position, batch)
+                self._positions[job_id] = result.last_id
+                return Swept(result.moved, has_more=True)
+        return Swept(0)

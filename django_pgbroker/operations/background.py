@@ -1,0 +1,50 @@
+"""Declare and enqueue the internal jobs that perform slow actions."""
+
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
+from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.operations.actors import Actor
+from django_pgbroker.operations.enqueue import store_job
+from django_pgbroker.operations.job_types import job
+from django_pgbroker.registry import JobType
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.queue_order import move_to_front
+from django_pgbroker.store.queue_service import find_queue_service, find_served_queues
+
+
+def background_job(name: str) -> Callable[[Callable[..., Any]], JobType]:
+    """Declare an internal job type. Its handler must be resumable, because a bad deploy can kill it many times."""
+    return job(name, executor="thread", timeout=LONGEST_TIMEOUT_SECONDS, max_attempts=20, quarantine_after=20)
+
+
+def run_in_background(
+    job_type: JobType, arguments: Mapping[str, Any], action: Action, actor: Actor, gateway: CallerGateway
+) -> VerbReport:
+    """Enqueue an internal job ahead of its queue's backlog. The handler also receives the alias as ``using``."""
+    queue = _choose_queue(gateway, actor)
+    options = JobOptions(queue=queue, priority=HIGHEST_PRIORITY, created_by=actor.name)
+    job_id = store_job(job_type, job_type.bind((), {**arguments, "using": gateway.alias}), options, gateway.alias).id
+    with gateway.all_or_nothing(read_committed=True):
+        move_to_front(gateway, job_id)
+    return VerbReport(action.name, background_job_id=job_id, obstacle=_describe_obstacle(gateway, queue))
+
+
+def _choose_queue(gateway: CallerGateway, actor: Actor) -> str:
+    """The admin can't do the work itself, as code and commands can, so it avoids a default queue that isn't running."""
+    settings = get_settings()
+    if settings.bulk_queue or actor.source != "ui":
+        return settings.bulk_queue or settings.default_queue
+    served = [name for name in find_served_queues(gateway) if settings.queues is None or name in settings.queues]
+    return served[0] if served and settings.default_queue not in served else settings.default_queue
+
+
+def _describe_obstacle(gateway: CallerGateway, queue: str) -> str:
+    is_paused, is_served = find_queue_service(gateway, queue)
+    if is_paused:
+        return f"queue {queue!r} is paused"
+    return "" if is_served else f"no running worker serves queue {queue!r}"

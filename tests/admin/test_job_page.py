@@ -1,0 +1,99 @@
+"""The job page, and the links between tags and the admin."""
+
+import re
+from html import unescape
+
+import pytest
+from django.contrib import admin
+from django.contrib.auth.models import Group
+from django.urls import path
+
+from django_pgbroker import enqueue
+from django_pgbroker.admin import JobAdmin, jobs_link
+from django_pgbroker.models import Job
+from tests import factories
+from tests.admin import schedules
+from tests.admin.schedules import text_of
+from tests.admin.screens import detail_url, list_url
+
+site = admin.AdminSite(name="shop")
+site.register(Job, JobAdmin)
+site.register(Group, list_display=["name", jobs_link(site)], readonly_fields=[jobs_link(site)])
+urlpatterns = [path("admin/", admin.site.urls), path("shop/", site.urls)]
+
+
+def tag_links(page):
+    return [unescape(url) for url in re.findall(r'href="([^"]+\?q=tag[^"]+)"', page)]
+
+
+def test_payload_markers_are_hidden(operator):
+    arguments = {"total": "1.50", "pgbroker.types": {"total": "decimal"}, "pgbroker.file": "big.json"}
+    job = factories.ArchivedJobFactory(
+        arguments=arguments, result={"pgbroker.value": "2.50", "pgbroker.types": "decimal"}
+    )
+    page = text_of(operator, detail_url("archivedjob", job.pk))
+
+    assert all(text in page for text in ("1.50", "2.50", "big.json"))
+    assert not re.search(r"pgbroker\.(types|value|file)", page)
+
+
+def test_every_traceback_is_escaped_and_needs_permission(operator, staff_with):
+    job = factories.JobFactory()
+    for attempt in (1, 2):
+        factories.ExecutionFactory(failed=True, job_id=job.pk, attempt=attempt, traceback=f"<frame-{attempt}>")
+    url = detail_url("job", job.pk)
+
+    assert re.findall(r"&lt;frame-(\d)", text_of(operator, url)) == ["2", "2", "1"]
+    assert "frame-" not in text_of(staff_with("view_job"), url)
+
+
+@pytest.mark.parametrize(
+    ("before", "action", "after"),
+    [
+        ("job", "cancel", "archivedjob"),
+        ("archivedjob", "retry", "job"),
+        ("deadletter", "redrive", "job"),
+        ("deadletter", "discard", "archivedjob"),
+    ],
+)
+def test_an_action_and_the_old_url_lead_to_the_job(operator, before, action, after):
+    job = factories.JobFactory() if before == "job" else factories.ArchivedJobFactory(dead=True)
+    response = operator.post(f"{list_url(before)}{job.pk}/{action}/", {"confirmed": "1", "reason": "test"})
+
+    assert response.url == operator.get(detail_url(before, job.pk)).url == detail_url(after, job.pk)
+
+
+def test_an_action_leads_to_the_list_if_the_user_cannot_view_the_job_any_more(staff_with):
+    url = f"{list_url('deadletter')}{factories.ArchivedJobFactory(dead=True).pk}/retry/"
+
+    assert staff_with("view_deadletter", "retry_job").post(url).url == list_url("deadletter")
+
+
+def test_retry_and_redrive_are_explained_where_both_apply(operator):
+    dead = factories.ArchivedJobFactory(dead=True).pk
+
+    assert "pgb-retry-help" in text_of(operator, detail_url("deadletter", dead))
+    assert "pgb-retry-help" not in text_of(operator, detail_url("job", factories.JobFactory(scheduled=True).pk))
+    for action in ("retry", "redrive"):
+        response = operator.post(list_url("deadletter"), {"action": action, "_selected_action": dead})
+        assert b"pgb-retry-help" in response.content
+
+
+@pytest.mark.urls(__name__)
+def test_an_object_and_its_job_link_to_the_same_search(operator, receipts, broker_database):
+    group = Group.objects.create(name="buyers")
+    job = enqueue("shop.send_receipt", {"order_id": 1}, tags=group)
+
+    for url in ("auth/group/", f"auth/group/{group.pk}/change/", f"django_pgbroker/job/{job.id}/change/"):
+        assert tag_links(text_of(operator, f"/shop/{url}")) == [
+            f"/shop/django_pgbroker/job/?q=tag%3Aauth.group%3A{group.pk}"
+        ]
+    assert tag_links(text_of(operator, "/shop/auth/group/add/")) == []
+
+
+def test_editing_a_schedule_keeps_its_tags(operator, receipts, broker_database):
+    schedule = schedules.make(tags=["nightly"])
+    schedules.send(operator, f"{schedule.pk}/edit/", cron="5 5 * * *")
+    schedule.refresh_from_db()
+
+    assert (schedule.definition["cron"], schedule.definition["tags"]) == ("5 5 * * *", ["nightly"])

@@ -1,0 +1,62 @@
+"""The job page and its forms in Chromium."""
+
+import json
+from contextlib import suppress
+from decimal import Decimal
+
+import pytest
+from playwright.sync_api import Error, expect
+
+from django_pgbroker.models import Job
+from tests.worker.handlers import declare, gate
+from tests.worker.workers import quick_settings, run_until_empty, start
+
+__all__ = ["declare", "gate", "quick_settings", "run_until_empty", "start"]
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture
+def dead(page, declare, run_until_empty):
+    @declare("shop.charge_card", tags=["billing"])
+    def charge_card(order_id: int, total: Decimal, items: list):
+        try:
+            json.loads("<html>Bad gateway</html>")
+        except ValueError as error:
+            raise ConnectionError(f"The payment gateway returned 502 for order {order_id}.") from error
+
+    handle = charge_card.using(tags="shop.order:42").enqueue(42, Decimal("19.90"), [f"SKU-{n}" for n in range(30)])
+    run_until_empty()
+    return handle
+
+
+def test_the_failure_is_on_the_first_screen_and_attempts_open_by_keyboard(page, theme, dead):
+    page.set_viewport_size({"width": 1280, "height": 720})
+    page.goto(f"deadletter/{dead.id}/change/")
+
+    for selector in (".pgb-job-summary", ".pgb-job-half pre", ".pgb-job-traceback"):
+        expect(page.locator(selector).first).to_be_in_viewport(ratio=0.99)
+    first_attempt = page.locator(".pgb-timeline details").nth(2)
+    expect(first_attempt.locator("pre")).to_be_hidden()
+    first_attempt.locator("summary").press("Enter")
+    expect(first_attempt.locator("pre")).to_be_visible()
+
+    page.set_viewport_size({"width": 390, "height": 800})
+    page.reload()
+    assert page.evaluate("document.documentElement.scrollWidth") <= 390
+
+
+def test_going_back_and_submitting_again_clones_once(page, dead):
+    page.goto(f"deadletter/{dead.id}/change/")
+    page.get_by_role("button", name="Clone").click()
+    page.locator("[name=confirmed]").click()
+    link = page.locator(".messagelist a").get_attribute("href")
+
+    with suppress(Error):  # Chromium asks before it repeats the POST that opened the form.
+        page.go_back()
+    page.wait_for_selector("#main-frame-error, [name=confirmed]")
+    page.reload()
+    page.locator("[name=confirmed]").click()
+
+    expect(page.locator(".messagelist a")).to_have_attribute("href", link)
+    assert Job.objects.count() == 1
