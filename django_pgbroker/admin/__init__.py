@@ -14,11 +14,11 @@ from django_pgbroker.admin.failures.breaker import BreakerScreen
 from django_pgbroker.admin.failures.error_group import ErrorGroupScreen
 from django_pgbroker.admin.failures.job_type import JobTypeScreen
 from django_pgbroker.admin.job import JobScreen
-from django_pgbroker.admin.jobs_link import jobs_link
 from django_pgbroker.admin.limit import LimitAdmin
 from django_pgbroker.admin.queue import QueueScreen
 from django_pgbroker.admin.schedules.schedule import ScheduleScreen
 from django_pgbroker.admin.schedules.schedule_run import ScheduleRunScreen
+from django_pgbroker.admin.tags import jobs_link
 from django_pgbroker.admin.worker import WorkerScreen
 from django_pgbroker.admin.workflows.run_group import RunGroupScreen
 from django_pgbroker.admin.workflows.signal import SignalScreen

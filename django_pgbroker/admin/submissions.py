@@ -15,7 +15,6 @@ from django_pgbroker.admin.display import link
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.operations.databases import limiting_lock_waits
-from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.submissions import Submission
 from django_pgbroker.presenters.text import job_label, run_group_label
 
@@ -60,8 +59,8 @@ def record_result(request: HttpRequest, result: object) -> None:
 
 
 def _describe_repeat(site: AdminSite, submission: Submission) -> str:
-    if (created := submission.created) is None:
+    if (pk := submission.job_id or submission.run_group_id) is None:
         return _("This form was already submitted, so the action was not repeated.")
-    model, label = (Job, job_label) if isinstance(created, JobHandle) else (RunGroup, run_group_label)
+    model, label = (Job, job_label) if submission.job_id else (RunGroup, run_group_label)
     text = _("This form was already submitted, so the action was not repeated. See {created}.")
-    return format_html(text, created=link(site, model, created.id, label(created.id)))
+    return format_html(text, created=link(site, model, pk, label(pk)))

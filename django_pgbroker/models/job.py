@@ -1,6 +1,8 @@
 """A live job: the narrow row that claims and acknowledges work on."""
 
 from django.db import models
+from django.db.models.expressions import RawSQL
+from django.utils.functional import cached_property
 from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
@@ -14,13 +16,28 @@ from django_pgbroker.models.never import TimestampOrNever
 from django_pgbroker.models.querysets import JobQuerySet
 from django_pgbroker.models.state_labels import state_label
 
-#: Jobs that a worker claimed without a free slot and has not reported as started. The worker reports starts with its
-#: next heartbeat, so a job can match for up to ``HEARTBEAT_SECONDS`` after it starts.
-PREFETCHED = models.Q(state=JobState.RUNNING, started_at__isnull=True)
+# A worker starts jobs in claim order, so its oldest claims fill the slots that were busy at its last heartbeat.
+# The limit keeps this to one scan of the index job_running and one hash table per query.
+_IN_BUSY_SLOTS = RawSQL(
+    """
+    select unnest(ids[:(select running_count from pgbroker.worker where worker.id = claims.worker_id)])
+    from (
+        select worker_id, array_agg(id order by started_at is null, leased_at, claim_order, id) as ids
+        from (select * from pgbroker.job where state = 1 order by id limit 10000) as claimed
+        group by worker_id
+    ) as claims
+    limit 10000
+    """,
+    (),
+)
+
+#: Claimed jobs that wait for a slot. ``started_at`` alone can't tell: for a job that was claimed without a free slot,
+#: only the next heartbeat writes it. After a worker gets busier, running jobs can match until that heartbeat.
+PREFETCHED = models.Q(state=JobState.RUNNING, started_at__isnull=True) & ~models.Q(pk__in=_IN_BUSY_SLOTS)
 
 #: Show this wherever jobs are listed or counted as prefetched.
 PREFETCHED_HELP = _(
-    "A worker claims prefetched jobs just before it has a free slot. It reports their start with its next heartbeat, "
+    "A worker claims prefetched jobs just before it has a free slot. This is estimated from its last heartbeat, "
     "so they may already be running."
 )
 
@@ -75,10 +92,12 @@ class Job(models.Model):
         verbose_name_plural = _("jobs")
 
     def __str__(self) -> str:
-        label = "prefetched" if self.is_prefetched else JobState(self.state).label
+        label = "prefetched" if vars(self).get("is_prefetched") else JobState(self.state).label
         return gettext("job %(id)s (%(state)s)") % {"id": self.pk, "state": state_label(label)}
 
-    @property
+    @cached_property
     def is_prefetched(self) -> bool:
-        """Whether the job matches ``PREFETCHED``."""
-        return self.state == JobState.RUNNING and self.started_at is None
+        """Whether the job matches ``PREFETCHED``. In a list, use ``annotate(is_prefetched=PREFETCHED)``."""
+        if self.state != JobState.RUNNING or self.started_at is not None:
+            return False
+        return Job.objects.using(self._state.db).filter(PREFETCHED, pk=self.pk).exists()

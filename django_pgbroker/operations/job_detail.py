@@ -16,7 +16,7 @@ from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
-from django_pgbroker.models.job import PREFETCHED_HELP
+from django_pgbroker.models.job import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.operations.failures.retry_outlook import RetryOutlook, foresee_retries
 from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits
@@ -84,6 +84,8 @@ def with_job_names(jobs: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
     """Add the related rows that lists and ``read_job_detail()`` need."""
     # Prefetch tables that can be large: with statistics taken while one was empty, a join scans it for each job.
     related = ("worker", "progress", "run_group") if jobs.model is Job else ("run_group",)
+    if jobs.model is Job:
+        jobs = jobs.annotate(is_prefetched=PREFETCHED)
     return with_titles(jobs.select_related("queue", "job_type", "tenant").prefetch_related(*related))
 
 

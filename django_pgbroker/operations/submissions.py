@@ -31,12 +31,13 @@ class Submission:
 
     Attributes:
         is_repeat: Whether the form was submitted before. If so, don't perform the action.
-        created: For a repeat, the job or run group that the first submission created.
+        job_id, run_group_id: For a repeat, the job or run group that the first submission created.
     """
 
     def __init__(self, identity: str) -> None:
         self.is_repeat = False
-        self.created: JobHandle | RunGroupHandle | None = None
+        self.job_id: int | None = None
+        self.run_group_id: int | None = None
         self._identity = identity
         self._gateway = open_caller_gateway(get_settings().database)
         self._is_recorded = False
@@ -51,9 +52,9 @@ class Submission:
             time.sleep(_POLL_SECONDS)
         self.is_repeat = holder is not None
         if holder and holder.request == self._key(_JOB).request:
-            self.created = JobHandle(holder.job_id)
+            self.job_id = holder.job_id
         elif holder and holder.request == self._key(_RUN_GROUP).request:
-            self.created = RunGroupHandle(holder.job_id)
+            self.run_group_id = holder.job_id
         try:
             yield
         finally:

@@ -34,6 +34,8 @@ from django_pgbroker.presenters.values import (
     optional,
 )
 
+_SHORT_ARGUMENT = 60
+
 
 @dataclass(frozen=True)
 class JobSection(Section):
@@ -271,10 +273,12 @@ def _arguments(detail: JobDetail) -> list[Section]:
     if (carrier := detail.carrier) is None:
         return []
     arguments, remark = split_types(carrier.arguments)[0], ""
-    if isinstance(arguments, dict) and FILE_KEY in arguments:
-        arguments = dict(arguments)
-        remark = _("Only short arguments are shown. All of them are in PAYLOAD_STORAGE, in the file %(name)s.")
-        remark %= {"name": arguments.pop(FILE_KEY)}
+    if isinstance(arguments, dict):
+        # A long value must not push the IDs out of view.
+        arguments = dict(sorted(arguments.items(), key=lambda item: len(str(item[1])) > _SHORT_ARGUMENT))
+        if FILE_KEY in arguments:
+            remark = _("Only short arguments are shown. All of them are in PAYLOAD_STORAGE, in the file %(name)s.")
+            remark %= {"name": arguments.pop(FILE_KEY)}
     title = _("Arguments (payload version %(version)s)") % {"version": carrier.version}
     return [JobSection(title, text=pretty_json(arguments), remark=remark)]
 

@@ -32,7 +32,8 @@ def reorder_jobs(gateway: CallerGateway | Gateway, queue: str, after: int, batch
     Raises:
         django.db.DatabaseError: as the server answered; nothing has changed.
     """
-    [row] = gateway.fetch_guarded("reorder_jobs", {"queue": queue, "after": after, "batch": batch})
+    fetch = gateway.fetch_guarded if isinstance(gateway, CallerGateway) else gateway.fetch
+    [row] = fetch("reorder_jobs", {"queue": queue, "after": after, "batch": batch})
     return Reordered(*row)
 
 

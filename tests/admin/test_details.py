@@ -215,7 +215,8 @@ def test_ages_follow_the_clock_of_the_database(operator: Client):
 @pytest.mark.parametrize("state", [state for state in JobState if not state.is_finished])
 def test_live_jobs_in_every_state_have_a_page(operator: Client, state: JobState):
     job = factories.JobFactory(
-        **({"running": True} if state is JobState.RUNNING else {"state": state}), parked_reason=4
+        **({"running": True, "started_at": "2026-01-01T00:00Z"} if state is JobState.RUNNING else {"state": state}),
+        parked_reason=4,
     )
 
     assert f"pgb-badge pgb-{state.label}" in read(operator, "job", job)

@@ -70,12 +70,12 @@ def test_an_action_leads_to_the_list_if_the_user_cannot_view_the_job_any_more(st
 
 
 def test_retry_and_redrive_are_explained_where_both_apply(operator):
-    dead = factories.ArchivedJobFactory(dead=True).pk
+    dead, other = (job.pk for job in factories.ArchivedJobFactory.create_batch(2, dead=True))
 
     assert "pgb-retry-help" in text_of(operator, detail_url("deadletter", dead))
     assert "pgb-retry-help" not in text_of(operator, detail_url("job", factories.JobFactory(scheduled=True).pk))
     for action in ("retry", "redrive"):
-        response = operator.post(list_url("deadletter"), {"action": action, "_selected_action": dead})
+        response = operator.post(list_url("deadletter"), {"action": action, "_selected_action": [dead, other]})
         assert b"pgb-retry-help" in response.content
 
 

@@ -78,10 +78,10 @@ def test_maintenance_reorders_when_the_only_queue_is_paused(operator, queue, gat
     assert job.wait(60) == {"reordered": 0}
 
 
-def test_the_job_comes_back_for_locked_rows(operator, queue, gateway, rows, start, monkeypatch):
+def test_the_job_comes_back_for_locked_rows(operator, queue, gateway, start, monkeypatch):
     monkeypatch.setattr(reordering, "_PATIENCE_SECONDS", (0,))
-    with gateway.transaction():
-        rows.run("select from pgbroker.job limit 1 for update")
+    with gateway.connection.transaction():
+        gateway.connection.execute("select from pgbroker.job limit 1 for update")
         job = act(operator, "queue", queue.pk, "set", ageing_seconds=0)
         start()
         wait_until(lambda: job.status() is JobState.SCHEDULED, "the job snoozes")
@@ -107,14 +107,14 @@ def test_a_large_release_continues_in_the_background(operator, queue, start, is_
 
 
 @pytest.mark.parametrize(("model", "action"), [("queue", "pause"), ("queue", "set"), ("job", "cancel")])
-def test_an_action_gives_up_on_a_locked_row(operator, gateway, rows, monkeypatch, model, action):
+def test_an_action_gives_up_on_a_locked_row(operator, gateway, monkeypatch, model, action):
     monkeypatch.setattr(databases, "_REQUEST_LOCK_TIMEOUT_MILLISECONDS", 50)
     monkeypatch.setattr("django_pgbroker.operations.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
     job = factories.JobFactory()
     url = f"{list_url(model)}{job.pk if model == 'job' else job.queue_id}/{action}/"
     values = {"confirmed": "1", "reason": "test", "ageing_seconds": 0, "_submission": "t"}
-    with gateway.transaction():
-        rows.run("select from pgbroker.queue, pgbroker.job for update")
+    with gateway.connection.transaction():
+        gateway.connection.execute("select from pgbroker.queue, pgbroker.job for update")
         assert operator.post(url, values).context["form"].non_field_errors()
 
     assert "success" in levels_of(operator.post(url, values, follow=True))

@@ -119,7 +119,7 @@ def test_a_job_that_ended_meanwhile_is_shown_where_it_is(operator: Client):
 def test_a_redriven_dead_letter_leaves_its_list(operator: Client):
     dead = factories.ArchivedJobFactory(dead=True)
     page = operator.post(verb_url("deadletter", dead, "redrive"), {"confirmed": "1"}, follow=True)
-    assert page.redirect_chain == [(list_url("deadletter"), 302)]
+    assert page.redirect_chain == [(detail_url("job", dead.pk), 302)]
     assert detail_url("job", dead.pk) in messages_of(page)[0]
     assert Job.objects.get().pk == dead.pk
 
@@ -235,12 +235,14 @@ def test_a_queue_is_paused_until_a_time_and_resumed(operator: Client):
 
 
 def test_a_queues_ageing_is_changed_and_its_jobs_with_it(operator: Client):
+    factories.QueueFactory(name="default")
+    factories.JobTypeFactory(name="pgbroker.reorder_queue")
     job = factories.JobFactory(queue=factories.QueueFactory(name="mail"), priority=5)
     asked = operator.post(verb_url("queue", job.queue, "set"))
     assert 'value="60"' in asked.content.decode()
     page = operator.post(verb_url("queue", job.queue, "set"), {"confirmed": "1", "ageing_seconds": "30"}, follow=True)
     assert levels_of(page)[0] == "success"
-    assert mentions(messages_of(page)[0], "mail", 1)
+    assert detail_url("job", Job.objects.latest("pk").pk) in messages_of(page)[0]
 
 
 def test_orders_reach_a_worker(operator: Client):

@@ -110,3 +110,10 @@ def test_new_code_can_check_stored_jobs_before_migrating(shop, release, owner_cr
     report = json.JSONDecoder().raw_decode(check.output, check.output.index("{"))[0]
     assert report["jobs"] == owner_crew.one("select count(*) from pgbroker.job") > 0
     assert report["problems"] == []
+
+
+def test_tags_survive_the_old_code(shop, release, owner_crew):
+    old, new = shop(release), shop(ROOT)
+    new.run("shop migrate enqueue_tagged")
+    old.run("shop retry_and_redrive")
+    new.run("shop check_tagged")

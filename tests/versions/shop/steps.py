@@ -115,3 +115,20 @@ def finish():
 def describe():
     """Write the public surface to a file. Run ``populate`` first."""
     Path("surface.txt").write_text("\n".join({*surface.describe(), *json_keys.describe()}))
+
+
+def enqueue_tagged():
+    jobs.broken.using(max_attempts=2, tags=["kept"]).enqueue("tagged")
+
+
+def retry_and_redrive():
+    work()
+    broker.run_jobs_now(JobFilter(queue="default"), actor="ada")
+    work()
+    Path("fixed").touch()
+    assert broker.redrive_jobs(JobFilter(queue="default"), actor="ada").changed == 1
+    work()
+
+
+def check_tagged():
+    assert [job.status() for job in broker.jobs_for("kept")] == [JobState.COMPLETED]
