@@ -93,6 +93,6 @@ __all__ = [
     "SignalScreen",
     "WorkerAdmin",
     "WorkerScreen",
-    "register_all",
     "jobs_link",
+    "register_all",
 ]

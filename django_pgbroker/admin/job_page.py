@@ -3,6 +3,7 @@
 from dataclasses import replace
 from typing import Any, override
 
+from django.db.models import Model
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import reverse
 
@@ -59,7 +60,8 @@ class JobPage(ActingScreen):
     def find_page_url(self, request: HttpRequest, pk: int) -> str | None:
         site = self.admin_site
         # Job comes again last, because a job can be redriven between two queries.
-        for model in filter(site.is_registered, (self.model, Job, ArchivedJob, DeadLetter, Job)):
+        models: list[type[Model]] = [self.model, Job, ArchivedJob, DeadLetter, Job]
+        for model in filter(site.is_registered, models):
             admin = site.get_model_admin(model)
             if admin.has_view_permission(request) and admin.get_queryset(request).filter(pk=pk).exists():
                 name = f"admin:{model._meta.app_label}_{model._meta.model_name}_change"

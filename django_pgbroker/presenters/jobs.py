@@ -1,6 +1,7 @@
 """The page of a live job, an archived job or a dead letter."""
 
 import json
+import re
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Literal
@@ -71,7 +72,8 @@ def state_badge(detail: JobDetail) -> Badge:
 
 def tag_search(tag: str) -> str:
     """Return the text that finds a tag in the admin's search box."""
-    return f"tag:{tag}"
+    needs_quotes = re.search(r"""[\s"']""", tag)
+    return f"tag:{json.dumps(tag, ensure_ascii=False) if needs_quotes else tag}"
 
 
 def describe_attempts(job: Any) -> str:
