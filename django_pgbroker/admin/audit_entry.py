@@ -14,8 +14,8 @@ from django_pgbroker.admin.failures.error_names import name_errors, parse_finger
 from django_pgbroker.admin.filters import ActFilter, ActorFilter, SourceFilter
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
-from django_pgbroker.admin.visibility import can_view
-from django_pgbroker.models import AuditEntry
+from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.models import AuditEntry, ErrorGroup
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
 from django_pgbroker.presenters.values import Section
@@ -44,7 +44,7 @@ class AuditChangeList(KeysetChangeList):
 
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
-        _add_error_names(request, self.result_list)
+        _add_error_names(Viewer(self.model_admin.admin_site, request), self.result_list)
 
 
 @admin.register(AuditEntry)
@@ -92,7 +92,7 @@ class AuditEntryScreen(ReadOnlyScreen):
         return moment(entry.occurred_at, entry.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        _add_error_names(request, [obj])
+        _add_error_names(Viewer(self.admin_site, request), [obj])
         facts = [
             (_("Action"), obj.action),
             (_("Target"), self.done_to(obj)),
@@ -108,8 +108,8 @@ class AuditEntryScreen(ReadOnlyScreen):
         return [Section(_("Action"), facts), *texts]
 
 
-def _add_error_names(request: HttpRequest, entries: Iterable[Any]) -> None:
-    if not can_view(request, "errorgroup"):
+def _add_error_names(viewer: Viewer, entries: Iterable[Any]) -> None:
+    if not viewer.can_view(ErrorGroup):
         return
     fingerprints = {
         entry: parse_fingerprint(str(entry.target["error"]))

@@ -130,26 +130,22 @@ def duration_between(start: datetime | None, end: datetime | None) -> str:
 
 def link(site: AdminSite, model: type[Model], object_id: object, text: object) -> SafeString | str:
     """A link to the detail page of one object on ``site``; plain text where that screen is not registered."""
-    return _link(admin_url(site, str(model._meta.model_name), object_id), text)
+    return _link(site, f"{model._meta.app_label}_{model._meta.model_name}_change", text, object_id)
 
 
 def list_link(site: AdminSite, model: type[Model], text: object, **filters: object) -> SafeString | str:
     """A link to a list on ``site``, filtered; plain text where that screen is not registered."""
-    return _link(admin_url(site, str(model._meta.model_name), **filters), text)
+    return _link(site, f"{model._meta.app_label}_{model._meta.model_name}_changelist", text, **filters)
 
 
-def admin_url(site: AdminSite, model_name: str, object_id: object = None, **query: object) -> str:
-    """Return the URL of an object, or of the list. It is empty if the model is not registered on ``site``."""
-    view, args = ("changelist", ()) if object_id is None else ("change", (object_id,))
+def _link(site: AdminSite, name: str, text: object, *args: object, **query: object) -> SafeString | str:
     try:
-        url = reverse(f"admin:django_pgbroker_{model_name}_{view}", args=args, current_app=site.name)
+        url = reverse(f"admin:{name}", args=args, current_app=site.name)
     except NoReverseMatch:
-        return ""
-    return f"{url}?{urlencode(query)}" if query else url
-
-
-def _link(url: str, text: object) -> SafeString | str:
-    return format_html('<a href="{}">{}</a>', url, text) if url else str(text)
+        return str(text)
+    if query:
+        url += "?" + urlencode(query)
+    return format_html('<a href="{}">{}</a>', url, text)
 
 
 def _write_exact(when: datetime) -> str:

@@ -25,7 +25,7 @@ from django_pgbroker.admin.display import (
 from django_pgbroker.admin.failures.error_names import name_errors
 from django_pgbroker.admin.long_values import truncate_section
 from django_pgbroker.admin.schedules.schedule_strip import draw_strip
-from django_pgbroker.admin.visibility import can_view
+from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.admin.workflows.signal_links import send_button
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.models import ErrorGroup
@@ -108,7 +108,7 @@ class HtmlRenderer:
                 return format_html("<code>{}</code>", text)
             case Styled("note", text):
                 return format_html('<span class="pgb-clock-note">{}</span>', text)
-            case Link(model) | ListLink(model) if self.request and not can_view(self.request, model):
+            case Link(model) | ListLink(model) if self._is_hidden(model):
                 return value.text if isinstance(value, Link) or value.plain else ""
             case Link("errorgroup", pk, text) if self.request:
                 return link(self.site, ErrorGroup, pk, name_errors([pk]).get(pk, text))
@@ -138,6 +138,10 @@ class HtmlRenderer:
         ]
         rows = [[self.value(row[index]) for index in kept] for row in table.rows]
         return Table([table.headings[index] for index in kept], rows)
+
+    def _is_hidden(self, model_name: str) -> bool:
+        model = apps.get_model("django_pgbroker", model_name)
+        return self.request is not None and not Viewer(self.site, self.request).can_view(model)
 
     def _may(self, permission: str) -> bool:
         return not permission or bool(self.request and self.request.user.has_perm(f"django_pgbroker.{permission}"))

@@ -17,8 +17,9 @@ from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, breakable, duration_between, is_key, link, list_link, moment
 from django_pgbroker.admin.filters import StoppedFilter
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
+from django_pgbroker.admin.restricted_columns import RestrictedColumns
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.visibility import RestrictedColumns, can_view
+from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.presence import describe_queues
 from django_pgbroker.domain.states import JobState
@@ -71,7 +72,7 @@ class WorkerScreen(RestrictedColumns, ActingScreen):
 
     key = ("is_live", "id")
     list_display = ("name", "presence", "current_jobs", "running", "queue_names", "heartbeat", "started")
-    column_models = {"current_jobs": "job"}
+    column_models = {"current_jobs": Job}
     list_filter = (StoppedFilter,)
     search_fields = ()
     note = gettext_lazy(
@@ -153,7 +154,7 @@ class WorkerScreen(RestrictedColumns, ActingScreen):
             Section(_("Timing"), self._times(obj)),
             Section(_("Registered job types"), text="\n".join(known) or _("none")),
         ]
-        if can_view(request, "job"):
+        if Viewer(self.admin_site, request).can_view(Job):
             sections[1:1] = self._job_sections(obj)
         return sections + audit_sections(request, AuditQuery(worker_id=obj.pk))
 

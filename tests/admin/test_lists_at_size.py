@@ -22,7 +22,7 @@ PAGE = 100
 #: As small a part of the tables as the real one is of large ones.
 WINDOW = 2_000
 #: A page of rows, with what they link to.
-A_PAGE = 4 * PAGE
+A_PAGE = 5 * PAGE
 #: These are short, whatever else there is.
 SHORT = {"tenant", "queue", "job_type"}
 

@@ -11,7 +11,7 @@ from django.utils.translation import gettext_lazy
 from django_pgbroker.admin.display import is_key, shorten
 from django_pgbroker.admin.failures.error_names import parse_fingerprint, with_job_types
 from django_pgbroker.admin.filters import JobTypeFilter, QueueFilter, SwitchFilter
-from django_pgbroker.admin.visibility import can_view
+from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.models import ErrorGroup, ErrorGroupMember
@@ -84,7 +84,7 @@ class FingerprintFilter(SimpleListFilter):
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The latest errors with dead letters, and the chosen one."""
         chosen, offered = request.GET.get(self.parameter_name, ""), {}
-        if can_view(request, "errorgroup"):
+        if Viewer(model_admin.admin_site, request).can_view(ErrorGroup):
             groups = with_job_types(ErrorGroup.objects.only("error_class").annotate(start=Left("message", 41)))
             shown = groups.filter(dead_count__gt=0).order_by("-last_seen_at", "-fingerprint")[:_OFFERED]
             if (fingerprint := parse_fingerprint(chosen)) is not None:

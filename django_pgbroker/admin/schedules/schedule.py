@@ -15,6 +15,8 @@ from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.choice import Choice, choose_named
 from django_pgbroker.admin.display import NOTHING, badge, breakable, is_key, link, moment, wall_time
 from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.rendering import HtmlRenderer
+from django_pgbroker.admin.restricted_columns import RestrictedColumns
 from django_pgbroker.admin.schedules.schedule_filters import (
     OwnerFilter,
     ScheduledTypeFilter,
@@ -23,12 +25,11 @@ from django_pgbroker.admin.schedules.schedule_filters import (
 )
 from django_pgbroker.admin.schedules.schedule_pages import with_schedule_pages
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.visibility import RestrictedColumns, can_view
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.schedules.occurrence_states import Cause
 from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.domain.schedules.time_zones import UTC_NAME, find_zone
-from django_pgbroker.models import Schedule
+from django_pgbroker.models import Schedule, ScheduleRun
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.schedules.schedule_overview import (
     ScheduleOverview,
@@ -48,7 +49,8 @@ class ScheduleChangeList(KeysetChangeList):
         for overview in overview_schedules(self.result_list, self.queryset.db):
             overview.schedule.overview = overview
             created = created_link(overview.last) if overview.last else None
-            overview.schedule.last_created = created if created and can_view(request, created.model) else None
+            renderer = HtmlRenderer(self.model_admin.admin_site, overview.schedule.read_at, request)
+            overview.schedule.last_created = renderer.value(created) if created else ""
 
 
 @admin.register(Schedule)
@@ -63,7 +65,7 @@ class ScheduleScreen(RestrictedColumns, ActingScreen):
     list_display = ("title", "state", "last", "next_due", "due")
     # the link is on the name alone
     list_display_links = None
-    column_models = {"last": "schedulerun"}
+    column_models = {"last": ScheduleRun}
     list_filter = (ScheduleStateFilter, OwnerFilter, TenantFilter, ScheduledTypeFilter)
     note = gettext_lazy("Newest first. Times are in each schedule's time zone.")
     empty_note = gettext_lazy("There are no schedules. Create one here, or declare one with @job(schedule=…).")
@@ -147,7 +149,7 @@ class ScheduleScreen(RestrictedColumns, ActingScreen):
         return format_html(
             '{} {}<span class="pgb-under">{}</span><span class="pgb-under">{}</span>',
             badge(*schedule_badge(last.outcome)),
-            self.html(schedule, schedule.last_created) if schedule.last_created else "",
+            schedule.last_created,
             moment(last.run.scheduled_for, schedule.read_at), words,
         )  # fmt: skip
 

@@ -12,10 +12,10 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import NOTHING, breakable, link
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
+from django_pgbroker.admin.restricted_columns import RestrictedColumns
 from django_pgbroker.admin.schedules.schedule_filters import CauseFilter, OccurrenceStateFilter, ScheduleFilter
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
-from django_pgbroker.admin.visibility import RestrictedColumns
-from django_pgbroker.models import Schedule, ScheduleRun
+from django_pgbroker.models import Job, Schedule, ScheduleRun
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.schedules.schedule_history import overview_runs
 from django_pgbroker.presenters.schedules import created_link, delay_of, missed_by, schedule_badge
@@ -64,7 +64,7 @@ class ScheduleRunScreen(RestrictedColumns, ReadOnlyScreen):
 
     search_fields: ClassVar[tuple[str, ...]] = ()
     list_display = ("due", "schedule_link", "outcome", "why", "made", "lateness", "missed")
-    column_models = {"schedule_link": "schedule", "made": "job"}
+    column_models = {"schedule_link": Schedule, "made": Job}
     list_filter = (ScheduleFilter, OccurrenceStateFilter, CauseFilter)
     note = gettext_lazy(
         "Created, missed and skipped occurrences, newest first. To see those of one schedule, follow the "

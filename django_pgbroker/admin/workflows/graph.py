@@ -6,21 +6,20 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from typing import NamedTuple
 
-from django.contrib.admin import AdminSite
-from django.http import HttpRequest
+from django.db.models import Model
 from django.template.loader import render_to_string
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy, ngettext
 
-from django_pgbroker.admin.display import admin_url, shorten
-from django_pgbroker.admin.visibility import can_view
+from django_pgbroker.admin.display import shorten
+from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.collapse import GENERATED_NAME, collapse
 from django_pgbroker.domain.workflows.dependency_states import Callback
 from django_pgbroker.domain.workflows.edges import Standing
 from django_pgbroker.domain.workflows.graph import Graph, Link, Node, NodeKind
 from django_pgbroker.domain.workflows.layout import NODE_WIDTH, lay_out_rows
-from django_pgbroker.models import JobType, RunGroup
+from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, RunGroup, Signal
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.workflows.graph_sample import sample_graph
 from django_pgbroker.presenters.text import format_count, job_label, run_group_label
@@ -74,19 +73,18 @@ class Box:
         ]
 
 
-def graph_section(site: AdminSite, request: HttpRequest, group_id: int) -> Section:
+def graph_section(viewer: Viewer, group_id: int) -> Section:
     """Return the graph. The section is empty if the group has no jobs."""
     graph, is_partial = sample_graph(group_id, RunGroup.objects.all().db)
     remark = _("This workflow is too large to read in full. The graph and its counts cover only some of its jobs.")
-    drawing = _Drawing(site, request, graph, group_id).render()
+    drawing = _Drawing(viewer, graph, group_id).render()
     return Section(_("Dependencies"), drawing=drawing, remark=remark if is_partial else "")
 
 
 class _Drawing:
-    def __init__(self, site: AdminSite, request: HttpRequest, graph: Graph, group_id: int) -> None:
-        self.site = site
-        self.signals_url = admin_url(site, "signal") if can_view(request, "signal") else ""
-        self.models = {label: _model_for(request, state) for label, state in _JOB_STATES.items()}
+    def __init__(self, viewer: Viewer, graph: Graph, group_id: int) -> None:
+        self.viewer = viewer
+        self.models = {label: _model_for(viewer, state) for label, state in _JOB_STATES.items()}
         self.clusters, self.arrows = collapse(replace(graph, nodes=tuple(map(self._redact, graph.nodes))), group_id)
         self.group_names = {
             node.id: node.name
@@ -115,7 +113,7 @@ class _Drawing:
 
     def _redact(self, node: Node) -> Node:
         """Keep only the place of a finished job that the user may not view."""
-        is_hidden = node.kind is NodeKind.JOB and self.models.get(node.state) == ""
+        is_hidden = node.kind is NodeKind.JOB and node.state in self.models and not self.models[node.state]
         return replace(node, name="", detail="", state="finished") if is_hidden else node
 
     def _box(self, nodes: list[Node]) -> Box:
@@ -159,19 +157,19 @@ class _Drawing:
         """Return the page of one node, or the narrowest list that has all these nodes, which are in one state."""
         first = nodes[0]
         if first.kind is NodeKind.GROUP and first.state != "gone":
-            return admin_url(self.site, "rungroup", first.id if len(nodes) == 1 else None)
+            return self.viewer.url(RunGroup, first.id if len(nodes) == 1 else None)
         if first.kind is NodeKind.SIGNAL:
-            return self.signals_url
+            return self.viewer.url(Signal)
         if not (model := self.models.get(first.state)):
             return ""
         if len(nodes) == 1:
-            return admin_url(self.site, model, first.id)
+            return self.viewer.url(model, first.id)
         filters = {
-            "state": None if model == "deadletter" else _JOB_STATES[first.state].value,
+            "state": None if model is DeadLetter else _JOB_STATES[first.state].value,
             "run_group": _common([node.run_group_id for node in nodes]),
             "job_type": self._job_type_ids.get(_common([node.detail for node in nodes]) or ""),
         }
-        return admin_url(self.site, model, **{name: value for name, value in filters.items() if value is not None})
+        return self.viewer.url(model, **filters)
 
     @cached_property
     def _job_type_ids(self) -> dict[str, int]:
@@ -179,12 +177,12 @@ class _Drawing:
         return dict(JobType.objects.filter(name__in=names).values_list("name", "pk"))
 
 
-def _model_for(request: HttpRequest, state: JobState) -> str:
-    """Return the model through which the user may view jobs in a state, or an empty string."""
-    if state is JobState.DEAD and can_view(request, "deadletter"):
-        return "deadletter"
-    model = "archivedjob" if state.is_finished else "job"
-    return model if can_view(request, model) else ""
+def _model_for(viewer: Viewer, state: JobState) -> type[Model] | None:
+    """Return the model through which the user may view jobs in a state."""
+    if state is JobState.DEAD and viewer.can_view(DeadLetter):
+        return DeadLetter
+    model = ArchivedJob if state.is_finished else Job
+    return model if viewer.can_view(model) else None
 
 
 def _describe_arrow(link: Link) -> tuple[str, str]:

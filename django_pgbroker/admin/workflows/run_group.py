@@ -17,12 +17,13 @@ from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import breakable, is_key, moment
 from django_pgbroker.admin.filters import SwitchFilter
 from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.restricted_columns import RestrictedColumns
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.admin.visibility import RestrictedColumns, can_view
+from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.admin.workflows.graph import graph_section
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.models import RunGroup
+from django_pgbroker.models import Job, RunGroup
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.audit_log import AuditQuery
@@ -99,7 +100,7 @@ class RunGroupScreen(RestrictedColumns, ActingScreen):
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
     search_help_text = gettext_lazy("Search by part of a name (case-insensitive), or by ID.")
     list_display = ("title", "state_badge", "progress_bar", "culprit", "counted", "created")
-    column_models = {"culprit": "job"}
+    column_models = {"culprit": Job}
     list_filter = (GroupStateFilter, TopLevelFilter, UnsealedFilter, OverdueFilter)
     note = gettext_lazy("Newest first. Counts are current, but a group's state may take a moment to update.")
     empty_note = gettext_lazy("There are no run groups. Create one in your code with run_group().")
@@ -176,8 +177,8 @@ class RunGroupScreen(RestrictedColumns, ActingScreen):
         return moment(group.created_at, group.read_at)
 
     def sections(self, request: HttpRequest, obj: Any) -> list[Section]:
-        detail = read_group(obj)
+        detail, viewer = read_group(obj), Viewer(self.admin_site, request)
         sections = run_group_sections(detail)
-        if detail.overview.counts.members and can_view(request, "job"):
-            sections.insert(1, graph_section(self.admin_site, request, obj.pk))
+        if detail.overview.counts.members and viewer.can_view(Job):
+            sections.insert(1, graph_section(viewer, obj.pk))
         return sections + audit_sections(request, AuditQuery(run_group=obj.pk))
