@@ -6,6 +6,7 @@ from typing import Any
 
 from django.contrib import admin
 from django.db.models import Case, When
+from django.db.models.functions import Coalesce
 from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
@@ -32,12 +33,13 @@ from django_pgbroker.presenters.values import ListLink, Section, Table, first_ro
 
 _SHOWN_JOBS = 100
 #: The list names this many running jobs per worker, and reads this many claimed jobs in total.
-_NAMED_JOBS, _MAX_CLAIMED = 3, 20_000
+_NAMED_JOBS, _MAX_CLAIMED = 3, 10_000
 
 
 def _claimed_jobs() -> Rows:
     # The state and the order lead to the small index of running jobs. The worker's column has no index.
-    return Job.objects.filter(state=JobState.RUNNING).order_by("id")
+    jobs: Rows = Job.objects.filter(state=JobState.RUNNING).annotate(since=Coalesce("started_at", "leased_at"))
+    return jobs.order_by("id")
 
 
 class WorkerChangeList(KeysetChangeList):
@@ -48,12 +50,12 @@ class WorkerChangeList(KeysetChangeList):
         if "current_jobs" not in self.list_display:
             return
         claimed = _claimed_jobs().filter(worker_id__in=[worker.pk for worker in self.result_list])
-        columns = ("id", "worker_id", "job_type_id", "started_at", "prefetched")
+        columns = ("id", "worker_id", "job_type_id", "since", "prefetched")
         jobs = list(claimed.annotate(prefetched=PREFETCHED).values_list(*columns, named=True)[:_MAX_CLAIMED])
         names = dict(JobType.objects.filter(pk__in={job.job_type_id for job in jobs}).values_list("pk", "name"))
         found = defaultdict(list)
         for job in jobs:
-            found[job.worker_id, job.prefetched].append((job.id, names.get(job.job_type_id, ""), job.started_at))
+            found[job.worker_id, job.prefetched].append((job.id, names.get(job.job_type_id, ""), job.since))
         for worker in self.result_list:
             worker.running_jobs, worker.prefetched_jobs = found[worker.pk, False], found[worker.pk, True]
             worker.may_have_more_jobs = len(jobs) == _MAX_CLAIMED and worker.is_live
@@ -201,7 +203,7 @@ def _job_table(jobs: Rows, duration_heading: str, now: datetime) -> Table:
             job_link(job.pk),
             name(job.job_type.name),
             job.queue.name,
-            _time_since(job.started_at or job.leased_at, now),
+            _time_since(job.since, now),
             job.lease_expires_at,
         )
         for job in jobs[:_SHOWN_JOBS]

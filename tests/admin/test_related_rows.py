@@ -79,6 +79,11 @@ def test_workers_show_running_jobs_apart_from_prefetched_ones(operator, staff_wi
         assert list_url("job") not in read(client, url)
 
 
+def test_a_job_in_a_busy_slot_is_listed_before_its_start_is_reported(operator):
+    job = factories.JobFactory(running=True, worker_id=factories.WorkerFactory(running_count=1).pk, started_at=None)
+    assert detail_url("job", job.pk) in read(operator, list_url("worker"))
+
+
 def test_live_workers_come_first_across_pages(operator, monkeypatch):
     monkeypatch.setattr(admin.site.get_model_admin(Worker), "list_per_page", 2)
     live = factories.WorkerFactory()
