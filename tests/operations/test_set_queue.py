@@ -72,8 +72,8 @@ def passed(monkeypatch):
     """Set as soon as some pass over the jobs has been made."""
     event = threading.Event()
 
-    def pass_over(gateway, name):
-        found = original(gateway, name)
+    def pass_over(*args):
+        found = original(*args)
         event.set()
         return found
 
