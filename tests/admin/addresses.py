@@ -62,6 +62,8 @@ class Address:
         """A row that the verb can be done to."""
         factories.QueueFactory(name="other")
         if self.model == "queue":
+            factories.QueueFactory(name="default")
+            factories.JobTypeFactory(name="pgbroker.reorder_queue")
             factories.JobFactory(queue=factories.QueueFactory(name="mail"))
             paused = {"paused_at": factories.timezone.now(), "paused_by": "ada"}
             Queue.objects.filter(name="mail").update(**(paused if self.verb.name == "queue.resume" else {}))
