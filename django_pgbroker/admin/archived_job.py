@@ -12,13 +12,10 @@ from django.utils.translation import gettext_lazy
 from django_pgbroker.admin.acting import with_actions
 from django_pgbroker.admin.argument_pages import with_argument_pages
 from django_pgbroker.admin.display import (
-    NOTHING,
-    job_type,
     moment,
-    shorten_error,
 )
-from django_pgbroker.admin.filters import FinishedStateFilter, JobTypeFilter, QueueFilter, RunGroupFilter
 from django_pgbroker.admin.job import BaseJobScreen
+from django_pgbroker.admin.job_list.filters import JOB_FILTERS
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models import ArchivedJob
@@ -35,15 +32,9 @@ class ArchivedJobScreen(BaseJobScreen):
     states = FINISHED_STATES
 
     filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id"}
-    list_display = ["number", "state_badge", job_type, "queue", "attempts", "finished", "ending"]
-    list_filter: ClassVar[tuple[type[SimpleListFilter], ...]] = (
-        FinishedStateFilter,
-        RunGroupFilter,
-        QueueFilter,
-        JobTypeFilter,
-    )
+    list_display = ["number", "state_badge", "summary", "queue", "attempts", "finished", "ending"]
+    list_filter: ClassVar[tuple[type[SimpleListFilter], ...]] = JOB_FILTERS
     list_defer = ("arguments", "headers", "result", "error_message", "progress")
-    note = gettext_lazy("Finished jobs, most recently enqueued first.")
     empty_note = gettext_lazy("There are no finished jobs.")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
@@ -57,7 +48,3 @@ class ArchivedJobScreen(BaseJobScreen):
     @admin.display(description=gettext_lazy("finished"))
     def finished(self, job: Any) -> SafeString | str:
         return moment(job.finished_at, job.read_at)
-
-    @admin.display(description=gettext_lazy("reason"))
-    def ending(self, job: Any) -> str:
-        return shorten_error(job.error_class, job.error_start) or job.reason or NOTHING

@@ -2,21 +2,27 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from datetime import datetime
 from typing import Any
 
 from django.utils.translation import gettext as _
 from django.utils.translation import ngettext
 
 from django_pgbroker.admin.display import is_key
+from django_pgbroker.admin.job_list.filters import ANY_TIME, PERIODS
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import JobType, Queue
+from django_pgbroker.models import JobType, Queue, Tenant
+from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.job_changes import MOST_AT_ONCE, MOST_COUNTED_ROWS, Matches
 from django_pgbroker.presenters.text import count_words, format_count
 
 #: More rows are not named one by one.
 _NAMED_ROWS = 10
+
+#: The list parameters that ``read_filter()`` applies. An action on all matching jobs must refuse any other filter.
+BULK_FILTERS = frozenset({"state", "queue", "job_type", "tenant", "since", "fingerprint"})
 
 
 @dataclass(frozen=True)
@@ -122,11 +128,16 @@ def read_filter(states: frozenset[JobState], filters: dict[str, str]) -> JobFilt
         InvalidOption: a number that no queue or job type has.
         InvalidName: a name that jobs of today cannot have.
     """
+    since = _find_start(filters.get("since", ANY_TIME))
+    is_finished = all(state.is_finished for state in states)
     return JobFilter(
         states=tuple(sorted(state.label for state in states)),
         queue=_find_name(Queue, filters.get("queue")),
         job_type=_find_name(JobType, filters.get("job_type")),
+        tenant=_find_name(Tenant, filters.get("tenant")),
         fingerprint=filters.get("fingerprint"),
+        created_after=None if is_finished else since,
+        finished_after=since if is_finished else None,
     )
 
 
@@ -152,6 +163,11 @@ def describe_filter(chosen: JobFilter, matches: Matches, name: str) -> str:
         jobs = _("%(jobs)s of type %(job_type)s") % {"jobs": jobs, "job_type": chosen.job_type}
     if chosen.fingerprint:
         jobs = _("%(jobs)s with error %(fingerprint)s") % {"jobs": jobs, "fingerprint": chosen.fingerprint}
+    if chosen.tenant:
+        jobs = _("%(jobs)s of tenant %(tenant)s") % {"jobs": jobs, "tenant": chosen.tenant}
+    if since := chosen.created_after or chosen.finished_after:
+        words = _("%(jobs)s enqueued since %(time)s") if chosen.created_after else _("%(jobs)s finished since %(time)s")
+        jobs = words % {"jobs": jobs, "time": f"{since:%Y-%m-%d %H:%M %Z}"}
     return _in_queue(jobs, chosen.queue) if chosen.queue else jobs
 
 
@@ -170,14 +186,22 @@ def _in_queue(jobs: str, queue: str) -> str:
     return _("%(jobs)s in queue %(queue)s") % {"jobs": jobs, "queue": queue}
 
 
+def _find_start(period: str) -> datetime | None:
+    if period == ANY_TIME:
+        return None
+    if period not in PERIODS:
+        raise InvalidOption(_("Unknown period. Choose a filter above the list."))
+    return read_clock(Tenant.objects.all().db) - PERIODS[period][0]
+
+
 def _find_name(model: Any, number: str | None) -> str | None:
     if number is None:
         return None
     if not is_key(number):
-        message = _("The %(type)s filter must be an ID. Choose a filter from the sidebar.")
+        message = _("The %(type)s filter must be an ID. Choose a filter above the list.")
         raise InvalidOption(message % {"type": model._meta.verbose_name})
     found: str | None = model.objects.filter(pk=int(number)).values_list("name", flat=True).first()
     if found is None:
-        message = _("There is no %(type)s with ID %(id)s. Choose a filter from the sidebar.")
+        message = _("There is no %(type)s with ID %(id)s. Choose a filter above the list.")
         raise InvalidOption(message % {"type": model._meta.verbose_name, "id": number})
     return found

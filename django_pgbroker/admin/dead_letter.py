@@ -7,9 +7,8 @@ from django.contrib import admin
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.admin.archived_job import ArchivedJobScreen
-from django_pgbroker.admin.display import job_type
 from django_pgbroker.admin.failures.error_filters import FingerprintFilter
-from django_pgbroker.admin.filters import JobTypeFilter, QueueFilter, RunGroupFilter
+from django_pgbroker.admin.job_list.filters import JOB_FILTERS
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import DeadLetter
 
@@ -22,11 +21,10 @@ class DeadLetterScreen(ArchivedJobScreen):
     states = frozenset({JobState.DEAD})
     is_whole_list_offered = True
     filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id", "fingerprint": "fingerprint"}
-    list_display = ["number", "ending", job_type, "queue", "attempts", "finished"]
-    list_filter = (FingerprintFilter, RunGroupFilter, QueueFilter, JobTypeFilter)
-    note = _("Jobs that exhausted their attempts or failed with an error that is not retried.")
+    list_display = ["number", "summary", "ending", "queue", "attempts", "finished"]
+    list_filter = (*JOB_FILTERS, FingerprintFilter)
     empty_note = _("There are no dead letters.")
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
         """Errors and groups have an index; names have none."""
-        return set(chosen) in ({"fingerprint"}, {"run_group"})
+        return chosen.keys() - {"state"} in (set(), {"fingerprint"}, {"run_group"})

@@ -20,6 +20,7 @@ from django_pgbroker.admin.display import (
     shorten_error,
 )
 from django_pgbroker.admin.filters import JobTypeFilter, OutcomeFilter, QueueFilter
+from django_pgbroker.admin.job_list.filters import SinceFilter, TenantFilter, WorkerFilter
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
 from django_pgbroker.domain.states import Outcome
@@ -44,7 +45,7 @@ class ExecutionScreen(ReadOnlyScreen):
     key = ("job_id", "lease_token")
     search_column = "job_id"
     list_display = ("number", "attempt", "outcome_badge", job_type, "ran_for", "finished", "error")
-    list_filter = (OutcomeFilter, QueueFilter, JobTypeFilter)
+    list_filter = (OutcomeFilter, SinceFilter, QueueFilter, JobTypeFilter, TenantFilter, WorkerFilter)
     list_defer = ("traceback", "error_message")
     note = gettext_lazy("Finished attempts, newest job first.")
     empty_note = gettext_lazy("There are no executions.")

@@ -11,7 +11,7 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_key
 from django_pgbroker.domain.actions import ACTIONS
-from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, Outcome
+from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
 from django_pgbroker.models.querysets import in_group
 from django_pgbroker.models.state_labels import state_label
@@ -24,41 +24,33 @@ _LONGEST_LIST = 300
 _LATEST_ACTS = 1_000
 
 
-class IdFilter(SimpleListFilter):
+class ConditionFilter(SimpleListFilter):
+    """A filter whose condition can also be applied to another model with the same columns."""
+
+    request: HttpRequest
+
+    def condition(self, value: str, model: Any) -> Q:
+        """Return the condition for a value, or raise ``IncorrectLookupParameters``."""
+        raise NotImplementedError
+
+    def has_output(self) -> bool:
+        """Django ignores the value of a filter that has no output."""
+        return super().has_output() or self.value() is not None
+
+    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
+        value = self.value()
+        return queryset if value is None else queryset.filter(self.condition(value, queryset.model))
+
+
+class IdFilter(ConditionFilter):
     """Compares one small-integer or link column with the chosen number."""
 
     column: str
 
-    def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
-        """The rows with the chosen number; all rows when nothing is chosen."""
-        chosen = self.value()
-        if chosen is None:
-            return queryset
-        if not is_key(chosen):
-            raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {chosen!r}.")
-        return queryset.filter(**{self.column: int(chosen)})
-
-
-class LiveStateFilter(IdFilter):
-    """By the state of a live job."""
-
-    title = gettext_lazy("state")
-    parameter_name = column = "state"
-
-    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The states a live job can be in."""
-        return [(str(state.value), state_label(state.label)) for state in sorted(LIVE_STATES)]
-
-
-class FinishedStateFilter(IdFilter):
-    """By the state that a job ended in."""
-
-    title = gettext_lazy("state")
-    parameter_name = column = "state"
-
-    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The states a job can end in."""
-        return [(str(state.value), state_label(state.label)) for state in sorted(FINISHED_STATES)]
+    def condition(self, value: str, model: Any) -> Q:
+        if not is_key(value):
+            raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {value!r}.")
+        return Q(**{self.column: int(value)})
 
 
 class OutcomeFilter(IdFilter):
@@ -70,7 +62,12 @@ class OutcomeFilter(IdFilter):
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The outcomes that leave an execution."""
         recorded = [outcome for outcome in Outcome if outcome is not Outcome.RELEASED]
-        return [(str(outcome.value), state_label(outcome.label)) for outcome in recorded]
+        return [("failures", _("any failure")), *((str(each.value), state_label(each.label)) for each in recorded)]
+
+    def condition(self, value: str, model: Any) -> Q:
+        if value == "failures":
+            return Q(outcome__in=(Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST))
+        return super().condition(value, model)
 
 
 class NameFilter(IdFilter):
@@ -81,7 +78,10 @@ class NameFilter(IdFilter):
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The names in alphabetical order."""
         rows = self.names._default_manager.order_by("name").values_list("pk", "name")[:_LONGEST_LIST]
-        return [(str(pk), name) for pk, name in rows]
+        names = {str(pk): name for pk, name in rows}
+        if chosen := self.value():
+            names.setdefault(chosen, f"#{chosen}")
+        return list(names.items())
 
 
 class QueueFilter(NameFilter):
@@ -102,12 +102,28 @@ class JobTypeFilter(NameFilter):
     names = JobType
 
 
-class RunGroupFilter(IdFilter):
-    """By run group. Groups are many: none is offered, but pages of groups link to it, and it can be taken off."""
+class LinkedFilter(IdFilter):
+    """Filter by a row of a large table. Other pages link to the filter, and it offers only the active choice."""
+
+    names: type[Model]
+
+    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
+        chosen = self.value() or ""
+        if not is_key(chosen):
+            return []
+        opts, name = self.names._meta, None
+        if request.user.has_perm(f"{opts.app_label}.view_{opts.model_name}"):
+            name = self.names._default_manager.filter(pk=int(chosen)).values_list("name", flat=True).first()
+        return [(chosen, name or f"#{chosen}")]
+
+
+class RunGroupFilter(LinkedFilter):
+    """By run group."""
 
     title = gettext_lazy("run group")
     parameter_name = "run_group"
     column = "run_group_id"
+    names = RunGroup
 
     def queryset(self, request: HttpRequest, queryset: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
         """The members of the chosen group."""
@@ -117,15 +133,6 @@ class RunGroupFilter(IdFilter):
         if not is_key(chosen):
             raise IncorrectLookupParameters(f"Invalid {self.parameter_name} ID: {chosen!r}.")
         return in_group(queryset, int(chosen))
-
-    def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
-        """The chosen one."""
-        chosen = request.GET.get(self.parameter_name, "")
-        if not is_key(chosen):
-            # an impossible one is refused by the query, and not passed over
-            return [(chosen, chosen)] if chosen else []
-        name = RunGroup.objects.filter(pk=int(chosen)).values_list("name", flat=True).first()
-        return [(chosen, name or f"#{chosen}")]
 
 
 class StoppedFilter(SimpleListFilter):

@@ -1,18 +1,21 @@
 """The screen of live jobs."""
 
 from collections.abc import Mapping
-from typing import Any, ClassVar
+from typing import Any, ClassVar, override
 
 from django.contrib import admin
 from django.contrib.admin.utils import unquote
+from django.core.exceptions import PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.urls import reverse
 from django.utils.html import format_html
 from django.utils.safestring import SafeString
+from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.acting import with_actions
 from django_pgbroker.admin.argument_pages import with_argument_pages, with_enqueue
+from django_pgbroker.admin.choice import BULK_FILTERS
 from django_pgbroker.admin.display import (
     NOTHING,
     badge,
@@ -22,8 +25,11 @@ from django_pgbroker.admin.display import (
     link,
     moment,
     shorten,
+    shorten_error,
 )
-from django_pgbroker.admin.filters import JobTypeFilter, LiveStateFilter, QueueFilter, RunGroupFilter
+from django_pgbroker.admin.job_list.changelist import JobChangeList, table_of, viewable_admins
+from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PrefetchedFilter
+from django_pgbroker.admin.job_list.preview import describe_arguments
 from django_pgbroker.admin.job_page import JobPage
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import Rows
@@ -33,12 +39,45 @@ from django_pgbroker.operations.job_detail import with_job_names
 from django_pgbroker.presenters.jobs import describe_attempts
 from django_pgbroker.presenters.text import describe_job, format_amount, job_label
 
-#: The indexes of the first two lead with the queue, and the running are few.
-_FOUND_BY_QUEUE = (JobState.PENDING, JobState.SCHEDULED, JobState.RUNNING)
-
 
 class BaseJobScreen(JobPage):
     """The columns and the detail page that live and archived jobs share."""
+
+    change_list_template = "django_pgbroker/admin/job_list.html"
+    search_help_text = gettext_lazy("Job ID, type, tag, error, correlation ID or order_id=42")
+
+    @override
+    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
+        return JobChangeList
+
+    @override
+    def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
+        """Redirect to the list that has the requested state, because the actions differ between them."""
+        state = next((each for each in JobState if str(each.value) == request.GET.get("state")), None)
+        if state is None or state in self.states:
+            return super().changelist_view(request, extra_context)
+        if other := viewable_admins(self, request).get(table_of(state)):
+            return HttpResponseRedirect(other.list_url(request.GET))
+        raise PermissionDenied
+
+    @override
+    def is_filtered(self, request: HttpRequest) -> bool:
+        return self.is_whole_list_offered or any(
+            request.GET.get(name, "") not in {"", ANY_TIME} for name in self.filter_names()
+        )
+
+    @override
+    def why_not_all(self, request: HttpRequest) -> str:
+        unsupported = [name for name in self.filter_names() if name in request.GET and name not in BULK_FILTERS]
+        if (reason := super().why_not_all(request)) or not unsupported:
+            return reason
+        message = _("Actions on all matching jobs can't use the “%(name)s” filter. Nothing was changed.")
+        return message % {"name": unsupported[0]}
+
+    @override
+    def action_checkbox(self, obj: Any) -> SafeString:
+        """A search also lists jobs in states that this list has no actions for."""
+        return super().action_checkbox(obj) if obj.state in self.states else SafeString("&nbsp;")
 
     def get_queryset(self, request: HttpRequest) -> Rows:
         return with_job_names(super().get_queryset(request))
@@ -58,21 +97,26 @@ class BaseJobScreen(JobPage):
 
     @admin.display(description=gettext_lazy("state"))
     def state_badge(self, job: Any) -> SafeString:
-        return badge(JobState(job.state).label)
+        return badge("prefetched" if getattr(job, "is_prefetched", False) else JobState(job.state).label)
 
     @admin.display(description=gettext_lazy("attempts"))
     def attempts(self, job: Any) -> str:
         return describe_attempts(job)
 
+    @admin.display(description=gettext_lazy("job type and arguments"))
+    def summary(self, job: Any) -> SafeString:
+        arguments = describe_arguments(getattr(job, "preview", []))
+        return format_html('<div>{0}<code class="pgb-preview" title="{1}">{1}</code></div>', job_type(job), arguments)
 
-class JobChangeList(KeysetChangeList):
-    """The column of progress is there when a job on the page tells some."""
+    @admin.display(description=gettext_lazy("enqueued"))
+    def enqueued(self, job: Any) -> SafeString | str:
+        return moment(job.created_at, job.read_at)
 
-    def get_results(self, request: HttpRequest) -> None:
-        """Read the page, then choose the columns."""
-        super().get_results(request)
-        if not any(hasattr(job, "progress") for job in self.result_list):
-            self.list_display = [name for name in self.list_display if name != "progress_bar"]
+    @admin.display(description=gettext_lazy("reason"))
+    def ending(self, job: Any) -> str:
+        error = shorten_error(getattr(job, "error_class", None), getattr(job, "error_start", None))
+        text = error or getattr(job, "reason", None)
+        return format_html("<span>{}</span>", text) if text else NOTHING
 
 
 @admin.register(Job)
@@ -85,20 +129,22 @@ class JobScreen(BaseJobScreen):
     states = LIVE_STATES
 
     filter_order: ClassVar[Mapping[str, str]] = {"run_group": "run_group_id"}
-    list_display = ("number", "state_badge", job_type, "queue", "attempts", "due", "progress_bar", "worker_link")
-    list_filter = (LiveStateFilter, RunGroupFilter, QueueFilter, JobTypeFilter)
-    note = gettext_lazy("Waiting and running jobs, newest first. Finished jobs are listed under Archived jobs.")
+    list_display = (
+        "number",
+        "state_badge",
+        "summary",
+        "queue",
+        "attempts",
+        "due",
+        "progress_bar",
+        "worker_link",
+        "ending",
+    )
+    list_filter = (*JOB_FILTERS, PrefetchedFilter)
     empty_note = gettext_lazy("There are no waiting or running jobs.")
 
     def index_serves(self, chosen: Mapping[str, str]) -> bool:
-        """Every state has a partial index, and groups have one."""
-        if chosen.keys() == {"state", "queue"}:
-            return int(chosen["state"]) in _FOUND_BY_QUEUE
-        return set(chosen) in ({"state"}, {"run_group"})
-
-    def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
-        """Without a column that would be empty."""
-        return JobChangeList
+        return chosen.keys() == {"run_group"}
 
     def change_view(
         self,
@@ -135,5 +181,6 @@ class JobScreen(BaseJobScreen):
         return format_html('{} <span class="pgb-quiet" title="{}">{}</span>', amount, stage, shorten(stage, 40))
 
     @admin.display(description=gettext_lazy("worker"))
-    def worker_link(self, job: Job) -> SafeString | str:
-        return link(self.admin_site, Worker, job.worker.pk, job.worker.name) if job.worker else NOTHING
+    def worker_link(self, job: Any) -> SafeString | str:
+        name = getattr(job, "worker_name", None)
+        return link(self.admin_site, Worker, job.worker_id, name) if name else NOTHING

@@ -17,7 +17,11 @@ type Key = tuple[int, ...]
 BEFORE, AFTER = "before", "after"
 
 #: A filter that no index serves looks at this many rows a page, so that a rare value cannot read the whole table.
-WINDOW_ROWS = 100_000
+WINDOW_ROWS = 20_000
+
+#: "Search further back" checks this many times more rows than a normal page.
+FURTHER_SCALE = 25
+_FURTHER = "further"
 
 
 class KeysetScreen(Protocol):
@@ -51,6 +55,10 @@ class KeysetChangeList(ChangeList):
     older_query: str | None = None
     order: Sequence[str] = ()
     newest_query: str | None = None
+    #: Continues with a larger window. Set if the window ended before the page was full.
+    further_query: str | None = None
+    #: The text after ``~`` in the position, which says how to continue a scan.
+    resume = ""
     is_windowed = False
     window_rows = WINDOW_ROWS
 
@@ -64,7 +72,8 @@ class KeysetChangeList(ChangeList):
         for name in (BEFORE, AFTER):
             self.filter_params.pop(name, None)
             if (text := self.params.pop(name, None)) is not None:
-                positions[name] = self._parse_key(text)
+                key, _, self.resume = text.partition("~")
+                positions[name] = self._parse_key(key)
         self.before: Key | None = positions.get(BEFORE)
         self.after: Key | None = None if self.before else positions.get(AFTER)
         queryset = super().get_queryset(request, exclude_parameters)
@@ -88,14 +97,30 @@ class KeysetChangeList(ChangeList):
 
     def get_results(self, request: HttpRequest) -> None:
         """Read one page, and find out whether there are rows on either side."""
-        rows = self._read_newer(self.after) if self.after else self._read_older(self.before)
-        self.newest_query = self.get_query_string() if self.before or self.newer_query else None
+        rows = self.read_page()
+        self.newest_query = self.get_query_string() if self.before or self.newer_query or self.resume else None
         self.result_list = rows
         self.result_count = self.full_result_count = len(rows)
         self.show_full_result_count = self.show_all = self.can_show_all = self.multi_page = False
         self.show_admin_actions = bool(rows)
         self.paginator = self.model_admin.get_paginator(request, cast("Any", rows), self.list_per_page)
         self.page_num = 1
+
+    def read_page(self) -> list[Any]:
+        """Return the rows of this page, and set the links to the pages around it."""
+        if self.resume == _FURTHER:
+            self.window_rows *= FURTHER_SCALE
+        return self._read_newer(self.after) if self.after else self._read_older(self.before)
+
+    def window_queryset(self) -> QuerySet[Any, Any]:
+        """Return the rows that count towards a window."""
+        return self.root_queryset
+
+    @property
+    def chosen(self) -> dict[str, str]:
+        """The value of each active filter, by parameter."""
+        specs = [spec for spec in self.filter_specs if isinstance(spec, SimpleListFilter)]
+        return {str(spec.parameter_name): value for spec in specs if (value := spec.value()) is not None}
 
     def _read_older(self, before: Key | None) -> list[Any]:
         reached = self._beyond(before, "lt") if before else Q()
@@ -106,7 +131,9 @@ class KeysetChangeList(ChangeList):
         if len(rows) > len(shown):
             self._link_older(self._key_of(shown[-1]))
         elif window.goes_on:
-            self._link_older((window.edge or 0, *[0] * (len(self.screen.key) - 1)))
+            edge = (window.edge or 0, *[0] * (len(self.screen.key) - 1))
+            self._link_older(edge)
+            self.further_query = self.position_query(BEFORE, edge, _FURTHER)
         if before:
             self._link_newer(self._key_of(shown[0]) if shown else before)
         return shown
@@ -126,8 +153,7 @@ class KeysetChangeList(ChangeList):
 
     def _find_window(self, reached: Q, direction: str) -> Window:
         """Bound what a filter without an index may read, from the position on."""
-        specs = [spec for spec in self.filter_specs if isinstance(spec, SimpleListFilter)]
-        chosen = {str(spec.parameter_name): value for spec in specs if (value := spec.value()) is not None}
+        chosen = self.chosen
         if self.query:
             self.is_windowed = not self.screen.serves_search(self.query)
         else:
@@ -135,7 +161,7 @@ class KeysetChangeList(ChangeList):
         if not self.is_windowed:
             return Window(None, goes_on=False)
         order, outermost = ("-", Min(self._lead)) if direction == "lt" else ("", Max(self._lead))
-        everything = self.root_queryset.select_related(None).order_by(*[order + name for name in self.screen.key])
+        everything = self.window_queryset().select_related(None).order_by(*[order + name for name in self.screen.key])
         looked_at = everything.filter(reached).values(self._lead)[: self.window_rows]
         edge = looked_at.aggregate(edge=outermost)["edge"]
         behind = Q(**{f"{self._lead}__{direction}": edge})
@@ -157,18 +183,18 @@ class KeysetChangeList(ChangeList):
     def _key_of(self, row: Any) -> Key:
         return tuple(getattr(row, name) for name in self.screen.key)
 
+    def position_query(self, name: str, key: Key, resume: str = "") -> str:
+        """Return the query string of the page that is ``BEFORE`` or ``AFTER`` a key."""
+        return self.get_query_string({name: "-".join(map(str, key)) + (f"~{resume}" if resume else "")})
+
     def _link_older(self, key: Key) -> None:
-        self.older_query = self.get_query_string({BEFORE: _word(key)})
+        self.older_query = self.position_query(BEFORE, key)
 
     def _link_newer(self, key: Key) -> None:
-        self.newer_query = self.get_query_string({AFTER: _word(key)})
+        self.newer_query = self.position_query(AFTER, key)
 
     def _parse_key(self, text: str) -> Key:
         parts = text.split("-")
         if len(parts) != len(self.screen.key) or not all(part.isascii() and part.isdigit() for part in parts):
             raise IncorrectLookupParameters(f"Invalid page position: {text!r}.")
         return tuple(min(int(part), LARGEST_ID) if len(part) < 25 else LARGEST_ID for part in parts)
-
-
-def _word(key: Key) -> str:
-    return "-".join(map(str, key))

@@ -1,0 +1,1 @@
+"""The job list that live jobs, archived jobs and dead letters share: tabs, filters and search."""

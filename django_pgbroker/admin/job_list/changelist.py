@@ -1,0 +1,304 @@
+"""The job list's ``ChangeList``. It pages one table by ID where that is fast, and otherwise pages a finder's batch."""
+
+from collections.abc import Iterator
+from dataclasses import replace
+from datetime import datetime
+from functools import cached_property
+from typing import Any, override
+
+from django.contrib import messages
+from django.contrib.admin.options import IncorrectLookupParameters
+from django.core.signing import BadSignature, Signer
+from django.db.models import F, OuterRef, Subquery
+from django.http import HttpRequest
+from django.utils.translation import gettext as _
+
+from django_pgbroker.admin.filters import ConditionFilter
+from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD, can_view_executions
+from django_pgbroker.admin.job_list.finder import CLAIMED, PREFETCHED_STATE, TABLE_STATES, Batch, Cursor, JobFinder
+from django_pgbroker.admin.job_list.preview import ArgumentsPreview
+from django_pgbroker.admin.job_list.search import JobSearch, from_payload, last_error
+from django_pgbroker.admin.job_list.tabs import ALL_STATES, TAB_PARAMETERS, Count, Tab, TabCounts, list_tabs
+from django_pgbroker.admin.keyset import AFTER, BEFORE, FURTHER_SCALE, KeysetChangeList
+from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
+from django_pgbroker.domain.job_search import parse_search
+from django_pgbroker.domain.options import LARGEST_ID
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
+from django_pgbroker.models.job import PREFETCHED_HELP
+from django_pgbroker.models.left import Left
+from django_pgbroker.models.state_labels import state_label
+from django_pgbroker.operations.job_sampling import estimate_job_counts
+from django_pgbroker.presenters.text import format_count
+
+_MOST_TERMS = 12
+_LONGEST_SEARCH = 1_000
+_PARAMETERS = {*TAB_PARAMETERS, *(each.parameter_name for each in JOB_FILTERS)}
+_MIXED_COLUMNS = ["number", "state_badge", "summary", "queue", "attempts", "enqueued", "ending"]
+
+#: Columns that are shown only if a job on the page has one of these attributes.
+_OPTIONAL_COLUMNS = {"progress_bar": ["progress"], "worker_link": ["worker_name"], "ending": ["error_class", "reason"]}
+
+
+def viewable_admins(current: Any, request: HttpRequest) -> dict[str, Any]:
+    """Return the ``ModelAdmin`` that lists each of ``TABLE_STATES``, if the site has one that the user may view."""
+    site, admins = current.admin_site, {}
+    for table, models in {"live": [Job], "finished": [ArchivedJob], "dead": [DeadLetter, ArchivedJob]}.items():
+        for model in models:
+            admin = current if issubclass(current.model, model) and current.states & TABLE_STATES[table] else None
+            admin = admin or (site.is_registered(model) and site.get_model_admin(model))
+            if hasattr(admin, "list_url") and admin.has_view_permission(request):
+                admins[table] = admin
+                break
+    return admins
+
+
+def table_of(state: int) -> str:
+    return next(table for table, states in TABLE_STATES.items() if state in states)
+
+
+class JobChangeList(KeysetChangeList):
+    model_admin: Any
+    search: JobSearch | None = None
+    #: The query string that searches other fields for a number that was taken as a job ID.
+    text_query = ""
+
+    def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
+        self.request = request
+        super().__init__(request, *args, **kwargs)
+        self.title = _("Jobs")
+        self.has_filters = False  # The template draws menus instead of the sidebar.
+
+    @override
+    def get_queryset(self, request: HttpRequest, exclude_parameters: Any = None) -> Rows:
+        """Apply the filters. The finder does the search, unless a subclass of the admin has its own."""
+        query = self.query = self.query.strip()
+        if query and type(self.model_admin).get_search_results is ReadOnlyScreen.get_search_results:
+            self.search, self.query = JobSearch(parse_search(query), can_view_executions(request)), ""
+        rows = super().get_queryset(request, exclude_parameters)
+        self.query = query
+        return rows
+
+    @override
+    def get_results(self, request: HttpRequest) -> None:
+        super().get_results(request)
+        is_own = [job.state in self.model_admin.states for job in self.result_list]
+        self.show_admin_actions = any(is_own)
+        columns: list[Any] = list(self.list_display)
+        if not all(is_own):
+            columns = ["action_checkbox"] * ("action_checkbox" in columns and any(is_own)) + _MIXED_COLUMNS
+            self.list_display_links = ["number"]
+        self.list_display = [name for name in columns if self._has_values(name)]
+        self.tabs = list(self._build_tabs())
+
+    @override
+    def read_page(self) -> list[Any]:
+        self.admins = viewable_admins(self.model_admin, self.request)
+        is_scanned = self._needs_finder()
+        filters = [
+            spec
+            for spec in self.filter_specs
+            if isinstance(spec, ConditionFilter)
+            and spec.parameter_name in self.chosen.keys() - {*TAB_PARAMETERS, "since"}
+        ]
+        tables = {table: self._rows_of(table) for table in self.admins}
+        self.finder = JobFinder(tables, filters, self.chosen, self.states if is_scanned else frozenset(), self.search)
+        self.cursor = self._read_cursor() if is_scanned else None
+        self.batch = self._find()
+        if is_scanned:
+            return self._load(self._page_batch())
+        self.queryset = self._with_columns(self.queryset)
+        return super().read_page()
+
+    @override
+    def url_for_result(self, result: Any) -> str:
+        return str(self._admin_of(result.state).page_url(result.pk))
+
+    @cached_property
+    def states(self) -> frozenset[int]:
+        """The states that the page lists."""
+        states: frozenset[int] = self.model_admin.states
+        if self.search and "fingerprint" not in self.chosen:
+            states = ALL_STATES
+        if "state" in self.chosen:
+            states &= {int(self.chosen["state"])}
+        if JobState.RUNNING in states:
+            states |= CLAIMED
+        if flag := self.chosen.get("prefetched"):
+            return states & {PREFETCHED_STATE} if flag == "1" else states - {PREFETCHED_STATE}
+        return states
+
+    @property
+    def _is_customized(self) -> bool:
+        """Whether a subclass's own filter or search is active. Only ``self.queryset`` applies those."""
+        return bool(self.get_filters_params().keys() - _PARAMETERS or (self.query and not self.search))
+
+    def _needs_finder(self) -> bool:
+        if self.search or self._is_customized:
+            return bool(self.search)
+        if self.chosen.keys() <= {"run_group"}:
+            return False
+        is_live = JobState.PENDING in self.model_admin.states
+        has_index = bool(self.chosen.keys() & {"run_group", "fingerprint"})
+        return is_live or "worker" in self.chosen or (has_index and not self.screen.index_serves(self.chosen))
+
+    @override
+    def window_queryset(self) -> Rows:
+        """Leave out the partitions of other states."""
+        tables = {table_of(state) for state in self.states}
+        return self._rows_of(tables.pop()) if len(tables) == 1 else self.root_queryset
+
+    def _admin_of(self, state: int) -> Any:
+        return self.model_admin if state in self.model_admin.states else self.admins[table_of(state)]
+
+    def _rows_of(self, table: str) -> Rows:
+        rows: Rows = self._admin_of(min(TABLE_STATES[table])).get_queryset(self.request)
+        return rows if table == "live" else rows.filter(state__in=sorted(TABLE_STATES[table]))
+
+    def _find(self) -> Batch:
+        if not self.search:
+            return self.finder.find(self.cursor)
+        if len(self.search.terms) > _MOST_TERMS or len(self.query) > _LONGEST_SEARCH:
+            message = _("Search for at most %(terms)s words and %(length)s characters. Put a phrase in quotes.")
+            messages.error(self.request, message % {"terms": _MOST_TERMS, "length": format_count(_LONGEST_SEARCH)})
+            return Batch()
+        first, *others = self.search.terms
+        if first.job_id is not None and not (others or first.field or self.cursor):
+            by_id = replace(self.search, terms=[first._replace(field="id")])
+            if (batch := replace(self.finder, search=by_id).find()).jobs:
+                self.search, self.text_query = by_id, self.get_query_string({"q": f'"{first.value}"'})
+                return batch
+        return self.finder.find(self.cursor)
+
+    @property
+    def _signer(self) -> Signer:
+        """A cursor only fits the scans of the filters that it was created with."""
+        return Signer(salt=f"{__name__}{sorted(self.chosen.items())}{self.query}")
+
+    def _read_cursor(self) -> Cursor | None:
+        try:
+            return Cursor(*self._signer.unsign_object(self.resume)) if self.resume else None
+        except BadSignature:
+            raise IncorrectLookupParameters("Invalid page position.") from None
+
+    def _page_batch(self) -> list[int]:
+        """Return the IDs on this page, and link to the pages around it."""
+        ids = sorted((pk for pk, state in self.batch.jobs.items() if state in self.states), reverse=True)
+        if self.after:
+            page = [pk for pk in ids if pk > self.after[0]][-self.list_per_page :]
+        else:
+            page = [pk for pk in ids if not self.before or pk < self.before[0]][: self.list_per_page]
+        if page and page[0] != ids[0]:
+            self.newer_query = self.position_query(AFTER, (page[0],), self.resume)
+        if page and page[-1] != ids[-1]:
+            self.older_query = self.position_query(BEFORE, (page[-1],), self.resume)
+        elif self.batch.unfinished:
+            is_sparse = len(ids) < self.list_per_page
+            cursor = self.batch.next_cursor(FURTHER_SCALE if is_sparse else 1)
+            self.older_query = self.position_query(BEFORE, (LARGEST_ID,), self._signer.sign_object(cursor, compress=True))
+            self.further_query = self.older_query if is_sparse else None
+        return page
+
+    def _load(self, ids: list[int]) -> list[Any]:
+        by_admin: dict[Any, list[int]] = {}
+        for pk in ids:
+            by_admin.setdefault(self._admin_of(self.batch.jobs[pk]), []).append(pk)
+        if self._is_customized:
+            return list(self._with_columns(self.queryset).filter(pk__in=ids))
+        jobs: dict[int, Any] = {}
+        for admin, own_ids in by_admin.items():
+            rows = self._with_columns(admin.get_queryset(self.request).defer(*admin.list_defer))
+            # The columns of a mixed list don't include progress.
+            rows = rows if by_admin.keys() == {self.model_admin} else rows.prefetch_related(None)
+            jobs |= {job.pk: job for job in rows.filter(pk__in=own_ids).order_by("-pk")}
+        return [jobs[pk] for pk in ids if pk in jobs]
+
+    def _with_columns(self, rows: Rows) -> Rows:
+        is_live = issubclass(rows.model, Job)
+        rows = rows.prefetch_related(None).annotate(preview=from_payload(ArgumentsPreview("arguments"), is_live))
+        if not is_live:
+            return rows
+        if can_view_executions(self.request):
+            rows = rows.annotate(
+                error_class=last_error(F("error_class")), error_start=last_error(Left("error_message", 200))
+            )
+        if self.request.user.has_perm(f"{self.opts.app_label}.view_worker"):
+            rows = rows.annotate(worker_name=Subquery(Worker.objects.filter(pk=OuterRef("worker_id")).values("name")))
+        return rows.prefetch_related("progress")
+
+    def _has_values(self, column: Any) -> bool:
+        names = _OPTIONAL_COLUMNS.get(column)
+        return not names or any(getattr(job, name, None) for job in self.result_list for name in names)
+
+    def _count(self) -> TabCounts | None:
+        if self._is_customized or (self.cursor and self.search):
+            return None
+        batch = self.finder.find() if self.cursor else self.batch
+        batch = replace(batch, jobs={job.pk: job.state for job in self.result_list} | batch.jobs)
+        # An estimate covers a whole table, so it is wrong for a filter or a subclass that hides rows.
+        is_filtered = (
+            self.search
+            or self.chosen.keys() - {"state", "prefetched"}
+            or any(
+                admin.get_queryset(self.request).query.where != admin.model.objects.all().query.where
+                for admin in self.admins.values()
+            )
+        )
+        return TabCounts(batch, estimate_job_counts(self.queryset.db) if batch.incomplete and not is_filtered else {})
+
+    def _build_tabs(self) -> Iterator[Tab]:
+        counts = self._count()
+        for tab in list_tabs(bool(self.search)):
+            admin = self.model_admin if tab.name == "all" else self.admins.get(table_of(min(tab.states)))
+            if admin is None:
+                continue
+            is_current = tab.states == self.states or tab.states < self.states == CLAIMED
+            # Another list would reject a filter that it doesn't have.
+            dropped = {name for name in self.get_filters_params() if name not in admin.filter_names()}
+            dropped.update(() if is_current else TAB_PARAMETERS)
+            query = self.get_query_string({**dict.fromkeys(dropped), **tab.params})
+            is_narrowed = "fingerprint" in self.chosen and tab.states > TABLE_STATES["dead"]
+            total = counts.of(tab.states) if counts and not is_narrowed else Count()
+            yield tab._replace(url=admin.list_url() + query.rstrip("?"), total=total, is_current=is_current)
+
+    # The template uses the rest.
+
+    @property
+    def default_period(self) -> str:
+        return SEARCH_PERIOD if self.search and not self.search.indexed_term else ANY_TIME
+
+    def search_period(self) -> dict[str, Any] | None:
+        period = self.chosen.get("since", self.default_period)
+        if not self.search or period == ANY_TIME:
+            return None
+        return {"label": PERIODS[period][1], "widen_query": self.get_query_string({"since": ANY_TIME})}
+
+    def search_params(self) -> list[tuple[str, Any]]:
+        return [(name, value) for name, value in self.params.items() if name not in {"q", *TAB_PARAMETERS}]
+
+    def menus(self) -> Iterator[dict[str, Any]]:
+        for spec in self.filter_specs:
+            if getattr(spec, "parameter_name", "") not in {"state", "prefetched"}:
+                choices = list(spec.choices(self))
+                selected = next((choice["display"] for choice in choices[1:] if choice["selected"]), None)
+                yield {"title": spec.title, "choices": choices, "selected": selected}
+
+    def clear_query(self) -> str:
+        names = [name for name in ("q", *self.get_filters_params()) if self.params.get(name)]
+        names = [name for name in names if name not in {"state", "prefetched"}]
+        return self.get_query_string(dict.fromkeys(names)) if names else ""
+
+    def prefetched_note(self) -> dict[str, Any] | None:
+        if "prefetched" not in self.chosen:
+            return None
+        return {"text": PREFETCHED_HELP, "both_query": self.get_query_string({"prefetched": None})}
+
+    def coverage(self) -> Iterator[dict[str, Any]]:
+        """How far each unfinished scan got. Only a scan in ID order has a meaningful time."""
+        labels = {"live": _("Live"), "finished": _("Finished"), "tag": _("Tagged")}
+        for name, result in self.batch.unfinished.items():
+            yield {
+                "label": labels.get(name.partition("_")[0]) or state_label(name),
+                "checked": format_count(result.checked),
+                "back_to": datetime.fromisoformat(result.last_created_at) if len(result.last_key) == 1 else None,
+            }

@@ -1,0 +1,211 @@
+"""Find and count jobs in every state with a bounded amount of work.
+
+Each state is scanned along its own index, so a few old jobs are found behind a million newer ones in another state.
+One batch checks a limited number of rows per index. The next batch continues the scans that didn't reach the end.
+"""
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, NamedTuple
+
+from django.db.models import Case, F, IntegerField, OuterRef, Q, Subquery, Value, When
+from django.db.models.functions import Coalesce
+
+from django_pgbroker.admin.filters import ConditionFilter
+from django_pgbroker.admin.job_list.filters import ANY_TIME, SEARCH_PERIOD, within
+from django_pgbroker.admin.job_list.search import JobSearch, arguments_size
+from django_pgbroker.admin.screen import Rows
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint
+from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
+from django_pgbroker.models import Job, JobTag
+from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, run_scans
+from django_pgbroker.models.job import PREFETCHED
+from django_pgbroker.models.querysets import Leads, in_group
+from django_pgbroker.operations.job_sampling import find_recently_finished
+
+#: The list treats prefetched jobs as a state of their own.
+PREFETCHED_STATE = 100
+CLAIMED = frozenset({JobState.RUNNING, PREFETCHED_STATE})
+TABLE_STATES: dict[str, frozenset[int]] = {
+    "live": LIVE_STATES | CLAIMED,
+    "finished": FINISHED_STATES - {JobState.DEAD},
+    "dead": frozenset({JobState.DEAD}),
+}
+
+#: The rows that a batch checks per index. "lookup" is for scans that probe every partition for each row.
+SCAN_ROWS = {"live": 2_000, "state": 1_000, "listed": 5_000, "finished": 10_000, "dead": 2_000, "lookup": 500}
+
+_STATE_INDEXES = {
+    JobState.PENDING: ("queue_id", "claim_order", "id"),
+    JobState.SCHEDULED: ("queue_id", "available_at", "id"),
+    JobState.RUNNING: ("id",),
+    JobState.BLOCKED: ("id",),
+    JobState.PARKED: ("parked_on", "claim_order", "id"),
+}
+
+
+class Cursor(NamedTuple):
+    """Where a batch starts."""
+
+    #: The last key of each scan that continues.
+    starts: dict[str, list[Any]]
+    #: The first batch found all live jobs from this ID up.
+    live_below: int | None = None
+    #: A factor for the number of rows to check.
+    scale: int = 1
+
+
+class _Source(NamedTuple):
+    scan: IndexScan
+    states: frozenset[int]
+    #: A shortcut overlaps the scans of its states. It runs in the first batch only, and replaces them if it completes.
+    is_shortcut: bool = False
+
+
+@dataclass
+class Batch:
+    #: The state of each matching job, by ID.
+    jobs: dict[int, int] = field(default_factory=dict)
+    #: The states that may have more matches.
+    incomplete: set[int] = field(default_factory=set)
+    #: The scans of the listed states that didn't reach the end.
+    unfinished: dict[str, ScanResult] = field(default_factory=dict)
+    live_below: int | None = None
+
+    def next_cursor(self, scale: int) -> Cursor:
+        return Cursor({name: result.last_key for name, result in self.unfinished.items()}, self.live_below, scale)
+
+
+@dataclass
+class JobFinder:
+    """Plan and run the scans for one page.
+
+    Attributes:
+        tables: The rows that the user may view, by the keys of ``TABLE_STATES``.
+        filters: The active filters that apply to every state, except the period.
+        params: The validated values of all active filters.
+        listed: The states whose jobs the page needs. The others are only counted.
+    """
+
+    tables: Mapping[str, Rows]
+    filters: Sequence[ConditionFilter]
+    params: Mapping[str, str]
+    listed: frozenset[int]
+    search: JobSearch | None = None
+
+    def find(self, cursor: Cursor | None = None) -> Batch:
+        sources = dict(self._sources())
+        scans = {name: source.scan for name, source in sources.items()}
+        if cursor:
+            scans = {
+                name: replace(scan, start=cursor.starts[name], limit=scan.limit * cursor.scale)
+                for name, scan in scans.items()
+                if name in cursor.starts
+            }
+        results = run_scans(scans)
+        batch = Batch(live_below=cursor.live_below if cursor else None)
+        shortcuts = [sources[name] for name in results if sources[name].is_shortcut and results[name].is_complete]
+        for name, result in results.items():
+            source = sources[name]
+            seen_from = cursor.live_below if cursor and source.scan.rows.model is Job else None
+            batch.jobs |= {pk: state for pk, state in result.labels.items() if seen_from is None or pk < seen_from}
+            if result.is_complete or source.is_shortcut or any(source.states <= each.states for each in shortcuts):
+                continue
+            batch.incomplete |= source.states
+            if source.states & self.listed:
+                batch.unfinished[name] = result
+        if "newest" in results and not results["newest"].is_complete:
+            [batch.live_below] = results["newest"].last_key
+        if self.search and not cursor:
+            self._add_recently_finished(batch)
+        return batch
+
+    def _add_recently_finished(self, batch: Batch) -> None:
+        """Check the jobs that just finished but were enqueued too long ago for the scans by ID to reach them."""
+        tables = [table for table in ("finished", "dead") if table in batch.unfinished]
+        if not tables:
+            return
+        below_id = max(batch.unfinished[table].last_key[0] for table in tables)
+        if ids := find_recently_finished(self.tables[tables[0]].db, below_id, SCAN_ROWS["lookup"]):
+            scans = {table: self._scan(table, self.tables[table].filter(pk__in=ids), table) for table in tables}
+            for result in run_scans(scans).values():
+                batch.jobs |= result.labels
+
+    def _sources(self) -> Iterator[tuple[str, _Source]]:
+        term = self.search.indexed_term if self.search else None
+        tags = self.search.indexed_tags if self.search else []
+        for number, tag in enumerate(tags):
+            yield f"tag_{number}", self._tag_source(tag, tags[:number])
+        if term and term.field == "tag":
+            return
+        for table, rows in self.tables.items():
+            if term:
+                scan = self._scan(table, rows.filter(pk=term.job_id or 0), table)
+            elif "run_group" in self.params:
+                scan = self._scan(table, in_group(rows, int(self.params["run_group"])), table, pinned=["run_group_id"])
+            elif table == "live":
+                yield from self._live_sources(rows)
+                continue
+            elif table == "dead" and "fingerprint" in self.params:
+                dead = rows.died_of(read_fingerprint(self.params["fingerprint"]))  # type: ignore[attr-defined]
+                scan = self._scan(table, dead, table, pinned=["fingerprint"])
+            else:
+                scan = self._scan(table, rows, table)
+            yield table, _Source(scan, TABLE_STATES[table])
+
+    def _live_sources(self, rows: Rows) -> Iterator[tuple[str, _Source]]:
+        live = TABLE_STATES["live"]
+        yield "newest", _Source(self._scan("live", rows, "live"), live, is_shortcut=True)
+        if (tenant := int(self.params.get("tenant", 0))) > 1:
+            waiting = rows.filter(Leads("tenant_id", tenant), ~Q(state=JobState.RUNNING), tenant_id__gt=1)
+            scan = self._scan("live", waiting, "live", pinned=["tenant_id"], key=())
+            yield "tenant", _Source(scan, live - CLAIMED, is_shortcut=True)
+        for state, key in _STATE_INDEXES.items():
+            if "worker" in self.params and state != JobState.RUNNING:
+                continue
+            states = CLAIMED if state == JobState.RUNNING else frozenset({state})
+            limit = "listed" if states & self.listed and not self.search else "state"
+            scan = self._scan("live", rows.filter(state=state), limit, key=key)
+            if "queue" in self.params and key[0] == "queue_id":
+                in_queue = scan.rows.filter(Leads("queue_id", int(self.params["queue"])))
+                scan = replace(scan, rows=in_queue, pinned=key[:1], key=key[1:])
+            yield state.label, _Source(scan, states)
+
+    def _tag_source(self, tag: str, without_tags: list[str]) -> _Source:
+        labels = [
+            Subquery(rows.filter(pk=OuterRef("job_id")).values(label=self._label(table, without_tags, ANY_TIME))[:1])
+            for table, rows in self.tables.items()
+        ]
+        scan = IndexScan(
+            rows=JobTag.objects.filter(Leads("tag", Value(tag), template="%(expressions)s]::text[])")),
+            label=Coalesce(*labels, NO_MATCH),
+            limit=SCAN_ROWS["lookup"],
+            pinned=["tag"],
+            key=["job_id"],
+            id_column="job_id",
+        )
+        return _Source(scan, frozenset().union(*(TABLE_STATES[table] for table in self.tables)))
+
+    def _scan(self, table: str, rows: Rows, limit: str, **index: Any) -> IndexScan:
+        if "worker" in self.params and table != "live":
+            limit = "lookup"
+        if self.search and not self.search.indexed_term:
+            label, size = self._label(table, self.search.indexed_tags, SEARCH_PERIOD), arguments_size(table == "live")
+        else:
+            label, size = self._label(table, [], ANY_TIME), None
+        return IndexScan(rows=rows, label=label, limit=SCAN_ROWS[limit], size=size, **index)
+
+    def _label(self, table: str, without_tags: list[str], default_period: str) -> Any:
+        """Return an expression for a job's state, or ``NO_MATCH``."""
+        is_live = table == "live"
+        condition = Q(*(each.condition(str(each.value()), self.tables[table].model) for each in self.filters))
+        if not (is_live and self.search):
+            condition &= within(self.params.get("since", default_period), "created_at" if is_live else "finished_at")
+        if table == "dead" and "fingerprint" in self.params:
+            condition &= Q(fingerprint=read_fingerprint(self.params["fingerprint"]))
+        if self.search:
+            condition &= self.search.condition(is_live, without_tags)
+        integer: Any = IntegerField()
+        prefetched = [When(PREFETCHED, then=PREFETCHED_STATE)] if is_live else []
+        state = Case(*prefetched, default=F("state"), output_field=integer)
+        return Case(When(condition, then=state), default=NO_MATCH, output_field=integer) if condition else state

@@ -1,0 +1,44 @@
+"""A one-line preview of a job's arguments."""
+
+from typing import Any
+
+from django.db.models import Func, JSONField
+from django.utils.translation import gettext as _
+
+from django_pgbroker.admin.display import shorten
+from django_pgbroker.domain.payload import FILE_KEY, TYPES_KEY
+from django_pgbroker.domain.text import make_printable
+
+_MOST_ARGUMENTS = 8
+
+
+class ArgumentsPreview(Func):
+    """The first arguments as ``[name]`` or, if the value is short, ``[name, value]``. NULL for a huge payload."""
+
+    output_field = JSONField()
+    template = f"""
+        CASE WHEN pg_column_size(%(expressions)s) > 32768 THEN NULL
+        WHEN jsonb_typeof(%(expressions)s) = 'object' THEN to_jsonb(ARRAY(
+            SELECT CASE WHEN pg_column_size(value) > 500 THEN jsonb_build_array(key)
+                ELSE jsonb_build_array(key, value::text) END
+            FROM jsonb_each(%(expressions)s)
+            WHERE key <> '{TYPES_KEY}' AND octet_length(key) <= 500
+            LIMIT {_MOST_ARGUMENTS + 1}
+        )) END
+    """  # noqa: S608
+
+
+def describe_arguments(preview: list[list[Any]] | None) -> str:
+    """Write arguments in the syntax of the search box: ``order_id=42 note="gift"``."""
+    if preview is None:
+        return _("(too large to preview)")
+    parts = [
+        f"{shorten(name, 40)}={shorten(value[0], 60) if value else '…'}"
+        for name, *value in preview[:_MOST_ARGUMENTS]
+        if name != FILE_KEY
+    ]
+    if any(name == FILE_KEY for name, *_value in preview):
+        parts.append(_("(more in file storage)"))
+    elif len(preview) > _MOST_ARGUMENTS:
+        parts.append("…")
+    return make_printable(" ".join(parts))

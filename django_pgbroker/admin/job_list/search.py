@@ -1,0 +1,99 @@
+"""Turn search terms into conditions on live and archived jobs.
+
+Related rows are read with scalar subqueries. PostgreSQL could run a join or ``EXISTS`` over the whole related table.
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+from django.db.models import BooleanField, Case, Func, IntegerField, OuterRef, Q, Subquery, TextField, Value, When
+from django.db.models.functions import Concat
+from django.db.models.lookups import IContains, IsNull
+
+from django_pgbroker.admin.screen import Rows
+from django_pgbroker.domain.job_search import Term
+from django_pgbroker.models import Execution, JobPayload, JobTag, JobType
+
+NEVER = Q(Value(False))
+
+
+def has_row(rows: Rows) -> Q:
+    return Q(IsNull(Subquery(rows.values("job_id")[:1]), False))
+
+
+def has_tag(tag: str) -> Q:
+    return has_row(JobTag.objects.filter(tag=tag, job_id=OuterRef("pk")))
+
+
+def from_payload(expression: Any, is_live: bool) -> Any:
+    """Evaluate an expression on the payload columns, which a live job keeps in another table."""
+    return Subquery(JobPayload.objects.filter(pk=OuterRef("pk")).values(value=expression)) if is_live else expression
+
+
+def arguments_size(is_live: bool) -> Any:
+    return from_payload(Func("arguments", function="pg_column_size", output_field=IntegerField()), is_live)
+
+
+def attempts() -> Rows:
+    """Return the executions of the outer query's job, newest first. The time lets PostgreSQL skip partitions."""
+    rows: Rows = Execution.objects.filter(job_id=OuterRef("pk"), finished_at__gte=OuterRef("created_at"))
+    return rows.order_by("-lease_token")
+
+
+def last_error(expression: Any) -> Case:
+    """Evaluate an expression on the last failed attempt of a live job."""
+    failed = attempts().filter(error_class__isnull=False)
+    return Case(When(attempt__gt=0, then=Subquery(failed.values(value=expression)[:1])))
+
+
+@dataclass(frozen=True)
+class JobSearch:
+    """The terms that a job must all match."""
+
+    terms: list[Term]
+    can_view_executions: bool
+
+    @property
+    def indexed_term(self) -> Term | None:
+        """The term that an index serves, if there is one."""
+        return next((term for field in ("id", "tag") for term in self.terms if term.field == field), None)
+
+    @property
+    def indexed_tags(self) -> list[str]:
+        """The tags to look up in the index. Any word could be one, but each lookup makes the query longer."""
+        terms = [self.indexed_term] if self.indexed_term else self.terms
+        return [term.tag for term in terms if term.tag is not None][:2]
+
+    def condition(self, is_live: bool, without_tags: list[str]) -> Q:
+        """Match all terms, but leave out jobs with tags that another scan finds."""
+        conditions = []
+        for term in self.terms:
+            condition = self._match_fields(term, is_live)
+            conditions.append(
+                condition if term.tag is None or term.tag in without_tags else has_tag(term.tag) | condition
+            )
+        return Q(*conditions, *(~has_tag(tag) for tag in without_tags))
+
+    def _match_fields(self, term: Term, is_live: bool) -> Q:
+        error = Concat("error_class", Value(": "), "error_message", output_field=TextField())
+        if is_live:
+            in_error = Q(IContains(last_error(error), term.value)) if self.can_view_executions else NEVER
+        else:
+            in_error = Q(error_class__isnull=False) & Q(IContains(error, term.value))
+        path = Func(Value(term.json_path), template="%(expressions)s::jsonpath")
+        in_arguments = Q(Func("arguments", path, function="jsonb_path_match", output_field=BooleanField()))
+        correlated = Q(correlation_id=term.value)
+        has_id = NEVER if term.job_id is None else Q(pk=term.job_id)
+        has_type = Q(job_type_id__in=JobType.objects.filter(name__icontains=term.value).values("pk"))
+
+        def in_payload(condition: Q) -> Q:
+            return Q(from_payload(condition, is_live))
+
+        match term.field:
+            case "":
+                return has_id | has_type | in_payload(correlated | in_arguments) | in_error
+            case "argument":
+                return in_payload(Q(correlation_id=term.source) | in_arguments)
+            case "correlation":
+                return in_payload(correlated)
+        return {"id": has_id, "type": has_type, "error": in_error, "tag": NEVER}[term.field]

@@ -1,0 +1,78 @@
+"""Parse the text of the admin's job search box."""
+
+import json
+import re
+from contextlib import suppress
+from typing import NamedTuple
+from uuid import UUID
+
+_TERM = re.compile(
+    r"""
+    (?: (?P<field> id|tag|type|error|correlation ) : | (?P<key> [^\s="':]+ ) = (?!=) )?
+    (?: (?P<quote> ["'] ) (?P<quoted> (?: \\. | [^\\] )*? ) (?P=quote) (?!\S) | (?P<bare> \S+ ) )
+    """,
+    re.VERBOSE,
+)
+_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?")
+_CONSTANTS = {"true": "true", "false": "false", "null": "null", "none": "null"}
+
+
+class Term(NamedTuple):
+    """One word or quoted phrase, such as ``timeout``, ``tag:urgent`` or ``order_id=42``."""
+
+    source: str
+    value: str
+    #: The prefix, or ``argument`` for ``key=value``. Empty if the term can match any field.
+    field: str = ""
+    key: str = ""
+
+    @property
+    def job_id(self) -> int | None:
+        match = re.fullmatch(r"(?:id:)?#?([0-9]{1,18})", self.source)
+        return int(match[1]) if match else None
+
+    @property
+    def tag(self) -> str | None:
+        """The tag that this term could be."""
+        return {"": self.value, "tag": self.value, "argument": self.source}.get(self.field)
+
+    @property
+    def json_path(self) -> str:
+        """A SQL/JSON path predicate for arguments that have this value, under the key if there is one."""
+        test = " || ".join(_value_tests(self.value))
+        return " || ".join(f"exists({path} ? ({test}))" for path in (_paths(self.key) if self.key else ["$.**"]))
+
+
+def parse_search(text: str) -> list[Term]:
+    """Split a search into terms. Any text is valid."""
+    terms = []
+    # Phone keyboards insert curly quotes.
+    for match in _TERM.finditer(re.sub("[“”]", '"', text)):
+        value = match["bare"] or re.sub(r"""\\(["'\\])""", r"\1", match["quoted"])
+        terms.append(Term(match[0], value, "argument" if match["key"] else match["field"] or "", match["key"] or ""))
+    return list(dict.fromkeys(terms))
+
+
+def _paths(key: str) -> list[str]:
+    first, *rest = key.split(".")
+    # backend/arguments.py stores some arguments of Django tasks under these keys.
+    alias = {"args": "*args", "ctx": "(ctx)"}.get(first, f"**{first}")
+    paths = dict.fromkeys([(first, *rest), (alias, *rest), (key,)])
+    return [".".join(["$", *map(_quote, path)]) for path in paths]
+
+
+def _value_tests(value: str) -> list[str]:
+    tests = [f"@ == {_quote(value)}"]
+    if _NUMBER.fullmatch(value):
+        # A Decimal is stored as a string and keeps its trailing zeros.
+        whole, _, fraction = value.partition(".")
+        tests += [f"@ == {value}", f'@ like_regex "^{whole}[.]{fraction.rstrip("0")}0*$"']
+    if constant := _CONSTANTS.get(value.lower()):
+        tests.append(f"@ == {constant}")
+    with suppress(ValueError):
+        tests.append(f'@ == "{UUID(value)}"')
+    return tests
+
+
+def _quote(text: str) -> str:
+    return json.dumps(text, ensure_ascii=False)

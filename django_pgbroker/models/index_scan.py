@@ -1,0 +1,103 @@
+"""Classify a bounded number of rows in index order, whatever the planner's statistics say.
+
+The conditions go in the select list. In ``WHERE``, a rare value would read the whole table.
+"""
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any, NamedTuple
+
+from django.db.models import Case, F, Field, Func, JSONField, QuerySet, RowRange, Subquery, Sum, Value, When, Window
+from django.db.models.functions import Cast, Coalesce
+from django.db.models.lookups import LessThan
+from django.db.models.sql import Query
+
+#: The label of a row that doesn't match.
+NO_MATCH = -1
+
+#: A scan stops early if its rows are larger than this on average.
+_BYTES_PER_ROW = 500
+
+# The planner assumes that a LIMIT it can't evaluate keeps a tenth of the rows. The first one makes it walk the index
+# instead of sorting. The others keep the estimated cost below the point where it spends a second on JIT compilation.
+_LIMITED = "(SELECT * FROM " * 5 + "(%(subquery)s" + " LIMIT (SELECT %(limit)s)) AS scanned" * 6
+
+
+@dataclass(frozen=True, kw_only=True)
+class IndexScan:
+    """A backward walk along one index.
+
+    Attributes:
+        rows: The rows, filtered only by conditions that the index serves.
+        label: An integer expression that classifies a row, or ``NO_MATCH``.
+        limit: The maximum number of rows to check.
+        pinned: The leading columns of the index, which have the same value in all ``rows``.
+        key: The other columns of the index.
+        start: The ``last_key`` of the scan to continue.
+        size: An expression for the number of bytes that ``label`` reads, if they can be many.
+    """
+
+    rows: QuerySet[Any, Any]
+    label: Any
+    limit: int
+    pinned: Sequence[str] = ()
+    key: Sequence[str] = ("id",)
+    id_column: str = "id"
+    start: Sequence[Any] = ()
+    size: Any = None
+
+    def as_subquery(self) -> Subquery:
+        rows, label = self.rows, self.label
+        order = [f"-{name}" for name in (*self.pinned, *self.key)]
+        if self.start:
+            fields = map(rows.model._meta.get_field, self.key)
+            start = [Cast(Value(value), field) for value, field in zip(self.start, fields, strict=True)]
+            rows = rows.filter(LessThan(_row(self.key), _row(start)))
+        if self.size is not None:
+            bytes_read = Coalesce(Window(Sum(self.size), order_by=order, frame=RowRange(end=-1)), 0)
+            label = Case(When(LessThan(bytes_read, self.limit * _BYTES_PER_ROW), then=label))
+        last = {f"last_{number}": F(name) for number, name in enumerate(("created_at", *self.key))}
+        results = [
+            "count(label) = count(*) AND count(*) < %(limit)s",
+            "count(label)",
+            *(f"array_agg({name}) FILTER (WHERE label <> {NO_MATCH})" for name in ("row_id", "label")),
+            *(f"(array_agg({name}))[count(label)]" for name in last),
+        ]
+        return Subquery(
+            rows.order_by(*order).values(row_id=F(self.id_column), label=label, **last),
+            template=f"(SELECT json_build_array({', '.join(results)})::text FROM {_LIMITED})",  # noqa: S608
+            limit=self.limit,
+            output_field=JSONField(),
+        )
+
+
+class ScanResult(NamedTuple):
+    #: The label of each matching row, by ID.
+    labels: dict[int, int]
+    is_complete: bool
+    checked: int
+    #: The ``created_at`` and the key of the last row that was checked, as JSON values.
+    last_created_at: str
+    last_key: list[Any]
+
+
+def run_scans(scans: Mapping[str, IndexScan]) -> dict[str, ScanResult]:
+    """Run the scans in one query, so that a job that moves between tables is seen once."""
+    if not scans:
+        return {}
+    query = Query(None)
+    for name, scan in scans.items():
+        query.add_annotation(scan.as_subquery(), name)
+    [row] = query.get_compiler(next(iter(scans.values())).rows.db).results_iter()
+    results = {}
+    for name, values in zip(scans, row, strict=True):
+        # Django turns the subquery into NULL if the queryset is none().
+        is_complete, checked, ids, labels, created_at, *key = values or (True, 0, None, None, "")
+        results[name] = ScanResult(
+            dict(zip(ids or (), labels or (), strict=True)), is_complete, checked, created_at, key
+        )
+    return results
+
+
+def _row(columns: Sequence[Any]) -> Func:
+    return Func(*columns, template="(%(expressions)s)", output_field=Field())
