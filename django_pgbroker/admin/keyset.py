@@ -21,7 +21,7 @@ WINDOW_ROWS = 20_000
 
 #: "Search further back" checks this many times more rows than a normal page.
 FURTHER_SCALE = 25
-_FURTHER = "further"
+FURTHER = "further"
 
 
 class KeysetScreen(Protocol):
@@ -98,7 +98,7 @@ class KeysetChangeList(ChangeList):
     def get_results(self, request: HttpRequest) -> None:
         """Read one page, and find out whether there are rows on either side."""
         rows = self.read_page()
-        self.newest_query = self.get_query_string() if self.before or self.newer_query or self.resume else None
+        self.newest_query = self.get_query_string() if self.before or self.newer_query else None
         self.result_list = rows
         self.result_count = self.full_result_count = len(rows)
         self.show_full_result_count = self.show_all = self.can_show_all = self.multi_page = False
@@ -108,13 +108,9 @@ class KeysetChangeList(ChangeList):
 
     def read_page(self) -> list[Any]:
         """Return the rows of this page, and set the links to the pages around it."""
-        if self.resume == _FURTHER:
+        if self.resume == FURTHER:
             self.window_rows *= FURTHER_SCALE
         return self._read_newer(self.after) if self.after else self._read_older(self.before)
-
-    def window_queryset(self) -> QuerySet[Any, Any]:
-        """Return the rows that count towards a window."""
-        return self.root_queryset
 
     @property
     def chosen(self) -> dict[str, str]:
@@ -133,7 +129,7 @@ class KeysetChangeList(ChangeList):
         elif window.goes_on:
             edge = (window.edge or 0, *[0] * (len(self.screen.key) - 1))
             self._link_older(edge)
-            self.further_query = self.position_query(BEFORE, edge, _FURTHER)
+            self.further_query = self.position_query(BEFORE, edge, FURTHER)
         if before:
             self._link_newer(self._key_of(shown[0]) if shown else before)
         return shown
@@ -161,7 +157,7 @@ class KeysetChangeList(ChangeList):
         if not self.is_windowed:
             return Window(None, goes_on=False)
         order, outermost = ("-", Min(self._lead)) if direction == "lt" else ("", Max(self._lead))
-        everything = self.window_queryset().select_related(None).order_by(*[order + name for name in self.screen.key])
+        everything = self.root_queryset.select_related(None).order_by(*[order + name for name in self.screen.key])
         looked_at = everything.filter(reached).values(self._lead)[: self.window_rows]
         edge = looked_at.aggregate(edge=outermost)["edge"]
         behind = Q(**{f"{self._lead}__{direction}": edge})

@@ -56,15 +56,19 @@ class IndexScan:
         if self.size is not None:
             bytes_read = Coalesce(Window(Sum(self.size), order_by=order, frame=RowRange(end=-1)), 0)
             label = Case(When(LessThan(bytes_read, self.limit * _BYTES_PER_ROW), then=label))
-        last = {f"last_{number}": F(name) for number, name in enumerate(("created_at", *self.key))}
+        key = {f"key_{number}": F(name) for number, name in enumerate(self.key)}
         results = [
             "count(label) = count(*) AND count(*) < %(limit)s",
             "count(label)",
             *(f"array_agg({name}) FILTER (WHERE label <> {NO_MATCH})" for name in ("row_id", "label")),
-            *(f"(array_agg({name}))[count(label)]" for name in last),
+            "(array_agg(row_time))[count(label)]",
+            *(
+                f"json_build_array({', '.join(f'(array_agg({name}))[{at}]' for name in key)})"
+                for at in (1, "count(label)")
+            ),
         ]
         return Subquery(
-            rows.order_by(*order).values(row_id=F(self.id_column), label=label, **last),
+            rows.order_by(*order).values(row_id=F(self.id_column), row_time=F("created_at"), label=label, **key),
             template=f"(SELECT json_build_array({', '.join(results)})::text FROM {_LIMITED})",  # noqa: S608
             limit=self.limit,
             output_field=JSONField(),
@@ -76,9 +80,15 @@ class ScanResult(NamedTuple):
     labels: dict[int, int]
     is_complete: bool
     checked: int
-    #: The ``created_at`` and the key of the last row that was checked, as JSON values.
+    #: Of the first and last rows that were checked, as JSON values.
     last_created_at: str
+    first_key: list[Any]
     last_key: list[Any]
+
+    @property
+    def restart(self) -> list[Any]:
+        """The ``start`` that repeats the scan without rows added since. Every key ends with the ID."""
+        return [*self.first_key[:-1], self.first_key[-1] + 1] if self.checked and self.first_key else []
 
 
 def run_scans(scans: Mapping[str, IndexScan]) -> dict[str, ScanResult]:
@@ -92,10 +102,8 @@ def run_scans(scans: Mapping[str, IndexScan]) -> dict[str, ScanResult]:
     results = {}
     for name, values in zip(scans, row, strict=True):
         # Django turns the subquery into NULL if the queryset is none().
-        is_complete, checked, ids, labels, created_at, *key = values or (True, 0, None, None, "")
-        results[name] = ScanResult(
-            dict(zip(ids or (), labels or (), strict=True)), is_complete, checked, created_at, key
-        )
+        is_complete, checked, ids, labels, *ends = values or (True, 0, None, None, "", [], [])
+        results[name] = ScanResult(dict(zip(ids or (), labels or (), strict=True)), is_complete, checked, *ends)
     return results
 
 

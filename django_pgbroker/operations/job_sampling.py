@@ -10,7 +10,7 @@ def estimate_job_counts(using: str) -> dict[int, int]:
     return dict(open_caller_gateway(using).fetch("estimate_job_counts", {"pages": SAMPLED_PAGES}))
 
 
-def find_recently_finished(using: str, below_id: int, limit: int) -> list[int]:
-    """Return the IDs below ``below_id`` among the last few thousand jobs that finished."""
-    params = {"pages": SAMPLED_PAGES, "below_id": below_id, "bound": limit}
+def find_recently_finished(using: str, finished_below: int, dead_below: int, limit: int) -> list[int]:
+    """Return the IDs below the given ones among the last few thousand jobs that finished."""
+    params = {"pages": SAMPLED_PAGES, "finished_below": finished_below, "dead_below": dead_below, "bound": limit}
     return [job_id for (job_id,) in open_caller_gateway(using).fetch("find_recently_finished", params)]

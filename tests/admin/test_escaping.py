@@ -13,7 +13,7 @@ from django_pgbroker.models import ArchivedJob, BreakerChange, Execution, Job, L
 from django_pgbroker.models import JobType as Type
 from tests import factories
 from tests.admin.addresses import ADDRESSES
-from tests.admin.screens import address_of, list_url, notices_in
+from tests.admin.screens import address_of, list_url
 
 pytestmark = [pytest.mark.slow, pytest.mark.django_db]
 
@@ -211,7 +211,7 @@ def test_a_search_for_markup_is_answered_with_text(operator: Client):
     page = operator.get(list_url("job"), {"q": "<script>alert(1)</script>"}).content.decode()
 
     assert "<script>alert" not in page
-    assert len(notices_in(page, "warning")) == 1
+    assert "&lt;script&gt;alert" in page
 
 
 def test_control_characters_in_names_do_no_harm(operator: Client):

@@ -301,7 +301,7 @@ def test_paging_lists_each_match_once(operator, short_scans, monkeypatch):
     assert ids(follow(operator, second, second.newer_query)) == ids(first)
 
 
-@pytest.mark.parametrize("params", [{"q": "rare=1"}, {"state": 11}])
+@pytest.mark.parametrize("params", [{"q": "rare=1"}, {"state": 11}, {"state": 11, "before": 10**9}])
 def test_an_incomplete_page_says_so_and_continues(operator, short_scans, params):
     rare = ArchivedJobFactory(state=JobState.CANCELLED, arguments={"rare": 1}, finished_at=ago(days=2))
     newer = ArchivedJobFactory.create_batch(9)
@@ -312,6 +312,15 @@ def test_an_incomplete_page_says_so_and_continues(operator, short_scans, params)
     assert (ids(page), ids(further), further.further_query) == ([], [rare.pk], None)
     if page.search:
         assert [scan["back_to"] for scan in page.coverage()] == [newer[-4].created_at]
+
+
+def test_new_jobs_do_not_shift_the_next_page(operator, short_scans, monkeypatch):
+    monkeypatch.setattr(JobAdmin, "list_per_page", 2)
+    jobs = JobFactory.create_batch(6)
+    first = get(operator, state=0)
+    JobFactory.create_batch(6)
+
+    assert ids(follow(operator, first, first.older_query)) == newest_first(*jobs[2:4])
 
 
 def test_large_payloads_shorten_a_batch(operator, short_scans):

@@ -76,8 +76,13 @@ def look(browser, address, most_rows):
     asked = [query for query in queries if re.search(r'\bpgbroker"?\.', query)]
     assert len(asked) >= 2
     for query in asked:
-        assert count_rows(query) <= most_rows, query
+        assert count_rows(query) <= (most_scanned(query) or most_rows), query
     return page
+
+
+def most_scanned(query):
+    """The bound for the queries behind the job list's tabs, which test_job_search_at_size.py checks more closely."""
+    return 40_000 if "AS scanned" in query or "tablesample" in query else None
 
 
 def count_rows(query):

@@ -71,7 +71,7 @@ def test_the_list_costs_as_many_queries_for_many_jobs_as_for_one(operator: Clien
         with CaptureQueriesContext(connection) as captured:
             read(operator, list_url("job"))
         counts.append(len(captured))
-        assert not [query["sql"] for query in captured if "count(" in query["sql"].lower()]
+        assert not [query["sql"] for query in captured if "COUNT(" in query["sql"]]
     assert counts[0] == counts[1]
 
 

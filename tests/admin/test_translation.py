@@ -76,7 +76,8 @@ def test_list_is_translated_but_its_classes_and_filters_are_not(operator, german
     for text in ("PostgreSQL-Vermittler", "<span>Warteschlange</span>", "<span>Versuche</span>"):
         assert text in page
     assert '<span class="pgb-badge pgb-pending">ausstehend</span>' in page
-    assert '<a href="?state=0">ausstehend</a>' in page
+    assert '?state=0" class="pgb-tab-pending"' in page
+    assert "Ausstehend <b>" in page
     assert '<option value="cancel">Stornieren</option>' in page
 
 

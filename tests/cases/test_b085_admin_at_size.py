@@ -9,6 +9,8 @@ from django.test.utils import CaptureQueriesContext
 from django_pgbroker.admin.keyset import WINDOW_ROWS, KeysetChangeList
 from django_pgbroker.runtime.connections import open_gateway
 from tests.admin.screens import detail_url, list_url
+from tests.admin.test_lists_at_size import count_rows as count_table_rows
+from tests.admin.test_lists_at_size import most_scanned
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import analyse_broker_tables
 from tests.maintenance.rows import Rows
@@ -73,8 +75,11 @@ def look(browser, address):
     with CaptureQueriesContext(connection) as captured:
         page = browser.get(address)
     assert page.status_code == 200
-    assert len(captured) <= 9
+    assert len(captured) <= 12
     queries = [query["sql"] for query in captured if '"pgbroker".' in query["sql"]]
+    for query in filter(most_scanned, queries):
+        assert count_table_rows(query) <= most_scanned(query), query
+    queries = [query for query in queries if not most_scanned(query)]
     for query in queries:
         assert not re.search(r"count\(|\soffset\s", query, re.IGNORECASE), query
     return page, queries

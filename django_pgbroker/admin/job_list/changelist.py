@@ -11,15 +11,24 @@ from django.contrib.admin.options import IncorrectLookupParameters
 from django.core.signing import BadSignature, Signer
 from django.db.models import F, OuterRef, Subquery
 from django.http import HttpRequest
+from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.filters import ConditionFilter
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD, can_view_executions
-from django_pgbroker.admin.job_list.finder import CLAIMED, PREFETCHED_STATE, TABLE_STATES, Batch, Cursor, JobFinder
+from django_pgbroker.admin.job_list.finder import (
+    CLAIMED,
+    FIRST,
+    PREFETCHED_STATE,
+    TABLE_STATES,
+    Batch,
+    Cursor,
+    JobFinder,
+)
 from django_pgbroker.admin.job_list.preview import ArgumentsPreview
 from django_pgbroker.admin.job_list.search import JobSearch, from_payload, last_error
 from django_pgbroker.admin.job_list.tabs import ALL_STATES, TAB_PARAMETERS, Count, Tab, TabCounts, list_tabs
-from django_pgbroker.admin.keyset import AFTER, BEFORE, FURTHER_SCALE, KeysetChangeList
+from django_pgbroker.admin.keyset import AFTER, BEFORE, FURTHER, FURTHER_SCALE, KeysetChangeList
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
 from django_pgbroker.domain.job_search import parse_search
 from django_pgbroker.domain.options import LARGEST_ID
@@ -31,6 +40,7 @@ from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.job_sampling import estimate_job_counts
 from django_pgbroker.presenters.text import format_count
 
+_MODELS: dict[str, list[Any]] = {"live": [Job], "finished": [ArchivedJob], "dead": [DeadLetter, ArchivedJob]}
 _MOST_TERMS = 12
 _LONGEST_SEARCH = 1_000
 _PARAMETERS = {*TAB_PARAMETERS, *(each.parameter_name for each in JOB_FILTERS)}
@@ -43,7 +53,7 @@ _OPTIONAL_COLUMNS = {"progress_bar": ["progress"], "worker_link": ["worker_name"
 def viewable_admins(current: Any, request: HttpRequest) -> dict[str, Any]:
     """Return the ``ModelAdmin`` that lists each of ``TABLE_STATES``, if the site has one that the user may view."""
     site, admins = current.admin_site, {}
-    for table, models in {"live": [Job], "finished": [ArchivedJob], "dead": [DeadLetter, ArchivedJob]}.items():
+    for table, models in _MODELS.items():
         for model in models:
             admin = current if issubclass(current.model, model) and current.states & TABLE_STATES[table] else None
             admin = admin or (site.is_registered(model) and site.get_model_admin(model))
@@ -66,7 +76,7 @@ class JobChangeList(KeysetChangeList):
     def __init__(self, request: HttpRequest, *args: Any, **kwargs: Any) -> None:
         self.request = request
         super().__init__(request, *args, **kwargs)
-        self.title = _("Jobs")
+        self.title = capfirst(_("jobs"))
         self.has_filters = False  # The template draws menus instead of the sidebar.
 
     @override
@@ -82,6 +92,8 @@ class JobChangeList(KeysetChangeList):
     @override
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
+        if not self.cursor.is_first:
+            self.newest_query = self.get_query_string()
         is_own = [job.state in self.model_admin.states for job in self.result_list]
         self.show_admin_actions = any(is_own)
         columns: list[Any] = list(self.list_display)
@@ -103,7 +115,7 @@ class JobChangeList(KeysetChangeList):
         ]
         tables = {table: self._rows_of(table) for table in self.admins}
         self.finder = JobFinder(tables, filters, self.chosen, self.states if is_scanned else frozenset(), self.search)
-        self.cursor = self._read_cursor() if is_scanned else None
+        self.cursor = self._read_cursor() if is_scanned else FIRST
         self.batch = self._find()
         if is_scanned:
             return self._load(self._page_batch())
@@ -134,26 +146,21 @@ class JobChangeList(KeysetChangeList):
         return bool(self.get_filters_params().keys() - _PARAMETERS or (self.query and not self.search))
 
     def _needs_finder(self) -> bool:
-        if self.search or self._is_customized:
-            return bool(self.search)
-        if self.chosen.keys() <= {"run_group"}:
-            return False
-        is_live = JobState.PENDING in self.model_admin.states
-        has_index = bool(self.chosen.keys() & {"run_group", "fingerprint"})
-        return is_live or "worker" in self.chosen or (has_index and not self.screen.index_serves(self.chosen))
-
-    @override
-    def window_queryset(self) -> Rows:
-        """Leave out the partitions of other states."""
-        tables = {table_of(state) for state in self.states}
-        return self._rows_of(tables.pop()) if len(tables) == 1 else self.root_queryset
+        if self.search:
+            return True
+        has_plain_position = bool(self.before or self.after) and self.resume in {"", FURTHER}
+        is_filtered = bool(self.chosen.keys() - {"run_group"})
+        return is_filtered and not (self._is_customized or has_plain_position)
 
     def _admin_of(self, state: int) -> Any:
         return self.model_admin if state in self.model_admin.states else self.admins[table_of(state)]
 
     def _rows_of(self, table: str) -> Rows:
         rows: Rows = self._admin_of(min(TABLE_STATES[table])).get_queryset(self.request)
-        return rows if table == "live" else rows.filter(state__in=sorted(TABLE_STATES[table]))
+        if table == "live":
+            return rows
+        # Both select partitions. With a list of states, the planner may sort the whole table.
+        return rows.filter(state=JobState.DEAD) if table == "dead" else rows.exclude(state=JobState.DEAD)
 
     def _find(self) -> Batch:
         if not self.search:
@@ -163,7 +170,7 @@ class JobChangeList(KeysetChangeList):
             messages.error(self.request, message % {"terms": _MOST_TERMS, "length": format_count(_LONGEST_SEARCH)})
             return Batch()
         first, *others = self.search.terms
-        if first.job_id is not None and not (others or first.field or self.cursor):
+        if first.job_id is not None and not (others or first.field or self.resume):
             by_id = replace(self.search, terms=[first._replace(field="id")])
             if (batch := replace(self.finder, search=by_id).find()).jobs:
                 self.search, self.text_query = by_id, self.get_query_string({"q": f'"{first.value}"'})
@@ -175,9 +182,9 @@ class JobChangeList(KeysetChangeList):
         """A cursor only fits the scans of the filters that it was created with."""
         return Signer(salt=f"{__name__}{sorted(self.chosen.items())}{self.query}")
 
-    def _read_cursor(self) -> Cursor | None:
+    def _read_cursor(self) -> Cursor:
         try:
-            return Cursor(*self._signer.unsign_object(self.resume)) if self.resume else None
+            return Cursor(*self._signer.unsign_object(self.resume)) if self.resume else FIRST
         except BadSignature:
             raise IncorrectLookupParameters("Invalid page position.") from None
 
@@ -188,14 +195,17 @@ class JobChangeList(KeysetChangeList):
             page = [pk for pk in ids if pk > self.after[0]][-self.list_per_page :]
         else:
             page = [pk for pk in ids if not self.before or pk < self.before[0]][: self.list_per_page]
+        resume = self._signer.sign_object(self.batch.cursor, compress=True)
         if page and page[0] != ids[0]:
-            self.newer_query = self.position_query(AFTER, (page[0],), self.resume)
+            self.newer_query = self.position_query(AFTER, (page[0],), resume)
         if page and page[-1] != ids[-1]:
-            self.older_query = self.position_query(BEFORE, (page[-1],), self.resume)
+            self.older_query = self.position_query(BEFORE, (page[-1],), resume)
         elif self.batch.unfinished:
             is_sparse = len(ids) < self.list_per_page
             cursor = self.batch.next_cursor(FURTHER_SCALE if is_sparse else 1)
-            self.older_query = self.position_query(BEFORE, (LARGEST_ID,), self._signer.sign_object(cursor, compress=True))
+            self.older_query = self.position_query(
+                BEFORE, (LARGEST_ID,), self._signer.sign_object(cursor, compress=True)
+            )
             self.further_query = self.older_query if is_sparse else None
         return page
 
@@ -210,7 +220,7 @@ class JobChangeList(KeysetChangeList):
             rows = self._with_columns(admin.get_queryset(self.request).defer(*admin.list_defer))
             # The columns of a mixed list don't include progress.
             rows = rows if by_admin.keys() == {self.model_admin} else rows.prefetch_related(None)
-            jobs |= {job.pk: job for job in rows.filter(pk__in=own_ids).order_by("-pk")}
+            jobs |= {job.pk: job for job in rows.filter(pk__in=own_ids).order_by("-pk")[: len(own_ids)]}
         return [jobs[pk] for pk in ids if pk in jobs]
 
     def _with_columns(self, rows: Rows) -> Rows:
@@ -231,10 +241,9 @@ class JobChangeList(KeysetChangeList):
         return not names or any(getattr(job, name, None) for job in self.result_list for name in names)
 
     def _count(self) -> TabCounts | None:
-        if self._is_customized or (self.cursor and self.search):
+        if self._is_customized or (self.search and not self.cursor.is_first):
             return None
-        batch = self.finder.find() if self.cursor else self.batch
-        batch = replace(batch, jobs={job.pk: job.state for job in self.result_list} | batch.jobs)
+        batch = self.batch if self.cursor.is_first else self.finder.find()
         # An estimate covers a whole table, so it is wrong for a filter or a subclass that hides rows.
         is_filtered = (
             self.search

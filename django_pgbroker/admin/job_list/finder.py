@@ -47,12 +47,16 @@ _STATE_INDEXES = {
 class Cursor(NamedTuple):
     """Where a batch starts."""
 
-    #: The last key of each scan that continues.
+    #: The start of each scan. After the first batch, other scans have reached their end.
     starts: dict[str, list[Any]]
     #: The first batch found all live jobs from this ID up.
     live_below: int | None = None
     #: A factor for the number of rows to check.
     scale: int = 1
+    is_first: bool = False
+
+
+FIRST = Cursor({}, is_first=True)
 
 
 class _Source(NamedTuple):
@@ -64,6 +68,8 @@ class _Source(NamedTuple):
 
 @dataclass
 class Batch:
+    #: Repeats this batch for its other pages, however many jobs arrive in the meantime.
+    cursor: Cursor = FIRST
     #: The state of each matching job, by ID.
     jobs: dict[int, int] = field(default_factory=dict)
     #: The states that may have more matches.
@@ -93,21 +99,20 @@ class JobFinder:
     listed: frozenset[int]
     search: JobSearch | None = None
 
-    def find(self, cursor: Cursor | None = None) -> Batch:
+    def find(self, cursor: Cursor = FIRST) -> Batch:
         sources = dict(self._sources())
-        scans = {name: source.scan for name, source in sources.items()}
-        if cursor:
-            scans = {
-                name: replace(scan, start=cursor.starts[name], limit=scan.limit * cursor.scale)
-                for name, scan in scans.items()
-                if name in cursor.starts
-            }
+        scans = {
+            name: replace(source.scan, start=cursor.starts.get(name, ()), limit=source.scan.limit * cursor.scale)
+            for name, source in sources.items()
+            if cursor.is_first or name in cursor.starts
+        }
         results = run_scans(scans)
-        batch = Batch(live_below=cursor.live_below if cursor else None)
+        starts = {name: result.restart for name, result in results.items() if not result.is_complete}
+        batch = Batch(cursor._replace(starts=starts | cursor.starts), live_below=cursor.live_below)
         shortcuts = [sources[name] for name in results if sources[name].is_shortcut and results[name].is_complete]
         for name, result in results.items():
             source = sources[name]
-            seen_from = cursor.live_below if cursor and source.scan.rows.model is Job else None
+            seen_from = cursor.live_below if source.scan.rows.model is Job else None
             batch.jobs |= {pk: state for pk, state in result.labels.items() if seen_from is None or pk < seen_from}
             if result.is_complete or source.is_shortcut or any(source.states <= each.states for each in shortcuts):
                 continue
@@ -116,17 +121,17 @@ class JobFinder:
                 batch.unfinished[name] = result
         if "newest" in results and not results["newest"].is_complete:
             [batch.live_below] = results["newest"].last_key
-        if self.search and not cursor:
+        if self.search and cursor.is_first:
             self._add_recently_finished(batch)
         return batch
 
     def _add_recently_finished(self, batch: Batch) -> None:
         """Check the jobs that just finished but were enqueued too long ago for the scans by ID to reach them."""
-        tables = [table for table in ("finished", "dead") if table in batch.unfinished]
+        tables: list[str] = [table for table in ("finished", "dead") if table in batch.unfinished]
         if not tables:
             return
-        below_id = max(batch.unfinished[table].last_key[0] for table in tables)
-        if ids := find_recently_finished(self.tables[tables[0]].db, below_id, SCAN_ROWS["lookup"]):
+        finished, dead = (batch.unfinished[each].last_key[0] if each in tables else 0 for each in ("finished", "dead"))
+        if ids := find_recently_finished(self.tables[tables[0]].db, finished, dead, SCAN_ROWS["lookup"]):
             scans = {table: self._scan(table, self.tables[table].filter(pk__in=ids), table) for table in tables}
             for result in run_scans(scans).values():
                 batch.jobs |= result.labels

@@ -3,7 +3,7 @@
 -- returns: state, estimate
 -- moves:
 -- locks:   none
--- index:   none; the limits only keep the plan's estimated cost below that of JIT compilation
+-- index:
 with shares as (
     select
         name,
@@ -16,6 +16,7 @@ with shares as (
     left join lateral pg_partition_tree(('pgbroker.' || name)::regclass) as tree on true
     group by name
 ),
+-- The limits only keep the plan's estimated cost below that of JIT compilation.
 sampled as (
     (
         select 'job' as name, state
