@@ -116,7 +116,7 @@ class BaseJobScreen(JobPage):
     def ending(self, job: Any) -> str:
         error = shorten_error(getattr(job, "error_class", None), getattr(job, "error_start", None))
         text = error or getattr(job, "reason", None)
-        return format_html("<span>{}</span>", text) if text else NOTHING
+        return format_html('<span title="{0}">{0}</span>', text) if text else NOTHING
 
 
 @admin.register(Job)

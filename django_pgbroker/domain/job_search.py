@@ -46,8 +46,8 @@ class Term(NamedTuple):
 def parse_search(text: str) -> list[Term]:
     """Split a search into terms. Any text is valid."""
     terms = []
-    # Phone keyboards insert curly quotes.
-    for match in _TERM.finditer(re.sub("[“”]", '"', text)):
+    # Phone keyboards insert curly quotes. Leave them in a tag, which other pages link to as it is.
+    for match in _TERM.finditer(text if text.startswith("tag:") else re.sub("[“”]", '"', text)):
         value = match["bare"] or re.sub(r"""\\(["'\\])""", r"\1", match["quoted"])
         terms.append(Term(match[0], value, "argument" if match["key"] else match["field"] or "", match["key"] or ""))
     return list(dict.fromkeys(terms))

@@ -7,6 +7,8 @@ from uuid import UUID
 import pytest
 from django.contrib import admin
 from django.db import connection
+from django.db.backends.postgresql.base import ServerBindingCursor
+from django.db.models import Q
 from django.test.utils import CaptureQueriesContext
 from django.utils import timezone
 
@@ -14,11 +16,13 @@ from django_pgbroker import enqueue
 from django_pgbroker import job as declare
 from django_pgbroker.admin import JobAdmin
 from django_pgbroker.admin.confirmation import CONFIRMED
+from django_pgbroker.admin.filters import SwitchFilter
 from django_pgbroker.admin.job_list import changelist, finder
 from django_pgbroker.admin.job_list.preview import describe_arguments
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobTag
+from django_pgbroker.presenters.jobs import tag_search
 from django_pgbroker.registry import registry
 from tests import factories
 from tests.admin.screens import detail_url, levels_of, list_url
@@ -27,6 +31,12 @@ from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
 pytestmark = pytest.mark.django_db
 
 KEY = UUID("0b5c9a3e-6f1d-4c57-9a41-7d2f8e1b3c60")
+
+
+class UrgentFilter(SwitchFilter):
+    title = parameter_name = "urgent"
+    condition = Q(priority__gt=0)
+    words = ("yes", "no")
 
 
 def ago(**duration):
@@ -181,7 +191,7 @@ def test_typed_arguments_are_found_and_previewed_without_their_types(operator, r
 
     for query in (f"key={KEY}", KEY.hex.upper(), "total=19.9", "total=19.90"):
         [found] = get(operator, q=query).result_list
-    assert describe_arguments(found.preview) == f'key="{KEY}" total="19.90"'
+    assert describe_arguments(found.preview) == f'total="19.90" key="{KEY}"'
     assert ids(get(operator, q="total=19")) == []
 
 
@@ -264,10 +274,36 @@ def test_a_subclass_can_hide_rows(operator, monkeypatch, short_scans):
     original = JobAdmin.get_queryset
     monkeypatch.setattr(JobAdmin, "get_queryset", lambda *args: original(*args).filter(queue__name="mail"))
 
-    assert counts(get(operator))["pending"] == "5+"
+    assert counts(get(operator))["pending"] == "4+"
     assert walk(operator, q="vip") == walk(operator, q=f"#{hidden[0].pk}") == []
     monkeypatch.setattr(JobAdmin, "get_queryset", lambda *args: original(*args).none())
     assert walk(operator, q="vip") == walk(operator) == []
+
+
+def test_a_subclass_can_add_a_filter_and_replace_the_search(operator, monkeypatch):
+    urgent, normal = JobFactory(priority=5), JobFactory()
+    monkeypatch.setattr(JobAdmin, "list_filter", (*JobAdmin.list_filter, UrgentFilter))
+
+    for params in ({}, {"q": "receipt"}):
+        page = get(operator, urgent=1, **params)
+        assert (ids(page), set(counts(page).values())) == ([urgent.pk], {""})
+    assert not operator.get(list_url("job"), {"urgent": 1}).context["offers_for_all"]
+    monkeypatch.setattr(JobAdmin, "get_search_results", lambda _, __, rows, q: (rows.filter(priority=q), False))
+    assert ids(get(operator, q=0)) == [normal.pk]
+
+
+def test_tag_links_find_tags_with_any_characters(operator):
+    for name in ("two words", 'a "b" \\', "'a'", "“a”", "a=b"):
+        job = tag(JobFactory(), name)
+        assert ids(get(operator, q=tag_search(name))) == [job.pk], name
+
+
+def test_search_works_with_server_side_binding(operator, monkeypatch, short_scans):
+    jobs = [job for _ in range(6) for job in in_each_table({"n": 1})]
+    monkeypatch.setattr(connection.connection, "cursor_factory", ServerBindingCursor)
+
+    assert set(walk(operator, q="receipt n=1", queue=jobs[0].queue_id)) == {job.pk for job in jobs}
+    assert len(walk(operator, state=0)) == 6
 
 
 def test_old_jobs_are_found_behind_newer_ones(operator, short_scans):

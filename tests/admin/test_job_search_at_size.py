@@ -81,6 +81,10 @@ def estimated_cost(query):
 @pytest.mark.parametrize("statistics", STATISTICS)
 def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, statistics):
     STATISTICS[statistics]()
+    if statistics == "drained":
+        with connection.cursor() as cursor:
+            # Retention drops these partitions instead of draining them. They can be analyzed while new and empty.
+            cursor.execute("update pg_class set relpages = 0 where relname like 'archived_job_finished%'")
     monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 100))
     monkeypatch.setattr(changelist, "FURTHER_SCALE", 1)
     monkeypatch.setattr(KeysetChangeList, "window_rows", 1_000)

@@ -213,7 +213,7 @@ def test_search_uses_the_key_of_the_table(operator: Client):
     ) as captured:
         operator.get(list_url("archivedjob"), {"q": "3"})
 
-    (search,) = [query["sql"] for query in captured if '"archived_job"."id" = 3' in query["sql"]]
+    (search,) = [query["sql"] for query in captured if '"id" = 3' in query["sql"]]
     with connection.cursor() as cursor:
         cursor.execute("set local enable_seqscan = off")
         cursor.execute(f"explain {search}")

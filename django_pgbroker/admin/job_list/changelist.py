@@ -9,10 +9,12 @@ from typing import Any, override
 from django.contrib import messages
 from django.contrib.admin.options import IncorrectLookupParameters
 from django.core.signing import BadSignature, Signer
+from django.db import DataError
 from django.db.models import F, OuterRef, Subquery
 from django.http import HttpRequest
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
+from psycopg.errors import UntranslatableCharacter
 
 from django_pgbroker.admin.filters import ConditionFilter
 from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, PERIODS, SEARCH_PERIOD, can_view_executions
@@ -175,7 +177,12 @@ class JobChangeList(KeysetChangeList):
             if (batch := replace(self.finder, search=by_id).find()).jobs:
                 self.search, self.text_query = by_id, self.get_query_string({"q": f'"{first.value}"'})
                 return batch
-        return self.finder.find(self.cursor)
+        try:
+            return self.finder.find(self.cursor)
+        except DataError as error:
+            if not isinstance(error.__cause__, UntranslatableCharacter):
+                raise
+            return Batch()  # No job can contain a character that the database's encoding lacks.
 
     @property
     def _signer(self) -> Signer:

@@ -163,14 +163,14 @@ class JobFinder:
         yield "newest", _Source(self._scan("live", rows, "live"), live, is_shortcut=True)
         if (tenant := int(self.params.get("tenant", 0))) > 1:
             waiting = rows.filter(Leads("tenant_id", tenant), ~Q(state=JobState.RUNNING), tenant_id__gt=1)
-            scan = self._scan("live", waiting, "live", pinned=["tenant_id"], key=())
+            scan = self._scan("live", waiting, "live", can_be_claimed=False, pinned=["tenant_id"], key=())
             yield "tenant", _Source(scan, live - CLAIMED, is_shortcut=True)
         for state, key in _STATE_INDEXES.items():
             if "worker" in self.params and state != JobState.RUNNING:
                 continue
             states = CLAIMED if state == JobState.RUNNING else frozenset({state})
             limit = "listed" if states & self.listed and not self.search else "state"
-            scan = self._scan("live", rows.filter(state=state), limit, key=key)
+            scan = self._scan("live", rows.filter(state=state), limit, can_be_claimed=states == CLAIMED, key=key)
             if "queue" in self.params and key[0] == "queue_id":
                 in_queue = scan.rows.filter(Leads("queue_id", int(self.params["queue"])))
                 scan = replace(scan, rows=in_queue, pinned=key[:1], key=key[1:])
@@ -191,16 +191,17 @@ class JobFinder:
         )
         return _Source(scan, frozenset().union(*(TABLE_STATES[table] for table in self.tables)))
 
-    def _scan(self, table: str, rows: Rows, limit: str, **index: Any) -> IndexScan:
+    def _scan(self, table: str, rows: Rows, limit: str, can_be_claimed: bool = True, **index: Any) -> IndexScan:
         if "worker" in self.params and table != "live":
             limit = "lookup"
         if self.search and not self.search.indexed_term:
-            label, size = self._label(table, self.search.indexed_tags, SEARCH_PERIOD), arguments_size(table == "live")
+            tags, period, size = self.search.indexed_tags, SEARCH_PERIOD, arguments_size(table == "live")
         else:
-            label, size = self._label(table, [], ANY_TIME), None
+            tags, period, size = [], ANY_TIME, None
+        label = self._label(table, tags, period, can_be_claimed)
         return IndexScan(rows=rows, label=label, limit=SCAN_ROWS[limit], size=size, **index)
 
-    def _label(self, table: str, without_tags: list[str], default_period: str) -> Any:
+    def _label(self, table: str, without_tags: list[str], default_period: str, can_be_claimed: bool = True) -> Any:
         """Return an expression for a job's state, or ``NO_MATCH``."""
         is_live = table == "live"
         condition = Q(*(each.condition(str(each.value()), self.tables[table].model) for each in self.filters))
@@ -211,6 +212,6 @@ class JobFinder:
         if self.search:
             condition &= self.search.condition(is_live, without_tags)
         integer: Any = IntegerField()
-        prefetched = [When(PREFETCHED, then=PREFETCHED_STATE)] if is_live else []
+        prefetched = [When(PREFETCHED, then=PREFETCHED_STATE)] if is_live and can_be_claimed else []
         state = Case(*prefetched, default=F("state"), output_field=integer)
         return Case(When(condition, then=state), default=NO_MATCH, output_field=integer) if condition else state

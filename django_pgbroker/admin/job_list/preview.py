@@ -37,6 +37,7 @@ def describe_arguments(preview: list[list[Any]] | None) -> str:
         for name, *value in preview[:_MOST_ARGUMENTS]
         if name != FILE_KEY
     ]
+    parts.sort(key=lambda part: len(part) > 30)  # A long value must not push the IDs out of view.
     if any(name == FILE_KEY for name, *_value in preview):
         parts.append(_("(more in file storage)"))
     elif len(preview) > _MOST_ARGUMENTS:
