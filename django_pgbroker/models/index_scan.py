@@ -7,7 +7,21 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from django.db.models import Case, F, Field, Func, JSONField, QuerySet, RowRange, Subquery, Sum, Value, When, Window
+from django.db.models import (
+    BooleanField,
+    Case,
+    F,
+    Field,
+    Func,
+    JSONField,
+    QuerySet,
+    RowRange,
+    Subquery,
+    Sum,
+    Value,
+    When,
+    Window,
+)
 from django.db.models.functions import Cast, Coalesce
 from django.db.models.lookups import LessThan
 from django.db.models.sql import Query
@@ -105,6 +119,12 @@ def run_scans(scans: Mapping[str, IndexScan]) -> dict[str, ScanResult]:
         is_complete, checked, ids, labels, *ends = values or (True, 0, None, None, "", [], [])
         results[name] = ScanResult(dict(zip(ids or (), labels or (), strict=True)), is_complete, checked, *ends)
     return results
+
+
+def has_id(ids: list[int]) -> Func:
+    """Like ``pk__in``. Without statistics, the planner expects 100 listed IDs to match half of a partition."""
+    template = "%(expressions)s::bigint[])::bigint[])"
+    return Func("pk", Value(ids), template=template, arg_joiner=" = ANY ((SELECT ", output_field=BooleanField())
 
 
 def _row(columns: Sequence[Any]) -> Func:

@@ -118,6 +118,13 @@ def test_each_tab_counts_the_jobs_it_lists_and_keeps_the_filter(operator):
     assert len(ids(get(operator, state=1))) == 3
 
 
+def test_retry_and_redrive_are_explained_where_both_apply(operator):
+    in_each_table()
+
+    for state in (0, 10, 13):
+        assert ("pgb-retry-help" in operator.get(list_url("job"), {"state": state}, follow=True).text) == (state == 13)
+
+
 def test_large_counts_are_estimates_or_lower_bounds(operator, short_scans):
     queue = JobFactory(scheduled=True).queue
     JobFactory.create_batch(9)

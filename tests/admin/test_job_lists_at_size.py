@@ -29,7 +29,7 @@ from generate_series(1, 20000) as n;
 
 update pgbroker.job
 set state = 1, unmet = 0, worker_id = id / 10, lease_token = id, leased_at = now(), lease_expires_at = now(),
-    is_tracked = true
+    started_at = now(), is_tracked = true
 where id % 10 = 0;
 
 insert into pgbroker.job_progress (job_id, lease_token, done, stage, updated_at)

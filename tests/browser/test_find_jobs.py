@@ -1,6 +1,7 @@
 """Find a job with the tabs, filters and search box, in each theme and on a phone."""
 
 import pytest
+from django.db import connection
 from playwright.sync_api import Page, expect
 
 from tests import factories
@@ -36,9 +37,11 @@ def test_filter_and_search_by_keyboard(theme: str, page: Page):
 
 
 def test_long_values_fit_the_screen(theme: str, page: Page):
+    with connection.cursor() as cursor:
+        cursor.execute("select setval(pg_get_serial_sequence('pgbroker.job', 'id'), 11000000)")
     kind = factories.JobTypeFactory(name="example_project.reports.tasks.build_monthly_report")
     arguments = {f"argument_{number}": "x" * 200 for number in range(20)}
-    job = factories.JobProgressFactory(job__id=11_000_000, job__job_type=kind, job__payload__arguments=arguments).job
+    job = factories.JobProgressFactory(job__job_type=kind, job__payload__arguments=arguments).job
     factories.ExecutionFactory(job_id=job.pk, failed=True, error_message="y" * 500, finished_at=job.leased_at)
     factories.ArchivedJobFactory(job_type=kind, dead=True, arguments=arguments, error_message="y" * 500)
 

@@ -36,6 +36,7 @@ from django_pgbroker.domain.job_search import parse_search
 from django_pgbroker.domain.options import LARGEST_ID
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
+from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.job import PREFETCHED_HELP
 from django_pgbroker.models.left import Left
 from django_pgbroker.models.state_labels import state_label
@@ -221,13 +222,13 @@ class JobChangeList(KeysetChangeList):
         for pk in ids:
             by_admin.setdefault(self._admin_of(self.batch.jobs[pk]), []).append(pk)
         if self._is_customized:
-            return list(self._with_columns(self.queryset).filter(pk__in=ids))
+            return list(self._with_columns(self.queryset).filter(has_id(ids)))
         jobs: dict[int, Any] = {}
         for admin, own_ids in by_admin.items():
             rows = self._with_columns(admin.get_queryset(self.request).defer(*admin.list_defer))
             # The columns of a mixed list don't include progress.
             rows = rows if by_admin.keys() == {self.model_admin} else rows.prefetch_related(None)
-            jobs |= {job.pk: job for job in rows.filter(pk__in=own_ids).order_by("-pk")[: len(own_ids)]}
+            jobs |= {job.pk: job for job in rows.filter(has_id(own_ids)).order_by("-pk")[: len(own_ids)]}
         return [jobs[pk] for pk in ids if pk in jobs]
 
     def _with_columns(self, rows: Rows) -> Rows:
@@ -308,6 +309,13 @@ class JobChangeList(KeysetChangeList):
         if "prefetched" not in self.chosen:
             return None
         return {"text": PREFETCHED_HELP, "both_query": self.get_query_string({"prefetched": None})}
+
+    def explains_retry(self) -> bool:
+        actions = {
+            each.slug for each in self.model_admin.bulk_actions if self.model_admin.is_permitted(self.request, each)
+        }
+        has_unsuccessful = any(job.state > JobState.COMPLETED for job in self.result_list)
+        return has_unsuccessful and {"retry", "redrive"} <= actions
 
     def coverage(self) -> Iterator[dict[str, Any]]:
         """How far each unfinished scan got. Only a scan in ID order has a meaningful time."""

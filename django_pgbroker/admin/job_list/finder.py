@@ -18,7 +18,7 @@ from django_pgbroker.admin.screen import Rows
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.models import Job, JobTag
-from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, run_scans
+from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, has_id, run_scans
 from django_pgbroker.models.job import PREFETCHED
 from django_pgbroker.models.querysets import Leads, in_group
 from django_pgbroker.operations.job_sampling import find_recently_finished
@@ -132,7 +132,7 @@ class JobFinder:
             return
         finished, dead = (batch.unfinished[each].last_key[0] if each in tables else 0 for each in ("finished", "dead"))
         if ids := find_recently_finished(self.tables[tables[0]].db, finished, dead, SCAN_ROWS["lookup"]):
-            scans = {table: self._scan(table, self.tables[table].filter(pk__in=ids), table) for table in tables}
+            scans = {table: self._scan(table, self.tables[table].filter(has_id(ids)), table) for table in tables}
             for result in run_scans(scans).values():
                 batch.jobs |= result.labels
 
