@@ -84,7 +84,7 @@ def load(client: Client, url: str) -> tuple[float, float, int]:
     started = time.perf_counter()
     with connection.execute_wrapper(timed):
         response = client.get(url)
-    if response.status_code == 302 and "e=1" not in response["Location"]:
+    if response.status_code == 302 and "?e=1" not in response["Location"]:
         return load(client, response["Location"])
     assert response.status_code == 200, (url, response.status_code)
     return sum(durations) * 1000, (time.perf_counter() - started) * 1000, len(durations)

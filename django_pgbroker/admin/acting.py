@@ -13,6 +13,7 @@ from django.core.exceptions import PermissionDenied
 from django.forms import Media
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect, QueryDict
 from django.urls import reverse
+from django.utils.http import url_has_allowed_host_and_scheme
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
 
@@ -125,7 +126,7 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
             return _("Actions on all matching jobs use filters, not a search. Nothing was changed.")
         known = {*self.filter_names(), "q", BEFORE, AFTER, ERROR_FLAG}
         if unknown := sorted(set(request.GET) - known):
-            return _("Unknown filter “%(name)s”. Nothing was changed. Choose a filter from the sidebar.") % {
+            return _("Unknown filter “%(name)s”. Nothing was changed. Choose a filter on the list.") % {
                 "name": unknown[0][:40]
             }
         if request.GET.get(RunGroupFilter.parameter_name):
@@ -195,17 +196,20 @@ class ActingScreen(ExtraButtonsMixin, ReadOnlyScreen):
         if row is None:
             return HttpResponseRedirect(self.page_url(pk))
         self.require(request, action, row)
+        next_url = request.GET.get("next")
+        if not url_has_allowed_host_and_scheme(next_url, allowed_hosts=None):
+            next_url = None
         choice = Choice(
             action.select(self.target_of(row)),
             self.phrase_of(row),
-            self.page_url(pk),
+            next_url or self.page_url(pk),
             subject=row,
             short=self.short_phrase_of(row),
             remark=self.remark_on(action, row),
         )
         response = confirm_or_carry_out(self, request, action, choice)
         if response.status_code == 302:
-            return HttpResponseRedirect(self.find_page_url(request, pk) or self.list_url())
+            return HttpResponseRedirect(next_url or self.find_page_url(request, pk) or self.list_url())
         return response
 
     def act_on_selection(self, request: HttpRequest, action: Action) -> HttpResponse | None:

@@ -11,7 +11,7 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_key
 from django_pgbroker.domain.actions import ACTIONS
-from django_pgbroker.domain.states import Outcome
+from django_pgbroker.domain.states import FAILURES, Outcome
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
 from django_pgbroker.models.querysets import in_group
 from django_pgbroker.models.state_labels import state_label
@@ -66,7 +66,7 @@ class OutcomeFilter(IdFilter):
 
     def condition(self, value: str, model: Any) -> Q:
         if value == "failures":
-            return Q(outcome__in=(Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST))
+            return Q(outcome__in=FAILURES)
         return super().condition(value, model)
 
 

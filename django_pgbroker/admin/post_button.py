@@ -5,7 +5,7 @@ What its handler leaves open is closed here: no method but POST, staff of whatev
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any, cast, override
+from typing import Any, override
 from urllib.parse import urljoin
 
 from admin_extra_buttons.buttons import StandardButton
@@ -91,7 +91,7 @@ class PostHandler(ButtonHandler):
     def _answer(self, model_admin: Any, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
         back_url = model_admin.page_url(kwargs["pk"]) if "pk" in kwargs else model_admin.list_url()
         if request.method == "POST":
-            view = partial(cast("View", self.func), model_admin, request, *args, **kwargs)
+            view: View = partial(self.func, model_admin, request, *args, **kwargs)
             return submit_once(model_admin, request, view, back_url)
         request.current_app = model_admin.admin_site.name
         context = {

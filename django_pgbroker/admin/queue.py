@@ -1,13 +1,11 @@
 """The screen of queues: sampled depth, oldest wait, who paused what."""
 
-from dataclasses import replace
-from typing import Any, cast
+from typing import Any
 
 from django.contrib import admin
 from django.db.models import F, QuerySet
-from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
+from django.http import HttpRequest
 from django.utils.html import format_html
-from django.utils.http import url_has_allowed_host_and_scheme
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext as _
 from django.utils.translation import gettext_lazy
@@ -75,16 +73,6 @@ class QueueScreen(ActingScreen):
     def get_changelist(self, request: HttpRequest, **kwargs: Any) -> type[KeysetChangeList]:
         """All on one page."""
         return QueueChangeList
-
-    def act_on_one(self, request: HttpRequest, action: Action, pk: int) -> HttpResponse:
-        """Return to the page in ``?next=``, which the dashboard's buttons set."""
-        response: Any = super().act_on_one(request, action, pk)
-        url = request.GET.get("next", "")
-        if url_has_allowed_host_and_scheme(url, allowed_hosts=None):
-            if isinstance(response, HttpResponseRedirect):
-                return HttpResponseRedirect(url)
-            response.context_data["choice"] = replace(response.context_data["choice"], back_url=url)
-        return cast("HttpResponse", response)
 
     def target_of(self, row: Queue) -> str:
         """Operations call a queue by its name."""

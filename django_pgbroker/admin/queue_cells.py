@@ -4,7 +4,9 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from django.utils.html import format_html
 from django.utils.text import capfirst
+from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import NOTHING, badge, duration_between
 from django_pgbroker.admin.viewer import Viewer
@@ -13,6 +15,7 @@ from django_pgbroker.models import Job, Queue, Worker
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.overview import list_workers
 from django_pgbroker.operations.queue_status import QueueStatus, read_queue_statuses
+from django_pgbroker.presenters.text import format_count
 
 
 @dataclass(frozen=True)
@@ -33,7 +36,15 @@ class QueueCells:
         return self._link_jobs(age, JobState.PENDING)
 
     def depth(self, state: JobState) -> str:
-        return self._link_jobs(str(self.status.depths[state]), state)
+        count = str(self.status.depths[state])
+        if state is not JobState.RUNNING or not self.status.prefetched:
+            return self._link_jobs(count, state)
+        prefetched = _("%(count)s prefetched") % {"count": format_count(self.status.prefetched)}
+        return format_html(
+            '{} <span class="pgb-under">{}</span>',
+            self._link_jobs(count, state, prefetched=0),
+            self._link_jobs(prefetched, state, prefetched=1),
+        )
 
     def depths(self) -> list[tuple[str, int, str]]:
         """Return the name, count and link of each state."""
@@ -45,10 +56,10 @@ class QueueCells:
     def workers(self) -> str:
         if not self.viewer.can_view(Worker):
             return NOTHING
-        return self.viewer.link(self.status.workers, Worker, stopped=0)
+        return self.viewer.link(self.status.workers, Worker, stopped=0, queue=self.status.queue.pk)
 
-    def _link_jobs(self, text: str, state: JobState) -> str:
-        return self.viewer.link(text, Job, state=state.value, queue=self.status.queue.pk)
+    def _link_jobs(self, text: str, state: JobState, **filters: int) -> str:
+        return self.viewer.link(text, Job, state=state.value, queue=self.status.queue.pk, **filters)
 
 
 def read_queue_cells(viewer: Viewer, queues: Sequence[Any]) -> list[QueueCells]:

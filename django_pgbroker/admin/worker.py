@@ -5,7 +5,7 @@ from datetime import datetime
 from typing import Any
 
 from django.contrib import admin
-from django.db.models import Case, When
+from django.db.models import Case, Q, When
 from django.db.models.functions import Coalesce
 from django.http import HttpRequest
 from django.utils.html import format_html, format_html_join
@@ -16,7 +16,7 @@ from django.utils.translation import gettext_lazy
 from django_pgbroker.admin.acting import ActingScreen, with_actions
 from django_pgbroker.admin.audit_sections import audit_sections
 from django_pgbroker.admin.display import NOTHING, badge, breakable, duration_between, is_key, link, list_link, moment
-from django_pgbroker.admin.filters import StoppedFilter
+from django_pgbroker.admin.filters import QueueFilter, StoppedFilter
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
 from django_pgbroker.admin.restricted_columns import RestrictedColumns
 from django_pgbroker.admin.screen import Rows
@@ -24,7 +24,7 @@ from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.presence import describe_queues
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import Job, JobType, Worker
+from django_pgbroker.models import Job, JobType, Queue, Worker
 from django_pgbroker.models.job import PREFETCHED, PREFETCHED_HELP
 from django_pgbroker.operations.audit_log import AuditQuery
 from django_pgbroker.operations.overview import presence_of
@@ -36,10 +36,23 @@ _SHOWN_JOBS = 100
 _NAMED_JOBS, _MAX_CLAIMED = 3, 10_000
 
 
-def _claimed_jobs() -> Rows:
+def _claimed_jobs(viewer: Viewer) -> Rows:
     # The state and the order lead to the small index of running jobs. The worker's column has no index.
-    jobs: Rows = Job.objects.filter(state=JobState.RUNNING).annotate(since=Coalesce("started_at", "leased_at"))
+    jobs: Rows = (
+        viewer.rows(Job)
+        .select_related(None)
+        .filter(state=JobState.RUNNING)
+        .annotate(since=Coalesce("started_at", "leased_at"))
+    )
     return jobs.order_by("id")
+
+
+class ServedQueueFilter(QueueFilter):
+    column = "pk"
+
+    def condition(self, value: str, model: Any) -> Q:
+        queue = Queue.objects.filter(super().condition(value, Queue)).first()
+        return Q(queues__has_key=queue.name) if queue else Q(pk=None)
 
 
 class WorkerChangeList(KeysetChangeList):
@@ -49,7 +62,8 @@ class WorkerChangeList(KeysetChangeList):
         super().get_results(request)
         if "current_jobs" not in self.list_display:
             return
-        claimed = _claimed_jobs().filter(worker_id__in=[worker.pk for worker in self.result_list])
+        viewer = Viewer(self.model_admin.admin_site, request)
+        claimed = _claimed_jobs(viewer).filter(worker_id__in=[worker.pk for worker in self.result_list])
         columns = ("id", "worker_id", "job_type_id", "since", "prefetched")
         jobs = list(claimed.annotate(prefetched=PREFETCHED).values_list(*columns, named=True)[:_MAX_CLAIMED])
         names = dict(JobType.objects.filter(pk__in={job.job_type_id for job in jobs}).values_list("pk", "name"))
@@ -75,7 +89,7 @@ class WorkerScreen(RestrictedColumns, ActingScreen):
     key = ("is_live", "id")
     list_display = ("name", "presence", "current_jobs", "running", "queue_names", "heartbeat", "started")
     column_models = {"current_jobs": Job}
-    list_filter = (StoppedFilter,)
+    list_filter = (StoppedFilter, ServedQueueFilter)
     search_fields = ()
     note = gettext_lazy(
         "Live workers come first. Busy slots are as of the last heartbeat. Stopped workers are listed for a week."
@@ -156,8 +170,8 @@ class WorkerScreen(RestrictedColumns, ActingScreen):
             Section(_("Timing"), self._times(obj)),
             Section(_("Registered job types"), text="\n".join(known) or _("none")),
         ]
-        if Viewer(self.admin_site, request).can_view(Job):
-            sections[1:1] = self._job_sections(obj)
+        if (viewer := Viewer(self.admin_site, request)).can_view(Job):
+            sections[1:1] = self._job_sections(viewer, obj)
         return sections + audit_sections(request, AuditQuery(worker_id=obj.pk))
 
     def _facts(self, worker: Any) -> list[tuple[str, Any]]:
@@ -184,8 +198,8 @@ class WorkerScreen(RestrictedColumns, ActingScreen):
             (_("Stopped"), worker.stopped_at),
         ]
 
-    def _job_sections(self, worker: Any) -> list[Section]:
-        claimed = _claimed_jobs().filter(worker_id=worker.pk).prefetch_related("job_type", "queue")
+    def _job_sections(self, viewer: Viewer, worker: Any) -> list[Section]:
+        claimed = _claimed_jobs(viewer).filter(worker_id=worker.pk).prefetch_related("job_type", "queue")
         running = _job_table(claimed.exclude(PREFETCHED), _("Running for"), worker.read_at)
         prefetched = _job_table(claimed.filter(PREFETCHED), _("Claimed for"), worker.read_at)
         everything = ListLink("job", {"state": JobState.RUNNING.value, "worker": worker.pk}, _("View all claimed jobs"))

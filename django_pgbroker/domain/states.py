@@ -64,6 +64,10 @@ class Outcome(IntEnum):
         return self.label
 
 
+#: The outcomes that count as a failed attempt.
+FAILURES = (Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST)
+
+
 class ParkedReason(IntEnum):
     """What a parked job waits for. ``job.parked_on`` names it.
 

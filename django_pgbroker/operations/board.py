@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from django.db.models import F, Q, Sum
 
-from django_pgbroker.domain.states import Outcome
+from django_pgbroker.domain.states import FAILURES, Outcome
 from django_pgbroker.models import DeadLetter, StatMinute
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.left import Left
@@ -18,8 +18,6 @@ from django_pgbroker.operations.overview import QueueOverview, WorkerOverview, l
 #: Dead letters on the board, and characters of their errors.
 SHOWN_DEAD_LETTERS = 10
 _ERROR_START = 200
-
-_FAILURES = (Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST)
 
 
 class Rate(NamedTuple):
@@ -81,7 +79,7 @@ def _read_rates(using: str, read_at: datetime) -> dict[str, Rate]:
     recent = StatMinute.objects.using(using).filter(minute__gte=begin).values_list("queue__name")
     sums = recent.annotate(
         done=Sum("jobs", filter=Q(outcome=Outcome.COMPLETED), default=0),
-        failed=Sum("jobs", filter=Q(outcome__in=_FAILURES), default=0),
+        failed=Sum("jobs", filter=Q(outcome__in=FAILURES), default=0),
     )
     return {name: Rate(float(done) / seconds, float(failed) / seconds) for name, done, failed in sums}
 

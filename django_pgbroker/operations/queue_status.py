@@ -10,8 +10,9 @@ from django.db.models import Exists, OuterRef, QuerySet
 
 from django_pgbroker.domain.presence import Presence
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import Breaker
+from django_pgbroker.models import Breaker, Job
 from django_pgbroker.models.clock import Clock
+from django_pgbroker.models.job import PREFETCHED
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.overview import WorkerOverview
 from django_pgbroker.store.sampling import COUNT_BOUND, measure_queues
@@ -23,6 +24,9 @@ _SHARED_LIMIT = (JobState.RUNNING, JobState.BLOCKED, JobState.PARKED)
 
 #: Workers sample every five seconds. After two missed samples, the reader counts for itself.
 _SAMPLE_LIFETIME = timedelta(seconds=12)
+
+#: A sample counts prefetched jobs as running. They are told apart if there are fewer claimed jobs than this.
+_MOST_CLAIMED = 10_000
 
 
 class Depth(NamedTuple):
@@ -43,6 +47,7 @@ class QueueStatus:
     depths: dict[JobState, Depth]
     oldest_pending_at: datetime | None
     workers: int
+    prefetched: int
 
     @property
     def label(self) -> str:
@@ -78,7 +83,13 @@ def read_queue_statuses(queues: Sequence[Any], workers: Sequence[WorkerOverview]
         for name in worker.queues
         if name not in worker.paused_queues
     )
-    return [QueueStatus(queue, *samples[queue.pk], served[queue.name]) for queue in queues]
+    claimed: Counter[tuple[int, bool]] = Counter()
+    if 0 < sum(depths[JobState.RUNNING].jobs for depths, _ in samples.values()) < _MOST_CLAIMED:
+        jobs = Job.objects.using(queues[0]._state.db).filter(state=JobState.RUNNING).annotate(is_prefetched=PREFETCHED)
+        claimed.update(jobs.order_by("id").values_list("queue_id", "is_prefetched")[:_MOST_CLAIMED])
+        for queue_id, (depths, _) in samples.items():
+            depths[JobState.RUNNING] = Depth(claimed[queue_id, False], is_exact=claimed.total() < _MOST_CLAIMED)
+    return [QueueStatus(queue, *samples[queue.pk], served[queue.name], claimed[queue.pk, True]) for queue in queues]
 
 
 def _read_samples(rows: Sequence[Any], bound: int) -> dict[int, tuple[dict[JobState, Depth], datetime | None]]:

@@ -11,7 +11,7 @@ from django_pgbroker.domain.failures.breakers import StoredBreaker
 from django_pgbroker.domain.failures.quarantined import park_quarantined
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import ClaimedJob, Gates, Verdict
-from django_pgbroker.domain.states import Outcome
+from django_pgbroker.domain.states import FAILURES, Outcome
 from django_pgbroker.runtime.declared_breakers import list_declared_breakers
 from django_pgbroker.runtime.gates_news import announce_gates
 from django_pgbroker.runtime.waiting_log import tell_quarantined
@@ -20,8 +20,6 @@ from django_pgbroker.store.failures.quarantine import count_deaths
 from django_pgbroker.worker.claims import InFlightJobs, release_matching
 from django_pgbroker.worker.pools.base import Pools
 from django_pgbroker.worker.session import Session
-
-_FAILURES = frozenset({Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST})
 
 #: Successes wait for at most this fraction of the shortest window.
 _PATIENCE = 0.25
@@ -123,7 +121,7 @@ class BreakerCounts:
         if not self._breakers:
             return
         for verdict, claim in ended:
-            is_failure = verdict.outcome in _FAILURES
+            is_failure = verdict.outcome in FAILURES
             if not (is_failure or verdict.outcome is Outcome.COMPLETED):
                 continue
             for breaker_id in (*self._by_type.get(claim.job_type_id, ()), *self._by_queue.get(claim.queue_id, ())):

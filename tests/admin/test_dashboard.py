@@ -129,9 +129,17 @@ def test_without_a_recent_sample_jobs_are_counted_and_each_number_links_to_them(
     factories.JobFactory(running=True, started_at=None, leased_at=ago(seconds=30))
     cells = cells_of(operator)["default"]
     assert cells.status.oldest_pending_at == oldest.available_at
-    assert [count for _, count, _ in cells.depths()] == [1, 2, 2, 3, 0]
+    assert [count for _, count, _ in cells.depths()] == [1, 1, 2, 3, 0]
+    assert cells.status.prefetched == 1
     for _, count, link in cells.depths():
         assert len(operator.get(href(link), follow=True).context["cl"].result_list) == count
+
+
+def test_the_worker_count_links_to_the_queues_workers(operator):
+    factories.QueueFactory()
+    worker = factories.WorkerFactory(queues={"default": 1})
+    factories.WorkerFactory(queues={"other": 1})
+    assert operator.get(href(cells_of(operator)["default"].workers())).context["cl"].result_list == [worker]
 
 
 def test_a_count_that_reached_its_limit_says_so(operator):
@@ -230,6 +238,7 @@ def test_an_action_never_returns_to_another_site(operator):
 def test_the_dashboard_makes_at_most_15_queries(staff_with):
     for name in "abcdef":
         make_problems(name)
+        factories.JobFactory(running=True)
     client = staff_with("pause_queue", *[f"view_{model}" for model in MODELS])
     with CaptureQueriesContext(connection) as queries:
         assert client.get(URL).status_code == 200

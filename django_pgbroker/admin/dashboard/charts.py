@@ -12,13 +12,11 @@ from django_pgbroker.admin.dashboard.svg import draw_chart
 from django_pgbroker.admin.display import NOTHING
 from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.domain.durations import describe_seconds
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.states import FAILURES, JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.activity import Activity
 from django_pgbroker.presenters.text import format_count
-
-_FAILURES = (Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST)
 
 
 class Series(NamedTuple):
@@ -75,7 +73,7 @@ def build_charts(viewer: Viewer, activity: Activity, filters: Mapping[str, Any])
     step = {"step": describe_seconds(activity.step.total_seconds())}
     return [
         chart("throughput", _("Throughput"), _("jobs per %(step)s") % step, [count(Outcome.COMPLETED)]),
-        chart("failures", _("Failures"), _("attempts per %(step)s") % step, [count(each) for each in _FAILURES]),
+        chart("failures", _("Failures"), _("attempts per %(step)s") % step, [count(each) for each in FAILURES]),
         *[
             chart(measure, title, _("estimated"), [percentile(measure, percent) for percent in (50, 95, 99)])
             for measure, title in (("wait", _("Wait time")), ("run", _("Run time")))

@@ -155,7 +155,8 @@ class JobFinder:
                 dead = rows.died_of(read_fingerprint(self.params["fingerprint"]))  # type: ignore[attr-defined]
                 scan = self._scan(table, dead, table, pinned=["fingerprint"])
             else:
-                scan = self._scan(table, rows, table)
+                is_listed = self.search or TABLE_STATES[table] & self.listed
+                scan = self._scan(table, rows, table if is_listed else "state")
             yield table, _Source(scan, TABLE_STATES[table])
 
     def _live_sources(self, rows: Rows) -> Iterator[tuple[str, _Source]]:

@@ -17,7 +17,6 @@ from django_pgbroker.admin.keyset import AFTER, BEFORE
 from django_pgbroker.admin.post_button import make_button
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.admin.workflows.signal_links import send_url
-from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.models import Signal, Tenant
 from django_pgbroker.operations.audit_log import AuditQuery
@@ -60,7 +59,8 @@ class SignalScreen(ActingScreen):
     def _describe_awaited(self, request: HttpRequest) -> dict[str, Any]:
         if not request.user.has_perm("django_pgbroker.view_job"):
             return {}
-        found, now = list_awaited_signals(), read_clock(get_settings().database)
+        using = Signal.objects.all().db
+        found, now = list_awaited_signals(using), read_clock(using)
         rows = [
             {
                 "name": each.name,

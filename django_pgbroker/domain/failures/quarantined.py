@@ -3,10 +3,9 @@
 from collections.abc import Collection
 
 from django_pgbroker.domain.records import Verdict
-from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.states import FAILURES, JobState
 
 _WAITING = (JobState.SCHEDULED, JobState.PENDING)
-_FAULTS = (Outcome.FAILED, Outcome.TIMED_OUT, Outcome.LOST)
 
 
 def park_quarantined(verdict: Verdict, quarantined: Collection[int]) -> Verdict:
@@ -19,7 +18,7 @@ def park_quarantined(verdict: Verdict, quarantined: Collection[int]) -> Verdict:
     error = verdict.error
     if error is None or error.fingerprint not in quarantined:
         return verdict
-    if verdict.next_state not in _WAITING or verdict.outcome not in _FAULTS:
+    if verdict.next_state not in _WAITING or verdict.outcome not in FAILURES:
         return verdict
     reason = f"error group {error.fingerprint:016x} is quarantined"
     return verdict._replace(next_state=JobState.PARKED, delay_seconds=0.0, reason=reason)

@@ -16,25 +16,26 @@ with shares as (
     left join lateral pg_partition_tree(('pgbroker.' || name)::regclass) as tree on true
     group by name
 ),
+-- A fixed seed reads the same pages each time, so they stay cached and the counts don't flicker.
 -- The limits only keep the plan's estimated cost below that of JIT compilation.
 sampled as (
     (
         select 'job' as name, state
-        from pgbroker.job tablesample system (100 * (select share from shares where name = 'job'))
+        from pgbroker.job tablesample system (100 * (select share from shares where name = 'job')) repeatable (0)
         limit 200 * %(pages)s::int
     )
     union all
     (
         select 'archived_job_finished', state
         from pgbroker.archived_job_finished
-            tablesample system (100 * (select share from shares where name = 'archived_job_finished'))
+            tablesample system (100 * (select share from shares where name = 'archived_job_finished')) repeatable (0)
         limit 200 * %(pages)s::int
     )
     union all
     (
         select 'archived_job_dead', state
         from pgbroker.archived_job_dead
-            tablesample system (100 * (select share from shares where name = 'archived_job_dead'))
+            tablesample system (100 * (select share from shares where name = 'archived_job_dead')) repeatable (0)
         limit 200 * %(pages)s::int
     )
 )

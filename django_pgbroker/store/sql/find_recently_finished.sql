@@ -8,7 +8,8 @@ select recent.id
 from (
     select child.oid, pg_relation_size(child.oid) / current_setting('block_size')::int as pages
     from pg_partition_tree('pgbroker.archived_job') as tree
-    join pg_class as child on child.oid = tree.relid
+    -- With a plain join, PostgreSQL may measure and lock every table in the database.
+    cross join lateral (select oid, relpartbound from pg_class where oid = tree.relid offset 0) as child
     where pg_relation_size(child.oid) > 0
         and coalesce(
             substring(pg_get_expr(child.relpartbound, child.oid) from 'TO \(''([^'']*)''\)')::timestamptz, 'infinity'

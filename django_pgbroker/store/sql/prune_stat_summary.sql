@@ -1,5 +1,5 @@
 -- purpose: delete the steps that are too old for any chart
--- params:  kept integer (steps), steps integer[] (seconds)
+-- params:  kept int (steps), steps int[] (seconds)
 -- returns: nothing
 -- moves:
 -- locks:   stat_summary rows

@@ -1,5 +1,5 @@
 -- purpose: read a chart's range from stat_summary, and from the newest rows of stat_minute that it doesn't include yet
--- params:  step integer (seconds), points integer (steps), queue_id bigint (0: all), bound bigint (rows of stat_minute)
+-- params:  step int (seconds), points int (steps), queue_id bigint (0: all), bound bigint (rows of stat_minute)
 -- returns: start, is_complete, starts_at, measure, bucket, jobs, microseconds (one row with nulls if nothing ran)
 -- moves:
 -- locks:   none

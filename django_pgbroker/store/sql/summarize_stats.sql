@@ -1,5 +1,5 @@
 -- purpose: add the next whole minutes of stat_minute to stat_summary; the caller holds the maintenance task's lock
--- params:  batch bigint (rows, rounded up to a whole minute), steps integer[] (seconds, including 60)
+-- params:  batch bigint (rows, rounded up to a whole minute), steps int[] (seconds, including 60)
 -- returns: count (rows read)
 -- moves:
 -- locks:   stat_summary rows
