@@ -80,6 +80,9 @@ nav:
           - how-to/backup.md
       - Operate:
           - how-to/admin.md
+          - how-to/dashboard.md
+          - how-to/find-jobs.md
+          - how-to/tags.md
           - how-to/operate.md
           - how-to/queues.md
           - how-to/change-limits.md

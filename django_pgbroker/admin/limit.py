@@ -51,7 +51,7 @@ class LimitChangeList(WholeChangeList):
     @override
     def get_results(self, request: HttpRequest) -> None:
         super().get_results(request)
-        for overview in read_usage(self.result_list):
+        for overview in read_usage(self.result_list, using=self.queryset.db):
             overview.limit.overview = overview
 
 

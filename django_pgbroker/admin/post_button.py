@@ -91,7 +91,7 @@ class PostHandler(ButtonHandler):
     def _answer(self, model_admin: Any, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
         back_url = model_admin.page_url(kwargs["pk"]) if "pk" in kwargs else model_admin.list_url()
         if request.method == "POST":
-            view: View = partial(self.func, model_admin, request, *args, **kwargs)
+            view: Callable[[], Any] = partial(self.func, model_admin, request, *args, **kwargs)
             return submit_once(model_admin, request, view, back_url)
         request.current_app = model_admin.admin_site.name
         context = {

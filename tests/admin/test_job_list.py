@@ -94,6 +94,7 @@ def in_each_table(arguments=None, correlation_id=None, **fields):
 def short_scans(monkeypatch):
     monkeypatch.setattr(finder, "SCAN_ROWS", dict.fromkeys(finder.SCAN_ROWS, 4))
     monkeypatch.setattr(changelist, "FURTHER_SCALE", 2)
+    monkeypatch.setattr(changelist, "ARCHIVE_SCALE", 1)
     monkeypatch.setattr(KeysetChangeList, "window_rows", 4)
 
 
@@ -364,6 +365,15 @@ def test_new_jobs_do_not_shift_the_next_page(operator, short_scans, monkeypatch)
     JobFactory.create_batch(6)
 
     assert ids(follow(operator, first, first.older_query)) == newest_first(*jobs[2:4])
+
+
+def test_without_a_backlog_a_search_reads_more_of_the_archive(operator, short_scans, monkeypatch):
+    monkeypatch.setattr(changelist, "ARCHIVE_SCALE", 10)
+    wanted = factories.ArchivedJobFactory(arguments={"invoice": 9})
+    factories.ArchivedJobFactory.create_batch(20)
+    page = operator.get(list_url("job"), {"q": "invoice=9"}).context["cl"]
+    assert [job.pk for job in page.result_list] == [wanted.pk]
+    assert not page.older_query
 
 
 def test_large_payloads_shorten_a_batch(operator, short_scans):

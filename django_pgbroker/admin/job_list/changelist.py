@@ -34,7 +34,7 @@ from django_pgbroker.admin.keyset import AFTER, BEFORE, FURTHER, FURTHER_SCALE, 
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
 from django_pgbroker.domain.job_search import parse_search
 from django_pgbroker.domain.options import LARGEST_ID
-from django_pgbroker.domain.states import JobState
+from django_pgbroker.domain.states import FINISHED_STATES, JobState
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, Worker
 from django_pgbroker.models.index_scan import has_id
 from django_pgbroker.models.job import PREFETCHED_HELP
@@ -44,6 +44,7 @@ from django_pgbroker.operations.job_sampling import estimate_job_counts
 from django_pgbroker.presenters.text import format_count
 
 _MODELS: dict[str, list[Any]] = {"live": [Job], "finished": [ArchivedJob], "dead": [DeadLetter, ArchivedJob]}
+ARCHIVE_SCALE = 10
 _MOST_TERMS = 12
 _LONGEST_SEARCH = 1_000
 _PARAMETERS = {*TAB_PARAMETERS, *(each.parameter_name for each in JOB_FILTERS)}
@@ -179,11 +180,16 @@ class JobChangeList(KeysetChangeList):
                 self.search, self.text_query = by_id, self.get_query_string({"q": f'"{first.value}"'})
                 return batch
         try:
-            return self.finder.find(self.cursor)
+            batch = self.finder.find(self.cursor)
         except DataError as error:
             if not isinstance(error.__cause__, UntranslatableCharacter):
                 raise
             return Batch()  # No job can contain a character that the database's encoding lacks.
+        # Live jobs are the expensive part. Without a backlog of them, a search can afford more of the archive.
+        is_sparse = batch.unfinished and len(batch.jobs) < self.list_per_page
+        if is_sparse and not self.resume and batch.incomplete <= FINISHED_STATES:
+            return self.finder.find(FIRST._replace(scale=ARCHIVE_SCALE))
+        return batch
 
     @property
     def _signer(self) -> Signer:
