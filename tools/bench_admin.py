@@ -3,7 +3,7 @@
     createdb admin_bench
     DATABASE_URL=postgres:///admin_bench .venv/bin/python -m tools.bench_admin [PAGE ...]
 
-The first run fills the database, which takes a few minutes and 6 GB. The exit status is 1 if a page is over its budget.
+The first run fills the database, which takes a few minutes and 7 GB. The exit status is 1 if a page is over its budget.
 """
 
 import os
