@@ -50,6 +50,10 @@ class QueueStatus:
     prefetched: int
 
     @property
+    def has_jobs(self) -> bool:
+        return any(depth.jobs for depth in self.depths.values())
+
+    @property
     def label(self) -> str:
         if self.queue.is_paused:
             return "paused"

@@ -72,6 +72,11 @@ def test_a_new_project_has_no_problems_and_empty_charts(operator):
     assert [chart.svg for chart in context["charts"]] == [""] * 4
 
 
+def test_an_empty_queue_is_a_problem_if_nothing_has_a_worker(operator):
+    queue = factories.QueueFactory()
+    assert problem_links(operator) == [detail_url("queue", queue.pk)]
+
+
 def test_each_problem_is_listed_and_nothing_else(operator):
     factories.JobFactory(running=True, worker__job_type_ids=[factories.JobTypeFactory().pk])
     factories.QueueFactory(name="unused")
@@ -202,6 +207,7 @@ def test_stored_text_is_escaped_and_nothing_is_inline(operator):
 @pytest.mark.parametrize("model", MODELS)
 def test_a_user_sees_only_the_models_that_they_can_view(staff_with, model):
     problems = make_problems()
+    factories.WorkerFactory(job_type_ids=[factories.JobTypeFactory().pk])
     factories.ArchivedJobFactory(dead=True)
     count_attempts(factories.QueueFactory(), 10)
     client = staff_with(f"view_{model}")

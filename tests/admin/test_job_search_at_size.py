@@ -105,22 +105,6 @@ def test_each_page_reads_a_bounded_number_of_rows(jobs, operator, monkeypatch, s
     assert not problems, "\n".join(problems)
 
 
-@pytest.mark.parametrize("statistics", STATISTICS)
-def test_the_dashboard_reads_a_bounded_number_of_rows(jobs, operator, statistics):
-    factories.JobFactory(running=True)
-    with connection.cursor() as cursor:
-        cursor.execute(
-            "insert into pgbroker.stat_minute select date_trunc('minute', now()) - n / 20 * interval '1 minute',"
-            " mod(n, 20), 1, 1, 1, 0, 0, 1, 0, 0 from generate_series(1, 100000) as n"
-        )
-    STATISTICS[statistics]()
-    with CaptureQueriesContext(connection) as captured:
-        assert operator.get("/admin/django_pgbroker/?since=7d").status_code == 200
-    for query in [each["sql"] for each in captured if "pgbroker" in each["sql"]]:
-        assert count_rows(query) <= 21_000, query
-        assert estimated_cost(query) < 100_000, query
-
-
 def test_estimates_need_no_statistics(jobs):
     STATISTICS["drained"]()
 

@@ -71,6 +71,7 @@ def test_a_custom_site_gets_the_dashboard_and_keeps_its_own_behaviour(operator):
 @pytest.mark.urls("tests.admin.two_sites")
 def test_a_site_shows_only_its_registered_models(operator):
     factories.BreakerFactory(state=1)
+    factories.WorkerFactory()
     factories.QueueFactory()
     response = operator.get("/operations/django_pgbroker/")
     assert response.context["problems"] == []

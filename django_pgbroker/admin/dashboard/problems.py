@@ -55,8 +55,10 @@ def find_problems(viewer: Viewer, queues: Sequence[QueueStatus]) -> list[Problem
 
 
 def _queues_without_worker(viewer: Viewer, queues: Sequence[QueueStatus]) -> Iterator[Problem]:
-    for status in queues:
-        if not status.workers and any(depth.jobs for depth in status.depths.values()):
+    # An empty queue may no longer be in use, so it is a problem only if no queue has a worker.
+    is_all_stopped = not any(status.workers for status in queues)
+    for status in sorted(queues, key=lambda each: not each.has_jobs):
+        if not status.workers and (status.has_jobs or is_all_stopped):
             queue = status.queue
             yield Problem(
                 _("No worker"),

@@ -4,6 +4,7 @@
 -- moves:
 -- locks:   none
 -- index:   job_claim, job_due, job_running, job_blocked, job_parked
-with stale as (select id from pgbroker.queue),
+-- The array keeps the planner from expecting hundreds of queues in a table that was never analyzed.
+with stale as (select unnest(array(select id from pgbroker.queue)) as id),
 {{ queue_samples }}
 select id, oldest, pending, running, scheduled, blocked, parked from sample

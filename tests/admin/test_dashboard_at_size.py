@@ -1,0 +1,35 @@
+"""The dashboard reads a bounded number of rows and never triggers JIT, whatever the statistics say."""
+
+import pytest
+from django.db import connection
+from django.test.utils import CaptureQueriesContext
+
+from tests import factories
+from tests.admin.test_job_search_at_size import estimated_cost
+from tests.admin.test_lists_at_size import count_rows
+from tests.fixtures.statistics import STATISTICS
+
+pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
+
+
+@pytest.mark.parametrize("statistics", STATISTICS)
+def test_the_dashboard_reads_a_bounded_number_of_rows(operator, statistics):
+    job = factories.JobFactory(running=True)
+    with connection.cursor() as cursor:
+        cursor.execute(
+            "insert into pgbroker.stat_minute select date_trunc('minute', now()) - n / 20 * interval '1 minute',"
+            " mod(n, 20), 1, 1, 1, 0, 0, 1, 0, 0 from generate_series(1, 100000) as n"
+        )
+        # At this size, a planner without statistics prefers to sort a whole queue.
+        cursor.execute(
+            "insert into pgbroker.job (id, tenant_id, queue_id, job_type_id, state, created_at, available_at,"
+            " claim_order) overriding system value"
+            " select n, 1, %s, 1, 0, now(), now(), now() from generate_series(1000000, 2000000) as n",
+            [job.queue_id],
+        )
+    STATISTICS[statistics]()
+    with CaptureQueriesContext(connection) as captured:
+        assert operator.get("/admin/django_pgbroker/?since=7d").status_code == 200
+    for query in [each["sql"] for each in captured if "pgbroker" in each["sql"]]:
+        assert count_rows(query) <= 21_000, query
+        assert estimated_cost(query) < 100_000, query
