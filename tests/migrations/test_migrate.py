@@ -91,7 +91,8 @@ def test_a_migrate_gives_up_rather_than_block_the_workers_behind_it(database: Da
     database.migrate()
 
     with database.connect(autocommit=False) as reader:
-        reader.execute("select count(*) from pgbroker.job")
+        for table in TABLES:
+            reader.execute(f"select count(*) from pgbroker.{table}")
         with pytest.raises(OperationalError, match="lock timeout"):
             database.migrate("zero")
 
