@@ -68,12 +68,14 @@ class ReadOnlyScreen(_ModelAdmin):
     def media(self) -> Media:
         return super().media + theme_media() + NAVIGATION_MEDIA
 
+    @property
     @override
-    def get_urls(self) -> list[URLPattern]:
+    def urls(self) -> list[URLPattern]:
+        """Not ``get_urls()``, because django-admin-extra-buttons 2.2.0 skips the versions in other base classes."""
         extend_site(self.admin_site)
-        urls = super().get_urls()
+        urls = super().urls
         for url in urls:
-            if str(url.name).endswith("_changelist"):
+            if str(getattr(url, "name", "")).endswith("_changelist"):
                 url.callback = read_from_replica(url.callback)
         return urls
 
