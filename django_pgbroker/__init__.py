@@ -47,6 +47,7 @@ from django_pgbroker.domain.errors import (
     VerbRefused,
     WaitTimeout,
     WorkerNotFound,
+    WrongTenant,
 )
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
@@ -126,6 +127,7 @@ from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import find_group, open_group, run_group
 from django_pgbroker.operations.workflows.send_signal import asend_signal, send_signal
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict
+from django_pgbroker.tenancy import all_tenants, current_tenant, tenant
 from django_pgbroker.worker.handlers.chunk import ChunkJob
 from django_pgbroker.worker.handlers.context import JobContext, current_job
 
@@ -226,9 +228,11 @@ __all__ = [
     "VerbReport",
     "WaitTimeout",
     "WorkerNotFound",
+    "WrongTenant",
     "aenqueue",
     "aenqueue_many",
     "ajobs_for",
+    "all_tenants",
     "asend_signal",
     "at_least",
     "backfill_schedule",
@@ -242,6 +246,7 @@ __all__ = [
     "create_schedule",
     "cron",
     "current_job",
+    "current_tenant",
     "delete_schedule",
     "disable_schedule",
     "discard_jobs",
@@ -293,5 +298,6 @@ __all__ = [
     "share",
     "stop_worker",
     "sync_schedules",
+    "tenant",
     "unmute_error",
 ]

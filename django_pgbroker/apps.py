@@ -13,6 +13,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.runtime import tenant_settings
 from django_pgbroker.runtime.discovery import discover
 
 
@@ -54,6 +55,7 @@ class PgbrokerConfig(AppConfig):
 
         pre_migrate.connect(reconcile_schema, sender=self)
         post_migrate.connect(prepare_migrated_schema, sender=self)
+        tenant_settings.install()
         discover()
         if tasks := _import_task_registration():
             tasks.discover_tasks()

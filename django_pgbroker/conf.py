@@ -74,6 +74,19 @@ class Settings:
         "A dict that maps tenant names, or `*` for every tenant, to options (`weight`, `concurrency`, `rate_limit`, "
         "`queue`, `max_pending`, `max_bytes`, `enqueue_rate`).",
     )
+    tenancy: bool = _setting(
+        False,
+        "Whether to isolate tenants. Handlers run in their job's tenant, queries carry the active tenant to "
+        "PostgreSQL, and `pgbroker_dbroles apply` enables row-level security.",
+    )
+    tenant_resolver: str | None = _setting(
+        None, "The dotted path of a function that `TenantMiddleware` calls with a request. It returns a name or `None`."
+    )
+    staff_tenants: str | None = _setting(
+        None,
+        "The dotted path of a function that receives a staff user and returns the names of the tenants that they can "
+        'access, or `"*"` for all. Requires `TENANCY`. If `None`, staff can access all tenants.',
+    )
     routes: Mapping[str, str] = _setting(
         {},
         "A dict that maps job types, or patterns with `*`, to queues. Overrides the queue in `@job`. An exact name "
@@ -411,6 +424,8 @@ def _check_aliases(chosen: Settings, databases: Iterable[str]) -> None:
 def _check_together(chosen: Settings, databases: Iterable[str]) -> None:
     _check_aliases(chosen, databases)
     read_error_rules("the settings", chosen.retry_on, chosen.no_retry_on, "PGBROKER: ")
+    if chosen.staff_tenants and not chosen.tenancy:
+        raise ConfigurationError("PGBROKER['STAFF_TENANTS'] requires tenant isolation. Set 'TENANCY' to True.")
     if chosen.partition_period not in PARTITION_PERIODS:
         raise _bad("PARTITION_PERIOD", chosen.partition_period, f"must be one of {', '.join(PARTITION_PERIODS)}")
     partitions = (chosen.retention_days or 0) // PARTITION_PERIODS[chosen.partition_period]

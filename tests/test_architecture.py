@@ -21,6 +21,7 @@ FLOORS = {
     "registry": 1,
     "plugins": 1,
     "signals": 1,
+    "tenancy": 2,
     "models": 2,
     "store": 2,
     "runtime": 3,

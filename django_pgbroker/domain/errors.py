@@ -267,6 +267,12 @@ class NotPermitted(PgbrokerError):
     code = "not_permitted"
 
 
+class WrongTenant(NotPermitted):
+    """With `TENANCY` on, code tried to act for a tenant that is not active."""
+
+    code = "wrong_tenant"
+
+
 class WorkerNotFound(PgbrokerError):
     """The worker does not exist or has stopped."""
 

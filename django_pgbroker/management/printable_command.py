@@ -6,6 +6,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from django_pgbroker.domain.errors import shorten_message
 from django_pgbroker.domain.text import make_lines_printable
+from django_pgbroker.tenancy import all_tenants
 
 
 class PrintableCommand(BaseCommand):
@@ -19,7 +20,8 @@ class PrintableCommand(BaseCommand):
 
     def execute(self, *args: Any, **options: Any) -> Any:
         try:
-            return super().execute(*args, **options)
+            with all_tenants():
+                return super().execute(*args, **options)
         except CommandError as error:
             error.args = (_clean(str(error)),)
             raise

@@ -49,6 +49,7 @@ _SESSION_SETTINGS = {
     "enable_sort": "off",
     "jit": "off",
     "plan_cache_mode": "force_generic_plan",
+    "pgbroker.tenants": "*",
 }
 
 

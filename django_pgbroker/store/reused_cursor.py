@@ -26,7 +26,8 @@ class ReusedCursor:
             connection.validate_thread_sharing()
             connection.close_if_health_check_failed()
             connection.ensure_connection()
-        if cursor is None or cursor.cursor.connection is not connection.connection:
+        raw = connection.connection
+        if cursor is None or cursor.cursor.connection is not raw or type(cursor.cursor) is not raw.cursor_factory:
             cursor = connection.cursor()
         self._cursor = cursor
         return cursor

@@ -1,0 +1,83 @@
+"""The tenants that the current code acts for. ``runtime.tenant_settings`` passes them on to PostgreSQL."""
+
+from contextlib import AbstractContextManager
+from contextvars import ContextVar, Token
+from typing import NamedTuple
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.errors import WrongTenant
+from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
+
+
+class Scope(NamedTuple):
+    """No tenant, some tenants or all of them."""
+
+    names: tuple[str, ...] = ()
+    is_all: bool = False
+
+    def includes(self, name: str) -> bool:
+        return self.is_all or name in self.names
+
+    @property
+    def only(self) -> str | None:
+        """The tenant, if there is exactly one."""
+        return self.names[0] if len(self.names) == 1 else None
+
+
+NO_TENANT = Scope()
+ALL_TENANTS = Scope(is_all=True)
+
+active_scope: ContextVar[Scope] = ContextVar("pgbroker_scope", default=NO_TENANT)
+
+
+class Scoped:
+    """Activate a scope for a block. ``contextmanager`` would also be a decorator, which coroutines would escape."""
+
+    def __init__(self, scope: Scope) -> None:
+        self._scope = scope
+        self._tokens: list[Token[Scope]] = []
+
+    def __enter__(self) -> None:
+        self._tokens.append(active_scope.set(self._scope))
+
+    def __exit__(self, *_: object) -> None:
+        active_scope.reset(self._tokens.pop())
+
+
+def tenant(name: str) -> AbstractContextManager[None]:
+    """Act for a tenant inside a `with` block, in sync or async code.
+
+    ```python
+    with tenant("acme"):
+        send_invoice.enqueue(invoice_id=7)
+    ```
+
+    New jobs, run groups, signals and schedules belong to the tenant. With `TENANCY` on, queries also run with the
+    PostgreSQL setting `pgbroker.tenant`, which row-level security policies read. Blocks can be nested.
+    """
+    return Scoped(Scope((check_tenant_name(name),)))
+
+
+def all_tenants() -> AbstractContextManager[None]:
+    """Act for all tenants inside a `with` block. A database role that is only a producer sees no rows there."""
+    return Scoped(ALL_TENANTS)
+
+
+def current_tenant() -> str | None:
+    """Return the name of the active tenant, or `None` unless exactly one is active."""
+    return active_scope.get().only
+
+
+def choose_tenant(given: str | None) -> str:
+    """Return the tenant of a new object: the given one, then the active one, then the default."""
+    if given is not None:
+        return check_tenant_name(given)
+    return active_scope.get().only or DEFAULT_TENANT
+
+
+def require_tenant(given: str | None) -> str:
+    """As ``choose_tenant``. With ``TENANCY`` on, raise ``WrongTenant`` if that tenant isn't active."""
+    name = choose_tenant(given)
+    if get_settings().tenancy and not active_scope.get().includes(name):
+        raise WrongTenant(f"The tenant {name!r} is not active. To act for it, use `with tenant({name!r}):`.")
+    return name
