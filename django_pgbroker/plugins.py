@@ -1,4 +1,4 @@
-"""Import what ``PGBROKER["MIDDLEWARE"]`` names. Used by enqueue, by the workers and by the checks."""
+"""Import the middleware and functions that ``PGBROKER`` names."""
 
 from collections.abc import Callable
 from functools import lru_cache
@@ -38,3 +38,16 @@ def capture_headers(paths: tuple[str, ...]) -> dict[str, Any] | None:
         if capture := getattr(import_middleware(path), "capture_headers", None):
             headers |= capture()
     return headers or None
+
+
+def load_function(key: str, path: str) -> Callable[..., Any]:
+    """Import the function that ``PGBROKER[key]`` names."""
+    try:
+        function: Callable[..., Any] = import_string(path)
+    except ImportError as error:
+        raise ConfigurationError(
+            f"PGBROKER[{key!r}] refers to {path!r}, which cannot be imported ({error})."
+        ) from error
+    if not callable(function):
+        raise ConfigurationError(f"PGBROKER[{key!r}] refers to {path!r}, which is not callable.")
+    return function

@@ -81,3 +81,14 @@ def require_tenant(given: str | None) -> str:
     if get_settings().tenancy and not active_scope.get().includes(name):
         raise WrongTenant(f"The tenant {name!r} is not active. To act for it, use `with tenant({name!r}):`.")
     return name
+
+
+def unless_active(scope: Scope) -> Scoped:
+    """Activate ``scope`` only if the caller has no tenant, so that it never widens the caller's access."""
+    active = active_scope.get()
+    return Scoped(scope if active == NO_TENANT else active)
+
+
+def scope_of_job(name: str | None) -> Scope:
+    """Return the scope for the handler, hooks and signal receivers of a job that belongs to this tenant."""
+    return Scope((name,)) if name and get_settings().tenancy else NO_TENANT

@@ -21,6 +21,7 @@ from django_pgbroker.runtime.gates_news import announce_gates
 from django_pgbroker.store.duty_lock import try_duty_lock
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.tenancy import all_tenants
 
 #: Full batches that a duty may take in a row before the other duties get their turn.
 _ROUNDS = 10
@@ -174,7 +175,8 @@ class MaintenanceRunner:
 
     def _sweep(self, gateway: Gateway, pace: Pace) -> Swept | None:
         began = time.monotonic()
-        swept = _tick(gateway, pace.duty, pace.batch)
+        with all_tenants():
+            swept = _tick(gateway, pace.duty, pace.batch)
         if swept is not None:
             self._tell(pace, swept, time.monotonic() - began)
         return swept

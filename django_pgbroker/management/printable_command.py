@@ -6,7 +6,7 @@ from django.core.management.base import BaseCommand, CommandError, CommandParser
 
 from django_pgbroker.domain.errors import shorten_message
 from django_pgbroker.domain.text import make_lines_printable
-from django_pgbroker.tenancy import all_tenants
+from django_pgbroker.tenancy import ALL_TENANTS, unless_active
 
 
 class PrintableCommand(BaseCommand):
@@ -20,7 +20,7 @@ class PrintableCommand(BaseCommand):
 
     def execute(self, *args: Any, **options: Any) -> Any:
         try:
-            with all_tenants():
+            with unless_active(ALL_TENANTS):
                 return super().execute(*args, **options)
         except CommandError as error:
             error.args = (_clean(str(error)),)

@@ -1,10 +1,11 @@
-"""Middleware that is ready to use, as ``django_pgbroker.middleware.<name>`` in ``PGBROKER["MIDDLEWARE"]``."""
+"""Middleware for ``PGBROKER["MIDDLEWARE"]``, and ``TenantMiddleware`` for Django's ``MIDDLEWARE``."""
 
 from django_pgbroker.middleware.around import AroundMiddleware
 from django_pgbroker.middleware.connection_hygiene import ConnectionHygieneMiddleware
 from django_pgbroker.middleware.locale import LocaleMiddleware
 from django_pgbroker.middleware.log_filter import ContextLogFilter
 from django_pgbroker.middleware.logging import LoggingMiddleware
+from django_pgbroker.middleware.tenant import TenantMiddleware
 
 __all__ = [
     "AroundMiddleware",
@@ -12,4 +13,5 @@ __all__ = [
     "ContextLogFilter",
     "LocaleMiddleware",
     "LoggingMiddleware",
+    "TenantMiddleware",
 ]

@@ -49,9 +49,9 @@ def enqueue(
         deadline: The latest finish, as a timedelta or seconds from now, or an aware datetime.
         max_attempts: The maximum number of attempts, from 1 to 1,000.
         retry: One of the built-in retry policies. Functions and custom policies can only be set in `@job`.
-        tenant: The tenant that owns the job.
+        tenant: The tenant that owns the job. Defaults to the active tenant, then `"default"`.
         correlation_id: An identifier of up to 200 characters that appears in the job's logs and history.
-        created_by: Who requested the job, up to 200 characters.
+        created_by: Who requested the job, up to 200 characters. In a handler, defaults to the running job.
         depends_on: What must complete before the job can run. Pass a handle, job ID, name, reference or `Dependency`,
             or a list of up to 1,000 of them.
         group: The `RunGroupHandle` of a run group to add the job to.

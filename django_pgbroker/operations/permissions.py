@@ -1,15 +1,10 @@
 """Who may do what: the one function that decides, for code, commands and the admin."""
 
-from functools import cache
-from typing import Any
-
-from django.core.signals import setting_changed
-from django.utils.module_loading import import_string
-
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.errors import ConfigurationError, NotPermitted
+from django_pgbroker.domain.errors import NotPermitted
 from django_pgbroker.operations.actors import Actor, Person
+from django_pgbroker.plugins import load_function
 
 _APP = "django_pgbroker"
 
@@ -25,8 +20,8 @@ def may(user: Person, action: Action, *, queue: str | None = None, tenant: str |
     """
     if not user.is_active or not user.has_perm(f"{_APP}.{action.permission}"):
         return False
-    hook = _load_hook(get_settings().permission_hook)
-    return hook is None or bool(hook(user, action.name, queue=queue, tenant=tenant))
+    path = get_settings().permission_hook
+    return path is None or bool(load_function("PERMISSION_HOOK", path)(user, action.name, queue=queue, tenant=tenant))
 
 
 def is_allowed(actor: Actor, action: Action, *, queue: str | None = None, tenant: str | None = None) -> bool:
@@ -48,25 +43,3 @@ def require(actor: Actor, action: Action, *, queue: str | None = None, tenant: s
         f"'{_APP}.{action.permission}'"
         + (" and approval by PERMISSION_HOOK." if get_settings().permission_hook else ".")
     )
-
-
-@cache
-def _load_hook(path: str | None) -> Any:
-    if path is None:
-        return None
-    try:
-        hook = import_string(path)
-    except ImportError as error:
-        raise ConfigurationError(
-            f"PGBROKER['PERMISSION_HOOK'] refers to {path!r}, which cannot be imported ({error})."
-        ) from error
-    if not callable(hook):
-        raise ConfigurationError(f"PGBROKER['PERMISSION_HOOK'] refers to {path!r}, which is not callable.")
-    return hook
-
-
-def _forget_hook(**_: object) -> None:
-    _load_hook.cache_clear()
-
-
-setting_changed.connect(_forget_hook)

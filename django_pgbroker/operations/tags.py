@@ -11,6 +11,7 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.tags import find_tagged_jobs
+from django_pgbroker.tenancy import current_tenant
 
 
 def jobs_for(
@@ -21,7 +22,7 @@ def jobs_for(
     Args:
         tag: A model instance or a string, as passed in `tags`.
         limit: The maximum number of jobs. By default, all are returned.
-        tenant: Return only this tenant's jobs.
+        tenant: Return only this tenant's jobs. Defaults to the active tenant, if any.
         using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
@@ -38,7 +39,7 @@ def jobs_for(
     """
     text = read_tag(tag)
     limit = None if limit is None else read_whole("limit", limit, 0, LARGEST_ID)
-    tenant = None if tenant is None else check_tenant_name(tenant)
+    tenant = current_tenant() if tenant is None else check_tenant_name(tenant)
     gateway = open_caller_gateway(using or get_settings().database)
     try:
         return [JobHandle(job_id, gateway.alias) for job_id in find_tagged_jobs(gateway, text, tenant, limit)]

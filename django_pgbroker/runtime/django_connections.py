@@ -1,7 +1,11 @@
 """Inspect, reset and discard Django's connections, whatever their vendor."""
 
+from collections.abc import Callable
 from contextlib import suppress
+from functools import partial
+from typing import Any
 
+from django.conf import settings
 from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.db.backends.signals import connection_created
@@ -57,6 +61,20 @@ def reset_session(wrapper: BaseDatabaseWrapper) -> None:
             wrapper.connection.execute("select set_config('TimeZone', %s, false)", [wrapper.timezone_name])
         wrapper.init_connection_state()
         connection_created.send(sender=wrapper.__class__, connection=wrapper)
+
+
+def leave_tenant_schema(wrapper: Any) -> Callable[[], None] | None:
+    """Undo ``set_schema()`` or ``set_tenant()`` of django-tenants, and return a function that redoes it.
+
+    The package keeps the schema on Django's connection object, where it survives ``RESET ALL`` and reconnecting.
+    """
+    if not hasattr(wrapper, "set_schema_to_public"):
+        return None
+    if wrapper.schema_name == getattr(settings, "PUBLIC_SCHEMA_NAME", "public"):
+        return None
+    restore = partial(wrapper.set_tenant, wrapper.tenant, wrapper.include_public_schema)
+    wrapper.set_schema_to_public()
+    return restore
 
 
 def discard_connection(wrapper: BaseDatabaseWrapper) -> None:

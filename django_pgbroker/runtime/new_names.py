@@ -17,6 +17,7 @@ from django_pgbroker.registry import registry
 from django_pgbroker.store.errors import BrokerUnavailable, EnqueueConflict, find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import Names, add_names, add_names_apart, find_missing_names, find_patience
+from django_pgbroker.tenancy import Scoped, active_scope
 
 #: Longest wait for a second connection: a pooler that is full lets its clients wait for minutes.
 LIMIT_SECONDS = 5.0
@@ -120,10 +121,12 @@ def _add(gateway: CallerGateway, names: Names) -> None:
 
 def _add_in_thread(alias: str, names: Names, patience_milliseconds: int) -> None:
     failures: list[Exception] = []
+    scope = active_scope.get()
 
     def add() -> None:
         try:
-            add_names_apart(alias, names, patience_milliseconds)
+            with Scoped(scope):
+                add_names_apart(alias, names, patience_milliseconds)
         except Exception as error:
             failures.append(error)
 

@@ -14,7 +14,8 @@ from django.dispatch import Signal
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.job_failure import JobFailure
-from django_pgbroker.runtime.django_connections import has_open_transaction, leave_standby
+from django_pgbroker.runtime.django_connections import has_open_transaction, leave_standby, leave_tenant_schema
+from django_pgbroker.tenancy import Scoped, scope_of_job
 
 #: So many signals may wait; what comes beyond is dropped.
 MOST_WAITING = 10_000
@@ -40,7 +41,9 @@ class Sending(NamedTuple):
 
     def deliver(self) -> None:
         """Send it; what receivers raise is logged by Django."""
-        for _, response in self.signal.send_robust(self.sender, **self.kwargs):
+        with Scoped(scope_of_job(self.kwargs.get("tenant"))):
+            responses = self.signal.send_robust(self.sender, **self.kwargs)
+        for _, response in responses:
             if isinstance(response, Exception):
                 leave_standby(response)
 
@@ -61,6 +64,10 @@ class HookCall(NamedTuple):
 
     def deliver(self) -> None:
         """Call it; what it raises is logged."""
+        with Scoped(scope_of_job(self.failure.tenant)):
+            self._call()
+
+    def _call(self) -> None:
         failure = self.failure
         try:
             if self.load_arguments is not None:
@@ -165,6 +172,7 @@ class SignalSender:
 def _settle_connections() -> None:
     """Before a signal: what a receiver left broken or in a transaction is not for the next one."""
     for wrapper in connections.all(initialized_only=True):
+        leave_tenant_schema(wrapper)
         if wrapper.connection is None:
             continue
         if has_open_transaction(wrapper) or not wrapper.autocommit:

@@ -63,14 +63,15 @@ def _prepare_connection(connection: BaseDatabaseWrapper, **_: Any) -> None:
 def _replace_cursors(wrapper: BaseDatabaseWrapper) -> None:
     if wrapper.vendor != "postgresql" or wrapper.connection is None:
         return
-    wrapper.connection.cursor_factory = _add_tenants(wrapper.connection.cursor_factory)
+    wrapper.connection.cursor_factory = with_tenants(wrapper.connection.cursor_factory)
     if _execute_named not in wrapper.execute_wrappers:
         # First, because execute_wrapper() removes the last entry when its block ends.
         wrapper.execute_wrappers.insert(0, _execute_named)
 
 
 @cache
-def _add_tenants(factory: type) -> type:
+def with_tenants(factory: type) -> type:
+    """Return a subclass of a cursor class that sends the active tenants."""
     return factory if issubclass(factory, _TenantCursor) else type(factory.__name__, (_TenantCursor, factory), {})
 
 

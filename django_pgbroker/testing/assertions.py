@@ -19,6 +19,7 @@ from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
 from django_pgbroker.models import Job
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.tenancy import ALL_TENANTS, unless_active
 from django_pgbroker.testing.job_types import JobReference, find_job_type, find_task_declaration
 
 # unittest and pytest leave this module out of a failure's traceback.
@@ -124,6 +125,8 @@ def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:
     if job_type is not None:
         jobs = jobs.filter(job_type__name__in=(job_type.name, *job_type.aliases))
     jobs = jobs.select_related("job_type", "queue", "tenant", "payload")
+    with unless_active(ALL_TENANTS):
+        rows = list(jobs.annotate(text=Cast("payload__arguments", TextField())))
     return [
         EnqueuedJob(
             id=job.id,
@@ -135,7 +138,7 @@ def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:
             state=JobState(job.state),
             run_at=job.available_at,
         )
-        for job in jobs.annotate(text=Cast("payload__arguments", TextField()))
+        for job in rows
     ]
 
 

@@ -9,6 +9,7 @@ from django_pgbroker.operations.installation import is_installed
 from django_pgbroker.operations.schedules.schedule_sync import sync_schedules
 from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names, undoing_new_names
+from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.testing.clock import is_frozen, set_clock
 from django_pgbroker.testing.database import SharedGateway, is_test_database, require_test_database
 
@@ -39,7 +40,7 @@ def reset_broker() -> None:
     keeps_names = connections[alias].in_atomic_block
     kept = {"installation", "tenant", *(("queue", "job_type") if keeps_names else ())}
     gateway = SharedGateway(alias)
-    with gateway.transaction(), undoing_new_names(alias):
+    with all_tenants(), gateway.transaction(), undoing_new_names(alias):
         # For a few rows, DELETE is much faster than TRUNCATE.
         for (table,) in gateway.connection.execute(_FIND_TABLES).fetchall():
             if table not in kept:

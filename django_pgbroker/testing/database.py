@@ -15,6 +15,7 @@ from psycopg.types.numeric import Int8Dumper
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.operations.installation import require_installed
+from django_pgbroker.runtime.tenant_settings import with_tenants
 from django_pgbroker.store.gateway import Gateway, Params, Row, UTCLoader
 from django_pgbroker.store.statement import statement
 
@@ -55,7 +56,7 @@ class SharedGateway(Gateway):
 
     def send(self, name: str, params: Params | None = None) -> psycopg.Cursor[Row]:
         """Use the adapters of a worker's connection, without changing those of Django's."""
-        cursor: psycopg.Cursor[Row] = psycopg.Cursor(self.connection)
+        cursor: psycopg.Cursor[Row] = with_tenants(psycopg.Cursor)(self.connection)
         cursor.adapters.register_dumper(int, Int8Dumper)
         cursor.adapters.register_loader("timestamptz", UTCLoader)
         cursor.adapters.register_loader("jsonb", JsonbLoader)

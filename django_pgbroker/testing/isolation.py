@@ -9,6 +9,7 @@ from django.db import connections
 from django.db.backends.base.base import BaseDatabaseWrapper
 from django.utils import timezone, translation
 
+from django_pgbroker.runtime.django_connections import leave_tenant_schema
 from django_pgbroker.testing.savepoints import simulate_autocommit
 from django_pgbroker.worker.handlers.hygiene import replace_asyncio_thread
 
@@ -31,6 +32,8 @@ def worker_environment() -> Iterator[None]:
         for wrapper in wrappers:
             if wrapper.vendor == "postgresql":
                 stack.enter_context(_preserve_settings(wrapper))
+            if restore := leave_tenant_schema(wrapper):
+                stack.callback(restore)
         for wrapper in in_transaction:
             stack.enter_context(simulate_autocommit(wrapper))
         stack.enter_context(_share_with_asyncio(in_transaction))

@@ -13,6 +13,7 @@ from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.verdicts import release
 from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names, undoing_new_names
+from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.testing.clock import is_frozen
 from django_pgbroker.testing.database import SharedGateway, require_test_database
 from django_pgbroker.testing.job_types import JobReference, find_job_type
@@ -65,7 +66,7 @@ def run_jobs(
     runs: list[JobRun] = []
     delivered: set[int] = set()
     # A second connection for new names could wait for the test's locks.
-    with undoing_new_names(alias):
+    with undoing_new_names(alias), all_tenants():
         declare_names(alias)
         sync_limits(alias)
         run_maintenance(gateway)

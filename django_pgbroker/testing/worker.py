@@ -22,6 +22,7 @@ from django_pgbroker.testing.link import RecordingLink
 from django_pgbroker.testing.maintenance import run_maintenance
 from django_pgbroker.worker.cycle import run_cycle, run_cycle_safely
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
+from django_pgbroker.worker.handlers.chunk import split_by_tenant
 from django_pgbroker.worker.handlers.events import send_outcome_signals
 from django_pgbroker.worker.handlers.executor import Executor
 from django_pgbroker.worker.handlers.interruption import Interruptible
@@ -154,7 +155,8 @@ class InlineWorker:
     def execute(self, claims: Sequence[ClaimedJob]) -> list[Verdict]:
         with worker_environment():
             if self._types[claims[0].job_type_id].chunk:
-                return self._executor.execute_chunk(claims, Interruptible())
+                calls = [self._executor.execute_chunk(part, Interruptible()) for part in split_by_tenant(claims)]
+                return [verdict for call in calls for verdict in call]
             return [self._executor.execute(claim, Interruptible()) for claim in claims]
 
     def acknowledge(self, claims: Sequence[ClaimedJob], verdicts: Sequence[Verdict]) -> list[JobRun]:

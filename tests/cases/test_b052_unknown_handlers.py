@@ -100,13 +100,12 @@ def offences(text):
 
 #: What they load is named by the project's settings or by the running program itself, never by a row of the database.
 NAMED_BY_THE_PROJECT = {
-    "plugins.py": {"import_string"},  # PGBROKER["MIDDLEWARE"]
+    "plugins.py": {"import_string"},  # middleware and functions in PGBROKER
     "runtime/discovery.py": {"import_module"},  # PGBROKER["JOB_MODULES"]
     "apps.py": {"import_module", "import_string"},  # a backend in TASKS
     "backend/settings.py": {"import_string"},  # a backend in TASKS
     "backend/registration.py": {"import_module"},  # the tasks.py of an app in INSTALLED_APPS
     "backend/task.py": {"import_module"},  # a task that the project itself unpickles
-    "operations/permissions.py": {"import_string"},  # PGBROKER["PERMISSION_HOOK"]
     "operations/action_results.py": {"import_string"},  # a function that domain/actions.py names
     "worker/pools/process/child.py": {"import_module"},  # the module of a handler that the worker has imported
     "worker/pools/process/protocol.py": {"pickle"},  # over a socket between a worker and its own child

@@ -15,7 +15,7 @@ from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.limits.deduplication import JobKey, make_idempotency_key, write_canonical
-from django_pgbroker.domain.names import DEFAULT_TENANT, OWN_JOB_TYPES, check_queue_name, check_tenant_name, suggest
+from django_pgbroker.domain.names import OWN_JOB_TYPES, check_queue_name, suggest
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
     NOT_GIVEN,
@@ -37,6 +37,8 @@ from django_pgbroker.domain.workflows.dependencies import Links, read_links
 from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.payloads import dump_arguments
+from django_pgbroker.runtime.running_claim import inherit
+from django_pgbroker.tenancy import choose_tenant, current_tenant
 
 NO_ARGUMENTS: Mapping[str, object] = MappingProxyType({})
 
@@ -65,7 +67,11 @@ def prepare_job(
     if links is not None:
         using = using or links.using
         options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
-    spec = _decide_by_defaults(job_type) if options is NO_OPTIONS else decide(job_type, options, settings)
+    spec = inherit(
+        _decide_by_defaults(job_type, current_tenant())
+        if options is NO_OPTIONS
+        else decide(job_type, options, settings)
+    )
     text = dump_arguments(job_type, arguments, settings)
     if job_type.sequence is not None:
         own_headers = {**own_headers, SEQUENCE_HEADER: job_type.sequence.render(arguments, job_type.signature)}
@@ -108,8 +114,8 @@ def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping
 
 
 @lru_cache(maxsize=1024)
-def _decide_by_defaults(job_type: JobType) -> JobSpec:
-    return decide(job_type, NO_OPTIONS, get_settings())
+def _decide_by_defaults(job_type: JobType, tenant: str | None) -> JobSpec:
+    return decide(job_type, JobOptions(tenant=tenant), get_settings())
 
 
 def _forget_defaults(**_: object) -> None:
@@ -121,7 +127,7 @@ setting_changed.connect(_forget_defaults)
 
 def decide(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpec:
     """Return a job's stored options: the caller's, then the job type's, then those in the settings."""
-    tenant = DEFAULT_TENANT if options.tenant is None else check_tenant_name(options.tenant)
+    tenant = choose_tenant(options.tenant)
     return JobSpec(
         queue=_decide_queue(
             job_type, settings.tenant(tenant).queue if options.queue is None else options.queue, settings

@@ -29,6 +29,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.deduplication import insert_keyed_job
 from django_pgbroker.store.tags import insert_tags
 from django_pgbroker.store.workflows.linked_jobs import StoredEdge, link_jobs
+from django_pgbroker.tenancy import Scope, require_tenant, unless_active
 
 #: The limits of one insert statement. Parsing JSON can take PostgreSQL 80 times the size of the text in memory.
 BATCH_JOBS = 5_000
@@ -39,6 +40,17 @@ def run_pipeline(jobs: Sequence[NewJob]) -> Stored:
     """Store all jobs or none, in the database of the first."""
     if not jobs:
         return Stored([])
+    if not get_settings().tenancy:
+        return _store_and_notify(jobs)
+    tenants = tuple(sorted({job.spec.tenant for job in jobs}))
+    # Code that knows nothing about tenants, such as a third-party app, must still be able to enqueue.
+    with unless_active(Scope(tenants)):
+        for name in tenants:
+            require_tenant(name)
+        return _store_and_notify(jobs)
+
+
+def _store_and_notify(jobs: Sequence[NewJob]) -> Stored:
     gateway = open_caller_gateway(jobs[0].using)
     try:
         stored = store_jobs(gateway, jobs)

@@ -5,6 +5,7 @@ from django_pgbroker.domain.names import check_tenant_name
 from django_pgbroker.domain.options import read_number, read_text
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules.schedule_changes import FoundSchedule, find_schedules
+from django_pgbroker.tenancy import current_tenant
 
 
 def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | None = None) -> FoundSchedule:
@@ -23,8 +24,7 @@ def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | Non
     """
     if isinstance(meant, bool) or not isinstance(meant, int | str):
         raise InvalidOption(f"Expected a schedule ID or name, got {show_value(meant)}.")
-    if tenant is not None:
-        tenant = check_tenant_name(tenant)
+    tenant = current_tenant() if tenant is None else check_tenant_name(tenant)
     number = read_number(meant)
     found: list[FoundSchedule] = []
     if isinstance(meant, str) and not (meant.startswith("#") and number):

@@ -9,7 +9,6 @@ from django.db import IntegrityError
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import InvalidOption, ScheduleExists, VerbRefused, show_value
-from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule, read_schedule_name, read_stored
 from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.operations.actors import Acting, read_actor
@@ -29,6 +28,7 @@ from django_pgbroker.operations.schedules.schedule_changes import (
 )
 from django_pgbroker.store.schedules import schedule_changes as store
 from django_pgbroker.store.schedules.schedule_changes import NewSchedule
+from django_pgbroker.tenancy import require_tenant
 
 
 def create_schedule(
@@ -52,7 +52,7 @@ def create_schedule(
         is_enabled: Whether the schedule starts enabled.
         reason: The reason to record in the audit log, up to 200 characters.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
-        tenant: The tenant that owns the schedule and its jobs. Defaults to `"default"`.
+        tenant: The tenant that owns the schedule and its jobs. Defaults to the active tenant, then `"default"`.
         using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
@@ -72,7 +72,7 @@ def create_schedule(
         ```
     """
     named = read_schedule_name(name)
-    owner = DEFAULT_TENANT if tenant is None else check_tenant_name(tenant)
+    owner = require_tenant(tenant)
     acting = read_actor(actor, source, reason)
     if not isinstance(is_enabled, bool):
         raise InvalidOption(f"is_enabled must be True or False, got {show_value(is_enabled)}.")

@@ -16,7 +16,6 @@ from django_pgbroker.domain.errors import (
     NameTaken,
     show_value,
 )
-from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
 from django_pgbroker.domain.options import Moment, read_moment, read_required_text, read_text
 from django_pgbroker.domain.workflows.completion import Completion, read_completion
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind, read_links
@@ -27,10 +26,12 @@ from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS, prepare_jo
 from django_pgbroker.operations.signatures import Signature, refuse_keys, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.runtime.new_names import create_missing_tenant
+from django_pgbroker.runtime.running_claim import name_creator
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.linked_jobs import lock_parents
 from django_pgbroker.store.workflows.run_groups import GroupSpec, create_run_group, find_run_group
+from django_pgbroker.tenancy import choose_tenant, require_tenant
 
 #: How long a group that ``open_group`` made may stay unsealed.
 SEAL_WITHIN = timedelta(days=1)
@@ -147,7 +148,7 @@ def find_group(name: str, *, tenant: str | None = None, using: str | None = None
 
     Args:
         name: The run group's name.
-        tenant: The tenant that owns the group. Defaults to `"default"`.
+        tenant: The tenant that owns the group. Defaults to the active tenant, then `"default"`.
         using: The database alias. Defaults to the `DATABASE` setting.
 
     Raises:
@@ -155,7 +156,7 @@ def find_group(name: str, *, tenant: str | None = None, using: str | None = None
         BrokerDatabaseError: A database error occurred.
     """
     named = read_required_text("The run group name", name)
-    owner = DEFAULT_TENANT if tenant is None else check_tenant_name(tenant)
+    owner = require_tenant(tenant)
     gateway = open_caller_gateway(using or get_settings().database)
     try:
         found = find_run_group(gateway, tenant=owner, name=named)
@@ -184,15 +185,15 @@ def read_group(  # noqa: PLR0917
     """
     if parent is not None and not isinstance(parent, RunGroupHandle):
         raise InvalidOption(f"parent must be a RunGroupHandle, got {show_value(parent)}.")
-    if tenant is None:
-        tenant = parent.tenant if parent else DEFAULT_TENANT
+    if tenant is None and parent:
+        tenant = parent.tenant
     return GroupSpec(
-        tenant=check_tenant_name(tenant),
+        tenant=choose_tenant(tenant),
         name=read_required_text("The run group name", name),
         completion=read_completion(completion),
         fails_when_empty=bool(fails_when_empty),
         parent_id=parent.id if parent else None,
-        created_by=read_text("created_by", created_by),
+        created_by=name_creator(read_text("created_by", created_by)),
     )
 
 
@@ -240,6 +241,7 @@ def _open(using: str | None, parent: RunGroupHandle | None) -> CallerGateway:
 
 
 def _create(gateway: CallerGateway, spec: GroupSpec, callbacks: Mapping[Callback, Signature]) -> RunGroupHandle:
+    require_tenant(spec.tenant)
     try:
         if spec.parent_id is not None:
             _hold_parent(gateway, spec, spec.parent_id)

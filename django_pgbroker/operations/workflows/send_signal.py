@@ -5,7 +5,6 @@ from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
-from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
 from django_pgbroker.domain.options import read_required_text
 from django_pgbroker.domain.payload import encode_memory
 from django_pgbroker.operations.action_runner import ActionRun
@@ -18,6 +17,7 @@ from django_pgbroker.runtime.new_names import create_missing_tenant
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.workflows.signals import add_signal, find_signal_edges, satisfy_edges
+from django_pgbroker.tenancy import require_tenant
 
 #: Jobs that go on with the signal itself; a duty brings the others.
 _BATCH = 1_000
@@ -42,7 +42,7 @@ def send_signal(
     Args:
         name: The signal's name, up to 200 characters.
         payload: A JSON value that the waiting handlers can read, up to `PAYLOAD_LIMIT_BYTES`.
-        tenant: The tenant whose jobs receive the signal. Defaults to `"default"`.
+        tenant: The tenant whose jobs receive the signal. Defaults to the active tenant, then `"default"`.
         actor: A Django user, whose permissions are checked, or a trusted name. The signal is recorded in the audit log
             only if you pass an actor.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
@@ -70,7 +70,7 @@ def send_signal(
     """
     settings = get_settings()
     named = read_required_text("The signal name", name)
-    owner = DEFAULT_TENANT if tenant is None else check_tenant_name(tenant)
+    owner = require_tenant(tenant)
     acting = None if actor is None else read_actor(actor, source, reason)
     if acting is not None:
         require(acting, actions.SEND_SIGNAL, tenant=owner)

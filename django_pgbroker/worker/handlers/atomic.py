@@ -14,6 +14,7 @@ from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.runtime.django_connections import simulated
+from django_pgbroker.runtime.running_claim import enter_job
 from django_pgbroker.store.complete import CANCELLED, STALE, complete_job
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.extended_leases import archive_progress, extend_lease
@@ -42,6 +43,7 @@ def run_atomic(claim: ClaimedJob, alias: str, call: Callable[[], Any], judge: Ca
     fencing token rejects the failure that the caller then reports. Raises ``TransactionEnded`` if the handler
     ended the transaction.
     """
+    enter_job(claim)
     gateway = CallerGateway(alias)
     with autocommit(gateway.connection):
         run = _AtomicRun(claim, gateway)

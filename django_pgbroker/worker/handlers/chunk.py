@@ -5,6 +5,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Any
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import show_value
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import Stop
@@ -78,6 +79,16 @@ class ChunkJob:
 
     def __repr__(self) -> str:
         return f"<ChunkJob {self.id}>"
+
+
+def split_by_tenant(claims: Iterable[ClaimedJob]) -> list[list[ClaimedJob]]:
+    """Group claims that can share a call. With ``TENANCY`` on, a call has one tenant."""
+    if not get_settings().tenancy:
+        return [list(claims)]
+    groups: dict[int, list[ClaimedJob]] = {}
+    for claim in claims:
+        groups.setdefault(claim.tenant_id, []).append(claim)
+    return list(groups.values())
 
 
 @dataclass(frozen=True)

@@ -24,7 +24,9 @@ from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_stop, record_error
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
 from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.runtime.running_claim import enter_job
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
+from django_pgbroker.tenancy import Scoped, scope_of_job
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
 from django_pgbroker.worker.handlers.context import JobContext, running_job
@@ -106,7 +108,14 @@ class Executor:
             self._heartbeats.end(claim.lease_token)
 
     def execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
-        """Call a chunked handler once and return an outcome per job, in any order. Never raises."""
+        """Call a chunked handler once and return an outcome per job, in any order. Never raises.
+
+        The claims must be one group of ``split_by_tenant()``.
+        """
+        with Scoped(scope_of_job(claims[0].tenant_name)):
+            return self._execute_chunk(claims, region)
+
+    def _execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
         started = perf_counter()
         job_type = self._directory.job_types[claims[0].job_type_id]
         jobs, verdicts = [], []
@@ -203,6 +212,7 @@ class Executor:
 
     def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
         """Runs in a copied context, so that context variables do not leak into the next job."""
+        enter_job(claim)
         arguments = _load_arguments(job_type, claim)
         get_context = self._prepare(job_type, claim, arguments)
         settle_asyncio()
@@ -351,6 +361,7 @@ class AsyncExecutor(Executor):
 
     async def _run_async(self, job_type: JobType, claim: ClaimedJob, started: float) -> Verdict:
         try:
+            enter_job(claim)
             if FILE_KEY in (claim.arguments or "") or (job_type.upcasters and claim.version != job_type.version):
                 # A storage blocks, and an upcaster may use the ORM.
                 arguments = await sync_to_async(_load_arguments)(job_type, claim)

@@ -25,6 +25,7 @@ from django_pgbroker.runtime.django_connections import (
     end_reads,
     has_open_transaction,
     leave_standby,
+    leave_tenant_schema,
     transaction_status,
 )
 
@@ -55,6 +56,7 @@ def settle_connections(error: BaseException | None = None, *, closes_all: bool =
     left_open = []
     leave_standby(error)
     for wrapper in connections.all(initialized_only=True):
+        leave_tenant_schema(wrapper)
         if wrapper.connection is None and not wrapper.in_atomic_block:
             continue
         end_reads(wrapper)

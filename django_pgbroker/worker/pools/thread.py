@@ -14,6 +14,7 @@ from django.db import connections
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.stops import Stop
+from django_pgbroker.worker.handlers.chunk import split_by_tenant
 from django_pgbroker.worker.handlers.interruption import Interruptible, StatementCanceller
 from django_pgbroker.worker.pools.base import Running, pop_all
 
@@ -109,7 +110,8 @@ class ThreadPool:
     def _bundle(self, claims: Sequence[ClaimedJob]) -> Iterator[ClaimedJob | _Bundle]:
         for type_id, group in groupby(claims, key=attrgetter("job_type_id")):
             if size := self._chunks.get(type_id):
-                yield from map(_Bundle, batched(group, size))
+                for part in split_by_tenant(group):
+                    yield from map(_Bundle, batched(part, size))
             else:
                 yield from group
 
@@ -212,7 +214,12 @@ class ThreadPool:
             except IndexError:
                 return
             room = self._chunks[type_id] - len(bundle)
-            if not isinstance(following, _Bundle) or following[0].job_type_id != type_id or len(following) > room:
+            if (
+                not isinstance(following, _Bundle)
+                or following[0].job_type_id != type_id
+                or len(following) > room
+                or len(split_by_tenant([bundle[0], following[0]])) > 1
+            ):
                 self._backlog.appendleft(following)
                 return
             bundle += following

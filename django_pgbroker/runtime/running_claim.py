@@ -1,0 +1,32 @@
+"""The job that the current code runs in, and what its follow-up jobs inherit from it."""
+
+from contextvars import ContextVar
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.job_spec import JobSpec
+from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.tenancy import active_scope, scope_of_job
+
+running_claim: ContextVar[ClaimedJob | None] = ContextVar("pgbroker_running_claim", default=None)
+
+
+def enter_job(claim: ClaimedJob) -> None:
+    """Make the job and its tenant current. Call this in a context that is discarded when the job ends."""
+    running_claim.set(claim)
+    if get_settings().tenancy:
+        active_scope.set(scope_of_job(claim.tenant_name))
+
+
+def name_creator(given: str | None) -> str | None:
+    """Return the ``created_by`` of a new job or run group."""
+    parent = running_claim.get()
+    return f"job {parent.id}" if given is None and parent else given
+
+
+def inherit(spec: JobSpec) -> JobSpec:
+    """Fill in the creator and correlation ID from the running job."""
+    if (parent := running_claim.get()) is None:
+        return spec
+    return spec._replace(
+        correlation_id=spec.correlation_id or parent.correlation_id, created_by=name_creator(spec.created_by)
+    )
