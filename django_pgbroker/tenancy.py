@@ -92,3 +92,8 @@ def unless_active(scope: Scope) -> Scoped:
 def scope_of_job(name: str | None) -> Scope:
     """Return the scope for the handler, hooks and signal receivers of a job that belongs to this tenant."""
     return Scope((name,)) if name and get_settings().tenancy else NO_TENANT
+
+
+def is_limited() -> bool:
+    """Return whether ``TENANCY`` is on and the code acts for particular tenants."""
+    return bool(active_scope.get().names) and get_settings().tenancy

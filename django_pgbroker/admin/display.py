@@ -13,10 +13,12 @@ from django.utils.html import format_html, format_html_join
 from django.utils.safestring import SafeString
 from django.utils.translation import gettext_lazy as _
 
+from django_pgbroker.admin.tenant_access import is_shared
 from django_pgbroker.domain.durations import describe_age, describe_seconds, describe_wait
 from django_pgbroker.domain.workflows.group_counts import GroupCounts
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.presenters.text import format_count
+from django_pgbroker.tenancy import is_limited
 
 #: What stands where there is no value.
 NOTHING = "\N{EN DASH}"
@@ -130,15 +132,20 @@ def duration_between(start: datetime | None, end: datetime | None) -> str:
 
 def link(site: AdminSite, model: type[Model], object_id: object, text: object) -> SafeString | str:
     """A link to the detail page of one object on ``site``; plain text where that screen is not registered."""
-    return _link(site, f"{model._meta.app_label}_{model._meta.model_name}_change", text, object_id)
+    return _link(site, model, "change", text, object_id)
 
 
 def list_link(site: AdminSite, model: type[Model], text: object, **filters: object) -> SafeString | str:
     """A link to a list on ``site``, filtered; plain text where that screen is not registered."""
-    return _link(site, f"{model._meta.app_label}_{model._meta.model_name}_changelist", text, **filters)
+    return _link(site, model, "changelist", text, **filters)
 
 
-def _link(site: AdminSite, name: str, text: object, *args: object, **query: object) -> SafeString | str:
+def _link(
+    site: AdminSite, model: type[Model], page: str, text: object, *args: object, **query: object
+) -> SafeString | str:
+    if is_limited() and is_shared(model):
+        return str(text)
+    name = f"{model._meta.app_label}_{model._meta.model_name}_{page}"
     try:
         url = reverse(f"admin:{name}", args=args, current_app=site.name)
     except NoReverseMatch:

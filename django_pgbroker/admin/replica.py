@@ -11,6 +11,7 @@ from django.http import HttpRequest
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.models.broker_manager import replica_alias
+from django_pgbroker.operations.staff_tenants import require_row_security
 
 
 def read_from_replica[R](view: Callable[..., R]) -> Callable[..., R]:
@@ -23,6 +24,7 @@ def read_from_replica[R](view: Callable[..., R]) -> Callable[..., R]:
         if alias and request.method == "GET" and not get_messages(request):
             token = replica_alias.set(alias)
             try:
+                require_row_security(alias)
                 return view(request, *args, **kwargs)
             except OperationalError as error:
                 telemetry.warning(

@@ -23,6 +23,7 @@ from django_pgbroker.admin.navigation import NAVIGATION_MEDIA, related_pages, ti
 from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.admin.replica import read_from_replica
 from django_pgbroker.admin.sites import extend_site
+from django_pgbroker.admin.tenant_access import can_access, in_user_tenants
 from django_pgbroker.admin.themes import theme_media
 from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.models.clock import Clock
@@ -77,6 +78,8 @@ class ReadOnlyScreen(_ModelAdmin):
         for url in urls:
             if str(getattr(url, "name", "")).endswith("_changelist"):
                 url.callback = read_from_replica(url.callback)
+            if isinstance(url, URLPattern):
+                url.callback = in_user_tenants(self.admin_site, url.callback)
         return urls
 
     @override
@@ -88,6 +91,10 @@ class ReadOnlyScreen(_ModelAdmin):
     def serves_search(self, term: str) -> bool:
         """Whether an index finds what the search box was given; else a page looks at a bounded number of rows."""
         return True
+
+    @override
+    def has_view_permission(self, request: HttpRequest, obj: Model | None = None) -> bool:
+        return super().has_view_permission(request, obj) and can_access(request, self.model)
 
     def has_add_permission(self, request: HttpRequest, obj: Model | None = None) -> bool:
         """Nobody adds rows by hand: that is what ``enqueue`` is for."""

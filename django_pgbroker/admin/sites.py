@@ -14,6 +14,7 @@ from django.template.response import TemplateResponse
 
 from django_pgbroker.admin.dashboard.view import show_dashboard
 from django_pgbroker.admin.navigation import arrange_menu
+from django_pgbroker.admin.tenant_access import in_user_tenants
 
 _APP = "django_pgbroker"
 _extended: WeakSet[AdminSite] = WeakSet()
@@ -38,7 +39,7 @@ def extend_site(site: AdminSite) -> None:
     def app_index(request: HttpRequest, app_label: str, *args: Any, **kwargs: Any) -> TemplateResponse:
         response = site_app_index(request, app_label, *args, **kwargs)
         if app_label == _APP and isinstance(response, TemplateResponse):
-            show_dashboard(request, site, response)
+            in_user_tenants(site, show_dashboard)(request, site, response)
         return response
 
     vars(site).update(get_app_list=get_app_list, app_index=app_index)

@@ -123,6 +123,7 @@ class LapsedJob(NamedTuple):
     #: Whether its worker has exited, or stayed silent for the grace period while the database was available.
     is_worker_gone: bool = True
     expired_seconds_ago: float = 0.0
+    tenant: str = DEFAULT_TENANT
     #: Whether the lease expired during an outage, which makes a worker with a blocked handler exit.
     is_lost_in_outage: bool = False
 
@@ -144,6 +145,7 @@ class OverdueJob(NamedTuple):
     job_type: str
     seconds_over: float
     headers: str | None = None
+    tenant: str = DEFAULT_TENANT
 
 
 class ReclaimedJob(NamedTuple):
@@ -156,6 +158,7 @@ class ReclaimedJob(NamedTuple):
     attempt: int
     next_state: JobState
     is_charged: bool = True
+    tenant: str = DEFAULT_TENANT
 
 
 class Promotion(NamedTuple):

@@ -63,6 +63,7 @@ def _as_taken_back(job: OverdueJob, verdict: Verdict) -> TakenBack:
         job.id,
         job.job_type,
         job.queue,
+        job.tenant,
         job.attempt,
         job.worker_id,
         verdict.outcome,

@@ -81,7 +81,15 @@ def _report(job: ReclaimedJob) -> list[Callable[[], None]]:
 
 def _as_taken_back(job: ReclaimedJob) -> TakenBack:
     return TakenBack(
-        job.id, job.job_type, job.queue, job.attempt, job.worker_id, Outcome.LOST, job.next_state, "worker lost"
+        job.id,
+        job.job_type,
+        job.queue,
+        job.tenant,
+        job.attempt,
+        job.worker_id,
+        Outcome.LOST,
+        job.next_state,
+        "worker lost",
     )
 
 

@@ -7,8 +7,8 @@ from django.utils.translation import gettext
 from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.domain.actions import permissions_of
-from django_pgbroker.models.broker_manager import BrokerManager
 from django_pgbroker.models.moment import Moment
+from django_pgbroker.models.tenant_errors import ErrorGroupManager
 
 
 class ErrorGroup(models.Model):
@@ -37,7 +37,7 @@ class ErrorGroup(models.Model):
     #: The admin annotates this.
     job_type_names: Sequence[str] = ()
 
-    objects = BrokerManager()
+    objects = ErrorGroupManager()
 
     class Meta:
         managed = False

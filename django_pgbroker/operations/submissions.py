@@ -15,6 +15,7 @@ from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.limits.deduplication import Holder, lock_keys, release_key, take_keys
+from django_pgbroker.tenancy import active_scope
 
 #: How long a repeat waits for the result of the first submission.
 _WAIT_SECONDS = 5.0
@@ -41,6 +42,7 @@ class Submission:
         self._identity = identity
         self._gateway = open_caller_gateway(get_settings().database)
         self._is_recorded = False
+        self._tenant = next(iter(active_scope.get().names), DEFAULT_TENANT)
 
     @contextmanager
     def reserved(self) -> Iterator[None]:
@@ -75,14 +77,14 @@ class Submission:
                 status, created_id = _DONE, 0
         self._is_recorded = True
         with self._gateway.all_or_nothing(read_committed=True):
-            take_keys(self._gateway, [(self._key(status), created_id, DEFAULT_TENANT)])
+            take_keys(self._gateway, [(self._key(status), created_id, self._tenant)])
 
     def _reserve(self) -> Holder | None:
         key = self._key(_IN_PROGRESS)
         try:
             with self._gateway.all_or_nothing(read_committed=True):
                 if (holder := lock_keys(self._gateway, [key.id]).get(key.id)) is None:
-                    take_keys(self._gateway, [(key, 0, DEFAULT_TENANT)])
+                    take_keys(self._gateway, [(key, 0, self._tenant)])
         except (DatabaseError, InterfaceError) as error:
             raise wrap_database_error(error, "check whether the form was already submitted") from error
         return holder

@@ -16,8 +16,11 @@ def summarize_stats(gateway: Gateway, batch: int) -> int:
     return int(count)
 
 
-def read_activity_rows(gateway: CallerGateway, resolution: Resolution, queue_id: int | None) -> list[Row]:
+def read_activity_rows(
+    gateway: CallerGateway, resolution: Resolution, queue_id: int | None, tenants: tuple[str, ...] = ()
+) -> list[Row]:
     step, points = resolution
-    return gateway.fetch(
-        "read_activity", {"step": step, "points": points, "queue_id": queue_id or 0, "bound": RECENT_ROWS}
-    )
+    params = {"step": step, "points": points, "queue_id": queue_id or 0, "bound": RECENT_ROWS}
+    if tenants:
+        return gateway.fetch("read_tenant_activity", {**params, "tenants": list(tenants)})
+    return gateway.fetch("read_activity", params)

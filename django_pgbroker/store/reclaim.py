@@ -58,7 +58,14 @@ def reclaim_jobs(
     report = acknowledge_jobs(gateway, list(verdicts.values()), lapsed=True, spared=spared)
     return [
         ReclaimedJob(
-            job.id, job.worker_id, job.queue, job.job_type, job.attempt, verdicts[job.id].next_state, job.is_charged
+            job.id,
+            job.worker_id,
+            job.queue,
+            job.job_type,
+            job.attempt,
+            verdicts[job.id].next_state,
+            job.is_charged,
+            job.tenant,
         )
         for job in lapsed
         if job.id not in report.busy and job.id not in report.stale

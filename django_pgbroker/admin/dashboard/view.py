@@ -25,6 +25,7 @@ from django_pgbroker.models.broker_manager import replica_alias
 from django_pgbroker.models.state_labels import state_label
 from django_pgbroker.operations.activity import read_activity
 from django_pgbroker.operations.queue_status import DEPTH_STATES, Depth, with_status
+from django_pgbroker.tenancy import active_scope, is_limited
 
 _RANGE_NAMES = {
     "1h": gettext_lazy("1 hour"),
@@ -48,6 +49,7 @@ def show_dashboard(request: HttpRequest, site: AdminSite, response: TemplateResp
         "media": theme_media() + NAVIGATION_MEDIA,
         "related_pages": main_pages(viewer),
         "updated_at": f"{timezone.localtime(timezone.now().astimezone()):%H:%M:%S %Z}",
+        "tenants": ", ".join(active_scope.get().names) if is_limited() else "",
         "replica": replica_alias.get(),
         "search_url": viewer.url(Job),
         "problems": find_problems(viewer, [each.status for each in cells]),

@@ -39,6 +39,7 @@ from django_pgbroker.operations.enqueue_by_hand import is_for_hands
 from django_pgbroker.operations.enqueue_form import OTHER_ARGUMENTS, list_fields
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.registry import registry
+from django_pgbroker.tenancy import active_scope
 
 #: Stands for what runs while the rest is checked.
 _ANY_JOB = "pgbroker_any"
@@ -72,9 +73,10 @@ class ScheduleForm(ScheduleFields):
         given = subject if isinstance(subject, dict) else {}
         declared = get_settings().queues or {}
         offer_names(self, "queue", sorted({*list_queues(), *declared}), empty=_("Job type default"))
+        own = active_scope.get().names or (DEFAULT_TENANT,)
         tenants = Tenant.objects.order_by("name").values_list("name", flat=True)[:LONGEST_LIST]
-        offer_names(self, "tenant", sorted({*tenants, DEFAULT_TENANT}))
-        self.initial["tenant"] = DEFAULT_TENANT
+        offer_names(self, "tenant", sorted({*tenants, *own}))
+        self.initial["tenant"] = own[0]
         known = {each.name for each in registry.all() if is_for_hands(each)}
         stored = given.get("job")
         offer_names(self, "job", sorted({*known, *([stored] if isinstance(stored, str) else [])}), empty="---------")

@@ -24,6 +24,7 @@ from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.workflows.signal_overview import list_awaited_signals
 from django_pgbroker.presenters.text import pretty_json
 from django_pgbroker.presenters.values import Section
+from django_pgbroker.tenancy import current_tenant
 
 
 @admin.register(Signal)
@@ -97,6 +98,8 @@ class SignalScreen(ActingScreen):
         """Ask which, then send it."""
         self.require(request, actions.SEND_SIGNAL)
         given = {name: request.GET[name] for name in ("name", "tenant") if request.GET.get(name)}
+        if active := current_tenant():
+            given.setdefault("tenant", active)
         choice = Choice(None, _("a signal"), self.list_url(), short=_("a signal"), initial=given)
         return confirm_or_carry_out(self, request, actions.SEND_SIGNAL, choice)
 

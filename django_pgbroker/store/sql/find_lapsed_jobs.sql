@@ -13,7 +13,7 @@ with grace as materialized (
 ),
 lapsed as materialized (
     select id, lease_token, attempt, max_attempts, started_at, worker_id, queue_id, job_type_id, deaths, leased_at,
-        lease_expires_at
+        lease_expires_at, tenant_id
     from pgbroker.job
     where state = {{ job.running }} and lease_expires_at < pgbroker.clock()
     order by id
@@ -43,6 +43,7 @@ select lapsed.id, lease_token, attempt, max_attempts, lapsed.started_at is not n
             select started_at from pgbroker.worker where started_at < (select at from grace) order by id desc limit 1
         )
     ) is true,
-    extract(epoch from pgbroker.clock() - lease_expires_at)::float8
+    extract(epoch from pgbroker.clock() - lease_expires_at)::float8,
+    (select name from pgbroker.tenant where tenant.id = lapsed.tenant_id)
 from lapsed
 left join lateral (select * from pgbroker.worker where id = lapsed.worker_id offset 0) as worker on true

@@ -5,8 +5,7 @@
 -- locks:   none
 -- index:   stat_minute_pkey, stat_summary_pkey
 with period as materialized (
-    select step, date_bin(step, pgbroker.clock(), 'epoch') - (%(points)s::integer - 1) * step as start
-    from (select %(step)s::integer * interval '1 second' as step) as given
+    {{ chart_period(%(step)s::integer, %(points)s::integer) }}
 ),
 recent as materialized (
     select *
