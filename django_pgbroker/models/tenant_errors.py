@@ -36,9 +36,9 @@ cross join lateral (select * from {_DEAD_LETTERS} order by id desc limit 1) as l
 
 
 class _TenantGroups(BaseTable):
-    def as_sql(self, compiler: Any, connection: Any) -> tuple[str, list[Any]]:
+    def as_sql(self, compiler: Any, connection: Any) -> tuple[str, tuple[()]]:
         alias = super().as_sql(compiler, connection)[0].split()[-1]
-        return f"({_GROUPS}) {alias}", []
+        return f"({_GROUPS}) {alias}", ()
 
 
 class ErrorGroupManager(BrokerManager):

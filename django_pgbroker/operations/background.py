@@ -25,7 +25,9 @@ _SCOPE_HEADER = "pgbroker.tenants"
 
 def background_job(name: str) -> Callable[[Callable[..., Any]], JobType]:
     """Declare an internal job type. Its handler must be resumable, because a bad deploy can kill it many times."""
-    declare = job(name, executor="thread", timeout=LONGEST_TIMEOUT_SECONDS, max_attempts=20, quarantine_after=20)
+    declare: Callable[..., JobType] = job(
+        name, executor="thread", timeout=LONGEST_TIMEOUT_SECONDS, max_attempts=20, quarantine_after=20
+    )
 
     def decorate(handler: Callable[..., Any]) -> JobType:
         @wraps(handler)
