@@ -20,6 +20,7 @@ from django_pgbroker.models.job_progress import JobProgress
 from django_pgbroker.models.job_step import JobStep
 from django_pgbroker.models.job_tag import JobTag
 from django_pgbroker.models.job_type import JobType
+from django_pgbroker.models.legal_hold import LegalHold
 from django_pgbroker.models.limit import Limit, LimitJobType, LimitKey
 from django_pgbroker.models.parent_ending import ParentEnding
 from django_pgbroker.models.queue import Queue
@@ -54,6 +55,7 @@ __all__ = [
     "JobStep",
     "JobTag",
     "JobType",
+    "LegalHold",
     "Limit",
     "LimitJobType",
     "LimitKey",

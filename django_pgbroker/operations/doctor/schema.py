@@ -48,6 +48,7 @@ EXPECTED_INDEXES = {
     "job_step": {"job_step_pkey"},
     "job_tag": {"job_tag_pkey", "job_tag_job"},
     "job_type": {"job_type_pkey", "job_type_name_key", "job_type_quarantined"},
+    "legal_hold": {"legal_hold_pkey", "legal_hold_tenant_key"},
     "limit_job_type": {"limit_job_type_pkey", "limit_job_type_key"},
     "limit_key": {"limit_key_pkey", "limit_key_due", "limit_key_limit"},
     "queue": {"queue_pkey", "queue_name_key"},
