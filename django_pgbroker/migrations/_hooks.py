@@ -8,7 +8,8 @@ from django.db import connections, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 
-from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, MIGRATE_LOCK, build_schema
+from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
+from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema
 from django_pgbroker.migrations._schema_version import read_version
 from django_pgbroker.operations.installation import has_stored_work, is_installed, prepare_database
 

@@ -14,39 +14,11 @@ from django.db.migrations.operations.base import Operation
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
 
+from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT, MIGRATE_LOCK
 from django_pgbroker.migrations._schema_version import read_version, write_version
 
 _FOLDER = Path(__file__).parent / "sql"
 _REVERSE = ".reverse.sql"
-
-#: Waiting longer for a table lock would stall every claim that queues up behind the waiter.
-LOCK_TIMEOUT = "set local lock_timeout = '3s'"
-
-#: Never waits for one table while it holds another. That could deadlock, and PostgreSQL might abort the application's
-#: transaction instead of the migration. Each attempt waits for a different table.
-_LOCK_TABLES = """do $$
-declare
-    tables text[] := '{%s}';
-    deadline timestamptz := clock_timestamp() + current_setting('lock_timeout')::interval;
-begin
-    loop
-        begin
-            execute 'lock table ' || tables[1];
-            execute 'lock table ' || array_to_string(tables, ', ') || ' nowait';
-            return;
-        exception when lock_not_available then
-            if clock_timestamp() > deadline then
-                raise;
-            end if;
-        end;
-        tables := tables[2:] || tables[1];
-        perform pg_sleep(random() * 0.01);
-    end loop;
-end
-$$"""
-
-#: One migrator at a time and database. Taken before the lock timeout, which would count for it too.
-MIGRATE_LOCK = int.from_bytes(b"pgbroker")
 
 HOW_TO_DISCARD = "To delete all jobs, run `DROP SCHEMA pgbroker CASCADE;` and migrate again."
 
@@ -135,7 +107,7 @@ def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str, locks: Sequence[s
     """Run a script under a lock timeout, as one string without parameters so that ``%`` means itself."""
     schema_editor.execute(LOCK_TIMEOUT, params=None)
     if locks:
-        schema_editor.execute(_LOCK_TABLES % ",".join(f"pgbroker.{table}" for table in locks), params=None)
+        schema_editor.execute(LOCK_TABLES % ",".join(f"pgbroker.{table}" for table in locks), params=None)
     # With OPTIONS["prepare_threshold"] = 0, psycopg would prepare the script, which fails for several statements.
     schema_editor.connection.ensure_connection()
     raw = schema_editor.connection.connection

@@ -34,7 +34,7 @@ def write_audit(
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    gateway.fetch(
+    gateway.execute(
         "write_audit",
         {
             "actor": actor,

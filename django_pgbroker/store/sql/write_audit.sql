@@ -1,7 +1,7 @@
 -- purpose: append one act of an operator to the audit log
 -- params:  tenant_id bigint (or null), actor, source, action text, target jsonb, reason text (or null),
 --          before, after jsonb (or null), count bigint
--- returns: id
+-- returns: nothing
 -- moves:
 -- locks:   none but the new row
 -- index:
@@ -9,4 +9,3 @@
     %(tenant_id)s::bigint, %(actor)s::text, %(source)s::text, %(action)s::text, %(target)s::jsonb, %(reason)s::text,
     %(before)s::jsonb, %(after)s::jsonb, %(count)s::bigint
 ) }}
-returning id

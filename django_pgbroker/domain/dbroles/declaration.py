@@ -1,0 +1,171 @@
+"""The policy and the grants of every object in the schema. ``apply``, ``check`` and ``sql`` all work from this file."""
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from django_pgbroker.domain.dbroles.policies import (
+    ALL_TENANTS_ONLY,
+    HAS_ACTIVE_NAME,
+    IN_ANY_TENANT,
+    Policy,
+    all_of,
+    any_of,
+    by_tenant,
+    is_active,
+    links,
+    policy,
+    sees,
+)
+from django_pgbroker.domain.limits.rules import LimitScope
+
+DEFAULT_PREFIX = "pgbroker"
+RUNTIME_ROLES = ("producer", "worker", "operator", "reader")
+UNRESTRICTED_ROLES = ("worker", "operator", "reader", "owner")
+
+#: ``update`` without a list of columns leaves these out.
+IMMUTABLE_COLUMNS = {"id", "tenant_id", "created_by", "job_id", "run_group_id", "schedule_id", "name"}
+
+#: The policy of a table without tenant data.
+SHARED = None
+
+
+class Access(NamedTuple):
+    """Who can use an object. Privileges are written like ``"insert update(state, unmet)"``.
+
+    Workers and operators also get the privileges of ``producer`` and ``both``. They and readers can select from every
+    table. To lock a row, a role needs ``update`` on at least one column.
+    """
+
+    policy: Policy | None = None
+    producer: str = ""
+    both: str = ""
+    worker: str = ""
+    operator: str = ""
+    reader: str = ""
+    is_definer: bool = False
+
+    def list_privileges(self, role: str, columns: Sequence[str]) -> Iterator[tuple[str, str]]:
+        """Yield each privilege of a role with its column, which is empty for the whole object."""
+        shared = f"{self.producer} {self.both}" if role in {"worker", "operator"} else ""
+        for privilege, listed in re.findall(r"(\w+)(?:\((.*?)\))?", f"{getattr(self, role)} {shared}"):
+            if listed:
+                yield from ((privilege, column) for column in listed.split(", ") if column in columns)
+            elif privilege == "update":
+                yield from ((privilege, column) for column in columns if column not in IMMUTABLE_COLUMNS)
+            else:
+                yield privilege, ""
+
+
+_WRITE = "insert update delete"
+_WITHOUT_TENANT = all_of("(tenant_id IS NULL)", IN_ANY_TENANT)
+#: Enqueueing locks a key by inserting a row with only its hash.
+_UNUSED_KEY = all_of("(job_id IS NULL)", "(tenant_id IS NULL)", IN_ANY_TENANT)
+
+TABLES = {
+    # Names and configuration
+    "tenant": Access(policy(HAS_ACTIVE_NAME), producer="select insert(name)"),
+    "queue": Access(SHARED, producer="select insert(name, ageing_seconds)", both="update"),
+    "job_type": Access(SHARED, producer="select insert(name)", both="update"),
+    "installation": Access(SHARED, producer="select"),
+    "worker": Access(SHARED, both="update", worker="insert delete"),
+    # Jobs
+    "job": Access(
+        by_tenant(run_group_id="group"),
+        producer="select insert delete update(state, available_at, claim_order, parked_on, parked_reason, unmet, "
+        "cancel_requested_at, cancel_requested_by, cancel_reason)",
+        operator="update(queue_id, priority, expires_at, fair_tenant_id, limit_ids)",
+        worker="update",
+    ),
+    "job_payload": Access(
+        policy(sees("live_job", "job_id"), check=sees("new_job", "job_id")),
+        producer="select insert delete update(arguments, version)",
+    ),
+    "job_progress": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
+    "job_step": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
+    "job_tag": Access(by_tenant(job_id="job"), producer="select insert", both="delete"),
+    "job_key": Access(
+        policy(is_active(), _UNUSED_KEY, check=any_of(_UNUSED_KEY, all_of(is_active(), *links(job_id="job")))),
+        producer="select insert delete update(job_id, tenant_id, held_until, request)",
+    ),
+    "enqueue_count": Access(by_tenant(), producer="select insert", worker="delete"),
+    # History
+    "archived_job": Access(
+        by_tenant(id="job", run_group_id="group"),
+        producer="select insert update(progress)",
+        both="delete",
+        operator="update(arguments, version)",
+    ),
+    "execution": Access(by_tenant(job_id="job"), producer="select", worker="insert"),
+    "audit_entry": Access(policy(is_active(), check=any_of(is_active(), _WITHOUT_TENANT)), producer="insert"),
+    "stat_minute": Access(ALL_TENANTS_ONLY, worker=_WRITE),
+    "stat_summary": Access(ALL_TENANTS_ONLY, worker=_WRITE),
+    # Failures
+    "error_group": Access(ALL_TENANTS_ONLY, both="insert update", worker="delete"),
+    "error_group_member": Access(by_tenant(), both="insert update", worker="delete"),
+    "error_delta": Access(by_tenant(), both=_WRITE),
+    "breaker": Access(SHARED, both="update", worker="insert delete"),
+    "breaker_change": Access(SHARED, both="insert", worker="delete"),
+    # Limits
+    "job_limit": Access(
+        policy(f"(scope <> {LimitScope.TENANT.value})", is_active("target_id")), producer="select", both=_WRITE
+    ),
+    "limit_job_type": Access(SHARED, producer="select", both=_WRITE),
+    "limit_key": Access(by_tenant(), both="insert update", worker="delete"),
+    # Workflows
+    "job_dependency": Access(
+        by_tenant(job_id="job", depends_on_job_id="job", depends_on_group_id="group"),
+        producer="select insert update",
+        worker="delete",
+    ),
+    "job_name": Access(by_tenant(job_id="job", run_group_id="group"), producer="select insert", worker="delete"),
+    "signal": Access(by_tenant(), producer="select insert", worker="delete"),
+    "run_group": Access(by_tenant(parent_id="group"), producer="select insert update", worker="delete"),
+    "run_group_delta": Access(
+        policy(sees("group", "run_group_id"), check=all_of(IN_ANY_TENANT, *links(run_group_id="group"))),
+        producer="select insert delete",
+    ),
+    "parent_ending": Access(
+        policy(
+            sees("job", "job_id"),
+            sees("group", "run_group_id"),
+            check=all_of(IN_ANY_TENANT, *links(job_id="job", run_group_id="group")),
+        ),
+        producer=f"select {_WRITE}",
+    ),
+    # Schedules
+    "schedule": Access(by_tenant(), producer=f"select {_WRITE}"),
+    "schedule_run": Access(
+        policy(
+            sees("schedule", "schedule_id"),
+            check=all_of(sees("schedule", "schedule_id"), *links(job_id="job", run_group_id="group")),
+        ),
+        producer="select",
+        both="insert update update(job_id, run_group_id)",
+        worker="delete",
+    ),
+}
+
+#: The partitions that statements name directly. The others have no grants. All have the policy of their table.
+PARTITIONS = {
+    "archived_job_dead": Access(),
+    "archived_job_finished": Access(),
+    "archived_job_finished_default": Access(worker="delete update(reason)"),
+    "execution_default": Access(worker="delete update(reason)"),
+}
+
+#: Identity columns need no grant on their sequence.
+SEQUENCES = {"lease_token_seq": Access(worker="usage")}
+
+SCHEMA = Access(producer="usage", reader="usage")
+CALLABLE_BY_ALL = Access(producer="execute", reader="execute")
+
+FUNCTIONS = {
+    "clock": CALLABLE_BY_ALL,
+    "enqueue": Access(producer="execute"),
+    "insert_job_v1": Access(producer="execute"),
+    "insert_keyed_job_v1": Access(producer="execute"),
+    "complete_job": Access(worker="execute", is_definer=True),
+    "extend_plain_keys": Access(is_definer=True),
+    "keep_audit": Access(),
+}

@@ -1,0 +1,33 @@
+"""The locks that migrations and ``pgbroker_dbroles`` take to change the schema of a running system."""
+
+#: Waiting longer for a table lock would stall every claim that queues up behind the waiter.
+LOCK_TIMEOUT = "set local lock_timeout = '3s'"
+
+#: Never waits for one table while it holds another. That could deadlock, and PostgreSQL might abort the application's
+#: transaction instead of the migration. Each attempt waits for a different table.
+LOCK_TABLES = """do $$
+declare
+    tables text[] := '{%s}';
+    deadline timestamptz := clock_timestamp() + current_setting('lock_timeout')::interval;
+begin
+    loop
+        begin
+            execute 'lock table ' || tables[1];
+            execute 'lock table ' || array_to_string(tables, ', ') || ' nowait';
+            return;
+        exception when lock_not_available then
+            if clock_timestamp() > deadline then
+                raise;
+            end if;
+        end;
+        tables := tables[2:] || tables[1];
+        perform pg_sleep(random() * 0.01);
+    end loop;
+end
+$$"""
+
+#: One migrator at a time and database. Taken before the lock timeout, which would count for it too.
+MIGRATE_LOCK = int.from_bytes(b"pgbroker")
+
+#: One process at a time and database builds partitions or drops them.
+PARTITION_LOCK = int.from_bytes(b"pgb:part")

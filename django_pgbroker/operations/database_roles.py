@@ -1,0 +1,80 @@
+"""Apply and check the database roles and row-level security. Used by ``pgbroker_dbroles`` and ``migrate``."""
+
+import re
+
+from django.db import DatabaseError
+
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.dbroles.comparison import Comparison, Difference, write_statements
+from django_pgbroker.domain.dbroles.declaration import DEFAULT_PREFIX
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.schema_locks import MIGRATE_LOCK, PARTITION_LOCK
+from django_pgbroker.store.database_roles import read_catalog
+from django_pgbroker.store.errors import find_sqlstate
+from django_pgbroker.store.gateway import CallerGateway
+
+_LOCK = f"select pg_advisory_xact_lock({MIGRATE_LOCK}), pg_advisory_xact_lock({PARTITION_LOCK})"
+
+_NEXT_STEPS = {
+    "42501": "Use the login that owns the tables. The first time, it also needs CREATEROLE and CREATE on the database. "
+    "Or give the output of `manage.py pgbroker_dbroles sql` to your database administrator.",
+    "55P03": "A long transaction is using the tables. Try again when it has finished.",
+}
+
+
+def compare_roles(alias: str, prefix: str | None = None, *, rls: bool | None = None) -> Comparison:
+    """Compare the database with the declaration. With ``rls=None``, row-level security should stay as it is."""
+    if prefix is not None and not re.fullmatch(r"(?!pg(_|$))[a-z][a-z0-9_]{0,53}", prefix):
+        raise ConfigurationError(
+            f"The prefix {prefix!r} is invalid. Use up to 54 lowercase letters, digits and underscores, starting with "
+            "a letter. PostgreSQL reserves 'pg_'."
+        )
+    catalog = read_catalog(CallerGateway(alias))
+    if not any(each.name == "job" for each in catalog.objects):
+        raise ConfigurationError(
+            f"The database {alias!r} has no django_pgbroker tables. Run `manage.py migrate` first."
+        )
+    if prefix and prefix != catalog.prefix and catalog.objects[0].owner == f"{catalog.prefix}_owner":
+        raise ConfigurationError(
+            f"This database already uses the prefix {catalog.prefix!r}. Leave out --prefix, or rename the five roles "
+            "with ALTER ROLE first."
+        )
+    return Comparison(catalog, prefix or catalog.prefix or DEFAULT_PREFIX, rls=catalog.has_rls if rls is None else rls)
+
+
+def choose_rls(*, disable: bool = False) -> bool | None:
+    """``TENANCY`` enables row-level security. A process with other settings must not disable it by accident."""
+    if not get_settings().tenancy:
+        return False if disable else None
+    if disable:
+        raise ConfigurationError("Set PGBROKER['TENANCY'] to False before you disable row-level security.")
+    return True
+
+
+def apply_roles(alias: str, prefix: str | None = None, *, rls: bool | None = None) -> list[Difference]:
+    """Repair the differences in one transaction, and return those that were repaired."""
+    if not write_statements(compare_roles(alias, prefix, rls=rls).list_differences()):
+        return []
+    gateway = CallerGateway(alias)
+    try:
+        with gateway.all_or_nothing(read_committed=True):
+            gateway.execute_ddl(_LOCK)
+            differences = compare_roles(alias, prefix, rls=rls).list_differences()
+            for statement in write_statements(differences):
+                gateway.execute_ddl(statement)
+            # Without the privilege for it, GRANT only warns.
+            left = compare_roles(alias, prefix, rls=rls).list_differences()
+    except DatabaseError as error:
+        if next_step := _NEXT_STEPS.get(find_sqlstate(error) or ""):
+            cause = str(error).splitlines()[0]
+            raise ConfigurationError(f"The database roles were not applied: {cause}. {next_step}") from error
+        raise
+    return [each for each in differences if each.statements and each not in left]
+
+
+def write_script(differences: list[Difference]) -> str:
+    """Return the statements of ``apply_roles`` as a script for psql."""
+    statements = write_statements(differences)
+    if not statements:
+        return "-- Nothing to change.\n"
+    return "".join(f"{each};\n" for each in ("begin", _LOCK, *statements, "commit"))

@@ -1,0 +1,50 @@
+"""Read roles, grants and policies from PostgreSQL's catalog."""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from django.db import transaction
+
+from django_pgbroker.domain.dbroles.catalog import SCHEMA_COMMENT, Catalog, Role, SchemaObject
+from django_pgbroker.domain.dbroles.declaration import UNRESTRICTED_ROLES
+from django_pgbroker.store.gateway import CallerGateway, Gateway
+
+
+class SessionAccess(NamedTuple):
+    """How roles and row-level security affect a connection.
+
+    Attributes:
+        prefix: The prefix of the roles, or ``None`` if they were never applied.
+        roles: The roles that ``user`` inherits, without the prefix.
+        has_rls: ``pgbroker_dbroles`` has enabled row-level security.
+        obeys_rls: Policies apply to ``user``.
+    """
+
+    user: str = ""
+    prefix: str | None = None
+    roles: Sequence[str] = ()
+    has_rls: bool = False
+    obeys_rls: bool = False
+
+    @property
+    def can_see_all_tenants(self) -> bool:
+        return not (self.has_rls and self.obeys_rls) or any(role in self.roles for role in UNRESTRICTED_ROLES)
+
+
+def inspect_access(gateway: Gateway | CallerGateway) -> SessionAccess:
+    rows = gateway.fetch("inspect_access", {"comment": SCHEMA_COMMENT})
+    return SessionAccess(*rows[0]) if rows else SessionAccess()
+
+
+def read_catalog(gateway: CallerGateway) -> Catalog:
+    with transaction.atomic(gateway.alias):
+        gateway.execute_ddl("set local search_path = pg_catalog")
+        gateway.execute_ddl("set local jit = off")
+        catalog = Catalog(
+            inspect_access(gateway).prefix,
+            [SchemaObject(*row) for row in gateway.fetch("inspect_privileges")],
+            {row[0]: Role(*row) for row in gateway.fetch("inspect_roles")},
+        )
+        # Restore the settings of an outer transaction.
+        transaction.set_rollback(True, gateway.alias)
+    return catalog

@@ -1,0 +1,79 @@
+-- purpose: The schema and its objects with their owners, grants and policies. The schema comes first, then the tables.
+--   Policies name the schema of a function only if it isn't in search_path.
+-- params: none
+-- returns: the fields of SchemaObject
+-- locks: none
+-- index: the catalog's
+with home as (
+    select oid, nspowner, nspacl from pg_namespace where nspname = 'pgbroker'
+),
+object as (
+    select 1 as position, 'schema' as kind, 'n' as code, 'pgbroker' as name, oid, nspowner as owner, nspacl as acl
+    from home
+    union all
+    select 2, 'table', 'r', quote_ident(relname), oid, relowner, relacl
+    from pg_class
+    where relnamespace = (select oid from home) and relkind in ('r', 'p', 'v', 'm', 'f')
+    union all
+    select 3, 'sequence', 's', quote_ident(relname), oid, relowner, relacl
+    from pg_class
+    where relnamespace = (select oid from home) and relkind = 'S'
+    union all
+    select 4, 'type', 'r', quote_ident(relname), oid, relowner, null
+    from pg_class
+    where relnamespace = (select oid from home) and relkind = 'c'
+    union all
+    select
+        5, 'function', 'f', quote_ident(proname) || '(' || oidvectortypes(proargtypes) || ')', oid, proowner,
+        coalesce(proacl, acldefault('f', proowner))
+    from pg_proc
+    where pronamespace = (select oid from home) and prokind = 'f'
+)
+select
+    kind, name, owner::regrole::text,
+    (
+        select relname::text
+        from pg_class as parent
+        where parent.oid = case
+            when relation.relispartition then pg_partition_root(relation.oid)::oid
+            when kind = 'sequence' then (
+                select refobjid from pg_depend
+                where classid = 'pg_class'::regclass and objid = object.oid and deptype in ('a', 'i')
+            )
+        end
+    ),
+    array(select quote_ident(attname) from pg_attribute where attrelid = relation.oid and attnum > 0 and not attisdropped),
+    array_to_json(array(
+        select json_build_array(
+            case when grantee = 0 then 'PUBLIC' else grantee::regrole::text end, lower(privilege_type), column_name,
+            is_grantable
+        )
+        from (
+            select '' as column_name, object.acl
+            union all
+            select quote_ident(attname), attacl from pg_attribute where attrelid = relation.oid and not attisdropped
+        ) as granted
+        cross join aclexplode(nullif(granted.acl, '{}'))
+        where grantee <> owner
+    )),
+    acl is null or not exists (
+        select from aclexplode(acldefault(code::"char", owner))
+        where grantee = owner
+            and privilege_type not in (select privilege_type from aclexplode(nullif(acl, '{}')) where grantee = owner)
+    ),
+    relation.relrowsecurity is true,
+    relation.relforcerowsecurity is true,
+    array_to_json(array(
+        select json_build_array(
+            quote_ident(polname), pg_get_expr(polqual, polrelid), pg_get_expr(polwithcheck, polrelid),
+            polpermissive and polcmd = '*' and polroles = '{0}'
+        )
+        from pg_policy
+        where polrelid = relation.oid
+    )),
+    routine.prosrc,
+    routine.prosecdef is true
+from object
+left join pg_class as relation on kind = 'table' and relation.oid = object.oid
+left join pg_proc as routine on kind = 'function' and routine.oid = object.oid
+order by position, name

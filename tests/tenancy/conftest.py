@@ -1,0 +1,1 @@
+from tests.tenancy.roles import applied_roles, roles  # noqa: F401
