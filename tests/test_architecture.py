@@ -21,7 +21,7 @@ FLOORS = {
     "registry": 1,
     "plugins": 1,
     "signals": 1,
-    "tenancy": 2,
+    "tenancy": 1.5,  # It reads the settings, and models read it.
     "models": 2,
     "store": 2,
     "runtime": 3,
