@@ -9,6 +9,7 @@ from typing import Any
 from django.conf import settings as django_settings
 from django.core.signals import setting_changed
 
+from django_pgbroker.domain.encryption_keys import read_keys_setting
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
 from django_pgbroker.domain.failures.error_classes import ErrorName, read_error_names
@@ -36,12 +37,18 @@ MOST_PARTITIONS = 200
 
 
 def _setting(
-    default: Any, purpose: str, low: float | None = None, high: float | None = None, *, is_optional: bool = False
+    default: Any,
+    purpose: str,
+    low: float | None = None,
+    high: float | None = None,
+    *,
+    is_optional: bool = False,
+    is_secret: bool = False,
 ) -> Any:
     metadata = {"purpose": purpose, "low": low, "high": high, "default": default, "is_optional": is_optional}
     if isinstance(default, dict):
         return field(default_factory=lambda: MappingProxyType(dict(default)), metadata=metadata)
-    return field(default=default, metadata=metadata)
+    return field(default=default, metadata=metadata, repr=not is_secret)
 
 
 @dataclass(frozen=True)
@@ -135,6 +142,16 @@ class Settings:
         None,
         "The alias in `STORAGES` of a private storage for arguments that exceed `PAYLOAD_LIMIT_BYTES`. If `None`, they "
         "are rejected.",
+    )
+    encryption_keys: tuple[str, ...] | str = _setting(
+        (),
+        "The Fernet keys for sensitive arguments, as a list whose first key encrypts. For per-tenant keys, the dotted "
+        "path of a function that receives a tenant's name and returns such a list.",
+        is_secret=True,
+    )
+    refuse_plain_credentials: bool = _setting(
+        False,
+        "Whether to refuse arguments whose names look like credentials, such as `password`, unless they are sensitive.",
     )
     idempotency_seconds: int = _setting(
         86_400, "How long after a job is enqueued its `idempotency_key` returns the same job.", 1, 366 * 86_400
@@ -480,6 +497,7 @@ def _forget_settings(*, setting: str, **_: object) -> None:
 _READERS = {
     "QUEUES": read_queues,
     "TENANTS": lambda value, _: read_tenants(value),
+    "ENCRYPTION_KEYS": lambda value, _: read_keys_setting(value),
     "JOB_MODULES": _read_job_modules,
     "ROUTES": _read_routes,
     "PRIORITY_LEVELS": _read_levels,

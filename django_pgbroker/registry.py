@@ -94,6 +94,7 @@ class JobType:
         concurrency, rate_limit, sequence_key: as in ``@job``. They are read into ``limits`` and ``sequence``.
         unique, debounce: as in ``@job``. They are read into ``deduplication``.
         tags: added to every job of this type.
+        sensitive: the names of the arguments that are encrypted and redacted.
 
     Raises:
         ConfigurationError: a name or the handler's signature is impossible.
@@ -133,6 +134,7 @@ class JobType:
     debounce: Debounce | None = None
     upcasters: Mapping[int, Upcaster] = field(default_factory=dict)
     tags: tuple[str, ...] = ()
+    sensitive: Collection[str] = ()
     types: HandlerTypes = field(init=False)
     deduplication: Deduplication | None = field(init=False, default=None)
     limits: tuple[Limit, ...] = field(init=False)

@@ -123,6 +123,12 @@ class PayloadTooLarge(InvalidPayload):
     code = "payload_too_large"
 
 
+class EncryptionKeyUnavailable(PgbrokerError):
+    """A sensitive argument cannot be encrypted or decrypted, because its key or the cryptography package is missing."""
+
+    code = "encryption_key_unavailable"
+
+
 class InvalidOption(PgbrokerError):
     """An option is unknown, has an invalid value or conflicts with another option."""
 

@@ -26,7 +26,8 @@ LARGEST_INTEGER_BITS = 14_000
 TYPES_KEY = "pgbroker.types"
 VALUE_KEY = "pgbroker.value"
 FILE_KEY = "pgbroker.file"
-RESERVED_KEYS = frozenset({TYPES_KEY, VALUE_KEY, FILE_KEY})
+ENCRYPTED_KEY = "pgbroker.encrypted"
+RESERVED_KEYS = frozenset({TYPES_KEY, VALUE_KEY, FILE_KEY, ENCRYPTED_KEY})
 
 _LARGEST_PLAIN = 1 << 64
 _SMALLEST_PLAIN = -_LARGEST_PLAIN

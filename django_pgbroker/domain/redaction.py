@@ -1,0 +1,3 @@
+"""Remove the values of sensitive arguments from text."""
+
+REDACTED = "[redacted]"
