@@ -3,6 +3,7 @@
 from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.duty import Duty, Swept
 from django_pgbroker.runtime.payloads import FILE_NAME, get_storage
+from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.held_jobs import find_existing
 from django_pgbroker.store.payload_files import find_folder
@@ -28,6 +29,8 @@ class PayloadFilePruner(Duty):
         files = self._files[-batch:]
         del self._files[-batch:]
         existing = find_existing(gateway, [job_id for job_id, _ in files])
+        # A job that row-level security hides would look deleted.
+        require_worker_access(gateway)
         unused = [name for job_id, name in files if job_id not in existing]
         for name in unused:
             get_storage().delete(name)

@@ -21,6 +21,11 @@ def tell_refusal(alias: str, error: Error) -> str:
         return (
             f"Database {alias!r} is missing pgbroker tables or columns ({told.splitlines()[0]}). Run `{migrate}` first."
         )
+    if isinstance(error.__cause__, psycopg.errors.InsufficientPrivilege):
+        return (
+            f"The login for database {alias!r} lacks a privilege ({told.splitlines()[0]}). Use a login with the "
+            "operator role, or run `manage.py pgbroker_dbroles check`."
+        )
     return f"Could not query database {alias!r} ({told}). Check that it is running and that you have run `{migrate}`."
 
 

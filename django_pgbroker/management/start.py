@@ -4,6 +4,7 @@ from django.core.management.base import CommandError
 from django.db import Error, InterfaceError, OperationalError, connections
 
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.operations.database_roles import require_worker_login
 from django_pgbroker.operations.installation import require_installed
 from django_pgbroker.operations.migration_state import read_migration_state
 from django_pgbroker.worker.budget import Budget, make_budget
@@ -17,6 +18,7 @@ def check_database(alias: str) -> None:
         CommandError: there is no such alias, it is not PostgreSQL, refuses this role, or lacks migrations of this code.
     """
     try:
+        require_worker_login(alias)
         require_installed(alias)
         _require_migrations(alias)
     except PgbrokerError as error:

@@ -8,9 +8,11 @@ from django.db import connections, router
 from django.db.migrations.loader import MigrationLoader
 from django.db.migrations.recorder import MigrationRecorder
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK
-from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema
+from django_pgbroker.migrations._schema_change import HOW_TO_DISCARD, build_schema, restore_roles
 from django_pgbroker.migrations._schema_version import read_version
+from django_pgbroker.operations.database_roles import read_access
 from django_pgbroker.operations.installation import has_stored_work, is_installed, prepare_database
 
 
@@ -49,6 +51,12 @@ def prepare_migrated_schema(
 ) -> None:
     """Make the database ready for work, unless it has no tables of ours, as after a migration backwards."""
     if not (_is_ours(sender, using) and is_installed(using)):
+        return
+    for each in restore_roles(using):
+        if verbosity:
+            (stdout or sys.stdout).write(f"  Fixed: {each.message}\n")
+    if problem := read_access(using).explain_hidden_rows(tenancy=get_settings().tenancy):
+        sys.stderr.write(f"Queues, limits and schedules were not synced. {' '.join(problem)}\n")
         return
     report = prepare_database(using)
     for outcome, names in vars(report).items():

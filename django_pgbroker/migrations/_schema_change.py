@@ -14,8 +14,11 @@ from django.db.migrations.operations.base import Operation
 from django.db.migrations.recorder import MigrationRecorder
 from django.db.migrations.state import ProjectState
 
+from django_pgbroker.domain.dbroles.comparison import Difference
 from django_pgbroker.domain.schema_locks import LOCK_TABLES, LOCK_TIMEOUT, MIGRATE_LOCK
 from django_pgbroker.migrations._schema_version import read_version, write_version
+from django_pgbroker.operations.database_roles import apply_roles, read_access
+from django_pgbroker.tenancy import all_tenants
 
 _FOLDER = Path(__file__).parent / "sql"
 _REVERSE = ".reverse.sql"
@@ -64,6 +67,7 @@ class SchemaChange(RunSQL):
             run_ddl(schema_editor, str(self.sql), self.locks)
             write_version(schema_editor, self.number)
             if not schema_editor.collect_sql:
+                restore_roles(schema_editor.connection.alias)
                 add_permissions(app_label, schema_editor.connection.alias)
 
     def database_backwards(
@@ -113,9 +117,21 @@ def run_ddl(schema_editor: BaseDatabaseSchemaEditor, ddl: str, locks: Sequence[s
     raw = schema_editor.connection.connection
     threshold, raw.prepare_threshold = raw.prepare_threshold, None
     try:
-        schema_editor.execute(ddl, params=None)
+        # The setting is needed as well if TENANCY is off, and in the output of sqlmigrate.
+        with all_tenants():
+            schema_editor.execute("set local pgbroker.tenants = '*'", params=None)
+            schema_editor.execute(ddl, params=None)
     finally:
         raw.prepare_threshold = threshold
+
+
+def restore_roles(alias: str) -> list[Difference]:
+    """If the roles are in use, give new objects their owner, grants and policies. Settings have no effect on this."""
+    if "owner" not in read_access(alias).roles:
+        return []
+    # After a rollback of the code, an older declaration would undo the grants of the newer schema.
+    latest = max(int(path.name[:4]) for path in _FOLDER.glob("*.sql"))
+    return apply_roles(alias) if (read_version(alias) or 0) <= latest else []
 
 
 def add_permissions(app_label: str, alias: str, *, in_new_database: bool = False) -> None:

@@ -33,6 +33,7 @@ class ActionRun:
         *,
         count: int = 1,
         tenant_id: int | None = None,
+        tenant: str | None = None,
     ) -> None:
         """Write the audit entry, with the action's name and the actor's name, source and reason."""
         write_audit(
@@ -46,6 +47,7 @@ class ActionRun:
             after=after,
             count=count,
             tenant_id=tenant_id,
+            tenant=tenant,
         )
 
 

@@ -9,7 +9,8 @@ from django_pgbroker.domain.dbroles.comparison import Comparison, Difference, wr
 from django_pgbroker.domain.dbroles.declaration import DEFAULT_PREFIX
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.schema_locks import MIGRATE_LOCK, PARTITION_LOCK
-from django_pgbroker.store.database_roles import read_catalog
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.database_roles import SessionAccess, inspect_access, read_catalog, require_worker_access
 from django_pgbroker.store.errors import find_sqlstate
 from django_pgbroker.store.gateway import CallerGateway
 
@@ -34,6 +35,8 @@ def compare_roles(alias: str, prefix: str | None = None, *, rls: bool | None = N
         raise ConfigurationError(
             f"The database {alias!r} has no django_pgbroker tables. Run `manage.py migrate` first."
         )
+    if rls and not any(each.name.startswith("create_partition(") for each in catalog.objects):
+        raise ConfigurationError(f"The database {alias!r} has unapplied migrations. Run `manage.py migrate` first.")
     if prefix and prefix != catalog.prefix and catalog.objects[0].owner == f"{catalog.prefix}_owner":
         raise ConfigurationError(
             f"This database already uses the prefix {catalog.prefix!r}. Leave out --prefix, or rename the five roles "
@@ -78,3 +81,12 @@ def write_script(differences: list[Difference]) -> str:
     if not statements:
         return "-- Nothing to change.\n"
     return "".join(f"{each};\n" for each in ("begin", _LOCK, *statements, "commit"))
+
+
+def read_access(alias: str) -> SessionAccess:
+    return inspect_access(open_caller_gateway(alias))
+
+
+def require_worker_login(alias: str) -> None:
+    """Raise ``ConfigurationError`` if workers and maintenance tasks would not work with this login."""
+    require_worker_access(open_caller_gateway(alias))

@@ -81,6 +81,7 @@ def enqueue_by_name(
                 action=ENQUEUE_JOB.name,
                 target={"jobs": [handle.id], "queues": [spec.queue]},
                 reason=who.reason,
+                tenant=spec.tenant,
                 after={
                     "job_type": spec.job_type,
                     "queue": spec.queue,

@@ -1,7 +1,7 @@
 """Make a migrated database ready for work: partitions, the default tenant, and the names that the code declares."""
 
 from django.db import DatabaseError, connections, transaction
-from psycopg.errors import LockNotAvailable
+from psycopg.errors import LockNotAvailable, UndefinedFunction
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
@@ -14,6 +14,7 @@ from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.errors import is_not_migrated
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.partitions import ensure_partitions
+from django_pgbroker.tenancy import all_tenants
 
 
 def is_installed(alias: str) -> bool:
@@ -32,7 +33,8 @@ def has_stored_work(alias: str) -> bool:
     if alias not in connections or connections[alias].vendor != "postgresql":
         return False
     try:
-        with transaction.atomic(alias):
+        with all_tenants(), transaction.atomic(alias):
+            CallerGateway(alias).execute_ddl("set local pgbroker.tenants = '*'")  # In case TENANCY is off.
             return any(model.objects.using(alias).exists() for model in (Job, DeadLetter, Schedule))
     except DatabaseError:
         return False
@@ -62,10 +64,11 @@ def prepare_database(alias: str) -> SyncReport:
         ConfigurationError: ``settings.PGBROKER`` is wrong.
         django.db.DatabaseError: as the server answered.
     """
-    declare_names(alias)
-    _sync_limits(alias)
-    _prepare_partitions(alias)
-    return _sync_schedules(alias) if alias == get_settings().database else SyncReport()
+    with all_tenants():
+        declare_names(alias)
+        _sync_limits(alias)
+        _prepare_partitions(alias)
+        return _sync_schedules(alias) if alias == get_settings().database else SyncReport()
 
 
 def _sync_limits(alias: str) -> None:
@@ -92,6 +95,8 @@ def _prepare_partitions(alias: str) -> None:
     connection.ensure_connection()
     try:
         ensure_partitions(Gateway(connection.connection), settings.partition_period, settings.partition_days_ahead)
+    except UndefinedFunction:
+        pass  # The schema is at an earlier migration. The workers of that release create their own partitions.
     except LockNotAvailable:
         telemetry.warning(
             "partitions.delayed",

@@ -130,7 +130,8 @@ class JobChange:
         if outcome.changed:
             done = set(outcome.changed)
             reached = {} if reach is None else {"reached": reach()}
-            self._write_audit([job for job in fit if job.id in done], outcome, reached)
+            for changed in _split_by_tenant([job for job in fit if job.id in done]):
+                self._write_audit(changed, outcome, reached)
         return fit, refusals, outcome
 
     @property
@@ -200,6 +201,7 @@ class JobChange:
             before={**before, **(outcome.before or {})},
             after={**outcome.after, **reached},
             count=len(changed),
+            tenant=changed[0].tenant,
         )
 
     def _announce(self, outcome: Outcome) -> None:
@@ -209,6 +211,13 @@ class JobChange:
             announce_on_commit(self.gateway.alias, queue, self.gateway.connection)
         for job_id in outcome.requested[:_MOST_TOLD]:
             announce_on_commit(self.gateway.alias, name_cancel(job_id), self.gateway.connection)
+
+
+def _split_by_tenant(jobs: list[HeldJob]) -> list[list[HeldJob]]:
+    """With ``TENANCY`` on, each tenant gets an audit entry that its staff can read."""
+    if not get_settings().tenancy:
+        return [jobs]
+    return [[job for job in jobs if job.tenant == name] for name in dict.fromkeys(job.tenant for job in jobs)]
 
 
 def _without(ids: Sequence[int], moved: Sequence[int]) -> list[int]:

@@ -4,6 +4,7 @@ import json
 from collections.abc import Mapping
 from typing import Any
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.store.gateway import CallerGateway
 
 
@@ -19,6 +20,7 @@ def write_audit(
     after: Mapping[str, Any] | None = None,
     count: int = 1,
     tenant_id: int | None = None,
+    tenant: str | None = None,
 ) -> None:
     """Append one entry.
 
@@ -30,6 +32,7 @@ def write_audit(
         before, after: what changed, as strict JSON.
         count: how many were changed.
         tenant_id: whose they are, where it is one tenant.
+        tenant: The tenant's name instead of its ID. Recorded only with ``TENANCY`` on.
 
     Raises:
         django.db.DatabaseError: as the server answered.
@@ -46,5 +49,6 @@ def write_audit(
             "after": None if after is None else json.dumps(after, ensure_ascii=False),
             "count": count,
             "tenant_id": tenant_id,
+            "tenant": tenant if get_settings().tenancy else None,
         },
     )

@@ -5,8 +5,10 @@ from typing import NamedTuple
 
 from django.db import transaction
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.dbroles.catalog import SCHEMA_COMMENT, Catalog, Role, SchemaObject
 from django_pgbroker.domain.dbroles.declaration import UNRESTRICTED_ROLES
+from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 
@@ -30,6 +32,20 @@ class SessionAccess(NamedTuple):
     def can_see_all_tenants(self) -> bool:
         return not (self.has_rls and self.obeys_rls) or any(role in self.roles for role in UNRESTRICTED_ROLES)
 
+    def explain_hidden_rows(self, *, tenancy: bool) -> tuple[str, str] | None:
+        """Return why code that needs every tenant's rows would silently get none, and the next step."""
+        if self.has_rls and self.obeys_rls and not tenancy:
+            return (
+                "Row-level security is enabled but PGBROKER['TENANCY'] is off, so queries return no jobs.",
+                "Turn TENANCY on, or run `manage.py pgbroker_dbroles apply --disable-rls`.",
+            )
+        if not self.can_see_all_tenants:
+            return (
+                f"The database role {self.user} cannot see the jobs of all tenants.",
+                f"Use a login that is a member of {self.prefix}_worker.",
+            )
+        return None
+
 
 def inspect_access(gateway: Gateway | CallerGateway) -> SessionAccess:
     rows = gateway.fetch("inspect_access", {"comment": SCHEMA_COMMENT})
@@ -48,3 +64,15 @@ def read_catalog(gateway: CallerGateway) -> Catalog:
         # Restore the settings of an outer transaction.
         transaction.set_rollback(True, gateway.alias)
     return catalog
+
+
+def require_worker_access(gateway: Gateway | CallerGateway) -> None:
+    """Raise ``ConfigurationError`` if row-level security hides jobs, or the login has only another runtime role."""
+    access = inspect_access(gateway)
+    if problem := access.explain_hidden_rows(tenancy=get_settings().tenancy):
+        raise ConfigurationError(" ".join(problem))
+    if access.roles and {"worker", "owner"}.isdisjoint(access.roles):
+        raise ConfigurationError(
+            f"The database role {access.user} cannot run jobs or maintenance tasks. Use a login that is a member of "
+            f"{access.prefix}_worker."
+        )

@@ -1,15 +1,15 @@
 """Keep the partitions by time of the archive and of the executions. Called after migrate, by a duty and by the doctor.
 
-Their names and bounds depend on the date, so this is the one place whose DDL is composed and not read from a file.
+The DDL is in the SQL function ``pgbroker.create_partition``, which workers can call without owning the tables.
 """
 
 from datetime import UTC, datetime
 from typing import LiteralString, NamedTuple
 
-from psycopg import sql
 from psycopg.errors import LockNotAvailable
 from psycopg.pq import TransactionStatus
 
+from django_pgbroker.domain.schema_locks import PARTITION_LOCK
 from django_pgbroker.store.gateway import Gateway, Params
 
 #: A waiting ATTACH blocks every acknowledge behind it: give up soon, and try again.
@@ -18,22 +18,6 @@ _TRIES = 4
 
 #: Moving this many rows out of a default partition takes about two seconds, in which acknowledges wait.
 MOVE_LIMIT = 100_000
-
-#: One process at a time and database builds partitions or drops them.
-PARTITION_LOCK = int.from_bytes(b"pgb:part")
-
-_STRANDED = "{default} where finished_at >= {lower} and finished_at < {upper}"
-_ATTACH = "alter table {parent} attach partition {partition} for values from ({lower}) to ({upper})"
-
-#: Logical replication would publish rows written before the ATTACH under the partition's name, which subscribers lack.
-#: It ignores unlogged tables.
-_MOVE_AND_ATTACH = [
-    "create unlogged table {moved} (like {parent})",
-    f"with moved as (delete from {_STRANDED} returning *) insert into {{moved}} select * from moved",  # noqa: S608
-    _ATTACH,
-    "insert into {parent} select * from {moved}",
-    "drop table {moved}",
-]
 
 
 class Partition(NamedTuple):
@@ -51,7 +35,6 @@ class _Gap(NamedTuple):
     name: str
     lower: str
     upper: str
-    has_begun: bool
 
 
 def list_partitions(gateway: Gateway) -> list[Partition]:
@@ -70,7 +53,7 @@ def ensure_partitions(gateway: Gateway, period: str, days_ahead: int = 7, move_l
     yet is added. Safe in any number of processes.
 
     Args:
-        gateway: the broker's connection; its role must own the tables.
+        gateway: the broker's connection.
         period: ``day``, ``week`` (from Monday) or ``month``, all in UTC.
         days_ahead: how many days beyond now must be covered.
         move_limit: a period with more rows than this in a default partition is left there, for the move would hold up
@@ -117,44 +100,6 @@ def _fill(gateway: Gateway, gap: _Gap, wanted: Params) -> str | None:
             gateway.connection.execute("set transaction isolation level read committed")
         gateway.connection.execute("select pg_advisory_xact_lock(%s)", [PARTITION_LOCK])
         gateway.connection.execute(_LOCK_TIMEOUT)
-        found = [each for each in _find_gaps(gateway, wanted) if each[:4] == gap[:4]]
-        if not found:
+        if gap not in _find_gaps(gateway, wanted):
             return None
-        name = _free_name(gateway, gap.name)
-        _build_and_attach(gateway, found[0], name)
-    return name
-
-
-def _free_name(gateway: Gateway, wanted: str) -> str:
-    """The wanted name, or a numbered one where a table that is no partition (a detached one, say) has taken it."""
-    name, number = wanted, 1
-    while gateway.connection.execute("select to_regclass(%s)", [f'pgbroker."{name}"']).fetchone() != (None,):
-        number += 1
-        name = f"{wanted}_{number}"
-    return name
-
-
-def _build_and_attach(gateway: Gateway, gap: _Gap, name: str) -> None:
-    names = {
-        "parent": sql.Identifier("pgbroker", gap.parent),
-        "default": sql.Identifier("pgbroker", f"{gap.parent}_default"),
-        "partition": sql.Identifier("pgbroker", name),
-        "moved": sql.Identifier("pgbroker", f"{name}_moved"),
-        "lower": sql.Literal(gap.lower),
-        "upper": sql.Literal(gap.upper),
-    }
-    steps = [
-        "create table {partition} (like {parent} including all)",
-        # default privileges of the database may have opened it, and policies on the parent do not guard it
-        "revoke all on table {partition} from public",
-        # locked before it is read, in the mode that ATTACH needs: no row may arrive in between, no lock may grow
-        "lock table {default} in access exclusive mode",
-    ]
-    if gap.has_begun:
-        # a writer that had chosen the default partition would fail after the ATTACH: let it wait before it chooses
-        steps.insert(2, "lock table only {parent} in share row exclusive mode")
-    for step in steps:
-        gateway.connection.execute(sql.SQL(step).format(**names))
-    has_rows = gateway.connection.execute(sql.SQL(f"select from {_STRANDED} limit 1").format(**names)).rowcount
-    for step in _MOVE_AND_ATTACH if has_rows else [_ATTACH]:
-        gateway.connection.execute(sql.SQL(step).format(**names))
+        return str(gateway.fetch_one("create_partition", gap._asdict())[0])

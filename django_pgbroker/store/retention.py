@@ -3,10 +3,8 @@
 from datetime import UTC, datetime
 from typing import LiteralString, NamedTuple
 
-from psycopg import sql
-
+from django_pgbroker.domain.schema_locks import PARTITION_LOCK
 from django_pgbroker.store.gateway import CallerGateway, Gateway
-from django_pgbroker.store.partitions import PARTITION_LOCK
 
 #: While the DETACH waits, every acknowledge waits behind it: this is the longest that one is held up.
 _LOCK_TIMEOUT: LiteralString = "set local lock_timeout = '200ms'"
@@ -70,7 +68,7 @@ def drop_partition(gateway: Gateway, partition: OldPartition, days: int) -> bool
     Acknowledges wait for it 200 ms at most, and for the few milliseconds of the work.
 
     Args:
-        gateway: the broker's connection; its role must own the tables.
+        gateway: the broker's connection.
         partition: as ``find_old_partitions`` gave it.
         days: the limit, looked at once more under the lock.
 
@@ -83,28 +81,8 @@ def drop_partition(gateway: Gateway, partition: OldPartition, days: int) -> bool
         gateway.connection.execute("select pg_advisory_xact_lock(%s)", [PARTITION_LOCK])
         if partition[:2] not in {each[:2] for each in find_old_partitions(gateway, days)}:
             return False
-        _detach_and_drop(gateway, partition)
+        gateway.execute("drop_partition", {"name": partition.name})
     return True
-
-
-def _detach_and_drop(gateway: Gateway, partition: OldPartition) -> None:
-    names = {
-        "parent": sql.Identifier("pgbroker", partition.parent),
-        "default": sql.Identifier("pgbroker", f"{partition.parent}_default"),
-        "partition": sql.Identifier("pgbroker", partition.name),
-    }
-    steps = [
-        # a vacuum at work would refuse the DETACH: found out before anybody has to wait
-        "lock table only {default}, only {partition} in share update exclusive mode nowait",
-        # the one lock that is waited for; whoever reads or writes history by way of the parent is out of it by then
-        "lock table only {parent} in access exclusive mode",
-        # what is left reads a partition by its own name: no second wait while acknowledges stand behind the parent
-        "lock table only {default}, only {partition} in access exclusive mode nowait",
-        "alter table {parent} detach partition {partition}",
-        "drop table {partition}",
-    ]
-    for step in steps:
-        gateway.connection.execute(sql.SQL(step).format(**names))
 
 
 def _in_utc(instant: datetime | None) -> datetime | None:

@@ -20,8 +20,9 @@ from django_pgbroker.runtime.declared_breakers import list_declared_breakers
 from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names
 from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.failures.breakers import declare_breakers
-from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.gateway import CallerGateway, Gateway
 from django_pgbroker.store.identifiers import find_job_type_ids, find_queue_ids
 from django_pgbroker.store.unknown_types import wake_known_jobs
 from django_pgbroker.store.workers import (
@@ -149,6 +150,7 @@ def open_session(options: WorkerOptions) -> Session:
     """
     _check_queues(options)
     _check_limits(options)
+    require_worker_access(CallerGateway(options.database))
     declare_names(options.database, queues=[share.name for share in options.queues])
     sync_limits(options.database)
     if not connections[options.database].in_atomic_block:

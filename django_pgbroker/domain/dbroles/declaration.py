@@ -98,6 +98,7 @@ TABLES = {
     ),
     "execution": Access(by_tenant(job_id="job"), producer="select", worker="insert"),
     "audit_entry": Access(policy(is_active(), check=any_of(is_active(), _WITHOUT_TENANT)), producer="insert"),
+    "legal_hold": Access(by_tenant(), operator="insert delete"),
     "stat_minute": Access(ALL_TENANTS_ONLY, worker=_WRITE),
     "stat_summary": Access(ALL_TENANTS_ONLY, worker=_WRITE),
     # Failures
@@ -166,6 +167,9 @@ FUNCTIONS = {
     "insert_job_v1": Access(producer="execute"),
     "insert_keyed_job_v1": Access(producer="execute"),
     "complete_job": Access(worker="execute", is_definer=True),
+    "count_queue_depth": Access(producer="execute", is_definer=True),
+    "create_partition": Access(worker="execute", is_definer=True),
+    "drop_partition": Access(worker="execute", is_definer=True),
     "extend_plain_keys": Access(is_definer=True),
     "keep_audit": Access(),
 }

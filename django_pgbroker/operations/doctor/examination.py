@@ -10,6 +10,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.operations.doctor import (
     copies,
     history,
+    isolation,
     schedule_targets,
     schedules,
     schema,
@@ -60,6 +61,7 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "publications": copies.examine_publications,
     "restore": copies.examine_restore,
     "server_settings": server.examine_server_settings,
+    "isolation": isolation.examine_isolation,
     "rights": server.examine_rights,
 }
 

@@ -34,7 +34,7 @@ def examine_partitions(subject: Subject) -> Finding:
             Level.ALARM if lowest < 1 else Level.WARNING,
             summary,
             "Partitions are not being created. Run `manage.py pgbroker_reaper --once` and check for errors. Its "
-            "database role must own the tables. See also the `duties` check.",
+            "login must have the worker role of pgbroker_dbroles, or own the tables. See also the `duties` check.",
             figures,
         )
     if most > _MANY_PARTITIONS:
@@ -82,8 +82,8 @@ def examine_retention(subject: Subject) -> Finding:
         Level.WARNING,
         f"{counted(len(overdue), 'partition')} ({describe_bytes(sum(each.bytes for each in overdue))}) should have "
         f"been dropped. The oldest is {overdue[0].name}.",
-        "Run `manage.py pgbroker_retention` to see the cause, such as a long query, a dependent view or table "
-        "ownership. See also the `duties` check.",
+        "Run `manage.py pgbroker_retention` to see the cause, such as a long query, a dependent view or a missing "
+        "privilege. See also the `duties` check.",
         figures,
     )
 

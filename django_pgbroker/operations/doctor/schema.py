@@ -118,7 +118,8 @@ def examine_indexes(subject: Subject) -> Finding:
         return Finding(
             Level.ALARM,
             f"Invalid indexes, which queries cannot use: {', '.join(invalid)}.",
-            f"Run `REINDEX INDEX CONCURRENTLY pgbroker.{invalid[0]};`. If the name ends in _ccnew, the index is left "
+            f"Run `REINDEX INDEX CONCURRENTLY pgbroker.{invalid[0]};` as the owner. "
+            "If the name ends in _ccnew, the index is left "
             "over from an interrupted rebuild; remove it with DROP INDEX instead.",
             figures,
         )
@@ -153,7 +154,8 @@ def examine_claim_plan(subject: Subject) -> Finding:
             Level.ALARM,
             f"The claim query ({name}) scans all jobs instead of using the job_claim index in the "
             f"{' and the '.join(astray)}.",
-            "See the `indexes` check, then run `ANALYZE pgbroker.job;`. Also review planner settings for this role "
+            "See the `indexes` check, then run `ANALYZE pgbroker.job;` as the owner. "
+            "Also review planner settings for this role "
             "and database, such as enable_indexscan and random_page_cost.",
             figures,
         )

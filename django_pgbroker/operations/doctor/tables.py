@@ -36,7 +36,7 @@ def examine_dead_rows(subject: Subject) -> Finding:
         return Finding(
             Level.ALARM,
             f"Autovacuum is disabled for {', '.join(neglected)}.",
-            f"Run `ALTER TABLE pgbroker.{neglected[0]} RESET (autovacuum_enabled);`.",
+            f"As the owner, run `ALTER TABLE pgbroker.{neglected[0]} RESET (autovacuum_enabled);`.",
             figures,
         )
     worst = max(hot, key=lambda table: (SEVERITY.index(_judge_dead(table)), table.dead))
@@ -49,7 +49,8 @@ def examine_dead_rows(subject: Subject) -> Finding:
         if level is Level.OK
         else (
             "See the `horizon` check first: vacuum cannot remove rows that an old transaction can still see. Then "
-            f"run `VACUUM (ANALYZE) pgbroker.{worst.name};`. If the problem returns, raise autovacuum_max_workers or "
+            f"run `VACUUM (ANALYZE) pgbroker.{worst.name};` as the owner. "
+            "If the problem returns, raise autovacuum_max_workers or "
             "lower autovacuum_naptime."
         ),
         figures,
@@ -76,7 +77,8 @@ def examine_sizes(subject: Subject) -> Finding:
     return Finding(
         Level.WARNING,
         f"{summary}. The job table is bloated: {describe_bytes(sizes['job'])} for {counted(swollen.live, 'row')}.",
-        "After the backlog or long transaction has cleared, run `REINDEX TABLE CONCURRENTLY pgbroker.job;`, which "
+        "After the backlog or long transaction has cleared, run `REINDEX TABLE CONCURRENTLY pgbroker.job;` as the "
+        "owner, which "
         "doesn't block workers. New jobs reuse the free space in the table itself.",
         groups,
     )

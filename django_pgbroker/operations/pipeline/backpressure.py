@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from django.core.signals import setting_changed
 
-from django_pgbroker.conf import Settings
+from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.errors import QueueFull, QuotaExceeded
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.store.gateway import CallerGateway
@@ -101,7 +101,9 @@ def _find_usage(gateway: CallerGateway, demand: Demand) -> int:
     known = _measurements.get(key)
     if known and started < known.valid_until and (is_large or known.used + demand.amount <= demand.limit):
         return known.used
-    used = measure(gateway, _STATEMENTS[demand.quota], demand.name, demand.limit)
+    is_shared = demand.quota == "queue" and get_settings().tenancy
+    statement = "count_shared_queue_depth" if is_shared else _STATEMENTS[demand.quota]
+    used = measure(gateway, statement, demand.name, demand.limit)
     seconds = monotonic() - started
     _measurements.pop(key, None)
     if is_large or seconds > _SLOW_SECONDS:

@@ -233,7 +233,7 @@ def _write_audit(  # noqa: PLR0917
     count: int = 1,
 ) -> None:
     before = {"state": GroupState(group.state).label, "is_sealed": group.is_sealed}
-    ActionRun(action, acting, gateway).audit(_target(group), before, after, count=count)
+    ActionRun(action, acting, gateway).audit(_target(group), before, after, count=count, tenant=group.tenant)
 
 
 def _note_members(change: JobChange, group: FoundGroup, report: VerbReport) -> None:

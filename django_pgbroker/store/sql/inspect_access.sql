@@ -1,15 +1,17 @@
 -- purpose: How roles and row-level security affect the current role. It needs no privileges.
--- params: comment (the start of the comment that pgbroker_dbroles puts on the schema)
+-- params:  comment text (the start of the comment on the schema)
 -- returns: the fields of SessionAccess; no row without the tables
--- locks: none
--- index: the catalog's
+-- moves:
+-- locks:   none
+-- index:
 select
     current_user::text,
     prefix,
     array(
         select substr(rolname, length(prefix) + 2)
         from pg_roles
-        where starts_with(rolname, prefix || '_') and pg_has_role(pg_roles.oid, 'usage')
+        where rolname ~ ('^' || prefix || '_(owner|producer|worker|operator|reader)$')
+            and pg_has_role(pg_roles.oid, 'usage')
     ),
     job.relrowsecurity and exists (select from pg_proc where proname = 'sees_all_tenants' and pronamespace = home.oid),
     row_security_active(job.oid)

@@ -1,9 +1,10 @@
 -- purpose: The schema and its objects with their owners, grants and policies. The schema comes first, then the tables.
---   Policies name the schema of a function only if it isn't in search_path.
--- params: none
+--          Policies name the schema of a function only if it isn't in search_path.
+-- params:
 -- returns: the fields of SchemaObject
--- locks: none
--- index: the catalog's
+-- moves:
+-- locks:   none
+-- index:
 with home as (
     select oid, nspowner, nspacl from pg_namespace where nspname = 'pgbroker'
 ),

@@ -1,9 +1,10 @@
 -- purpose: The server's roles with their attributes and memberships. Since PostgreSQL 16, the creator of a role is a
---   member that can neither inherit it nor switch to it, which doesn't count.
--- params: none
+--          member that can neither inherit it nor switch to it, which doesn't count.
+-- params:
 -- returns: the fields of Role
--- locks: none
--- index: the catalog's
+-- moves:
+-- locks:   none
+-- index:
 with recursive direct as (
     select member, roleid
     from pg_auth_members

@@ -1,11 +1,12 @@
 -- purpose: append one act of an operator to the audit log
 -- params:  tenant_id bigint (or null), actor, source, action text, target jsonb, reason text (or null),
---          before, after jsonb (or null), count bigint
+--          before, after jsonb (or null), count bigint, tenant text (or null)
 -- returns: nothing
 -- moves:
 -- locks:   none but the new row
 -- index:
 {{ insert_audit_entry(
-    %(tenant_id)s::bigint, %(actor)s::text, %(source)s::text, %(action)s::text, %(target)s::jsonb, %(reason)s::text,
+    coalesce(%(tenant_id)s::bigint, (select id from pgbroker.tenant where name = %(tenant)s::text)),
+    %(actor)s::text, %(source)s::text, %(action)s::text, %(target)s::jsonb, %(reason)s::text,
     %(before)s::jsonb, %(after)s::jsonb, %(count)s::bigint
 ) }}
