@@ -13,6 +13,7 @@ from django_pgbroker.operations.doctor.schedules import compare_declared_schedul
 from django_pgbroker.operations.doctor.startup import find_unserved_queues
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.options import WorkerOptions
 
 _MOST_LISTED = 20
@@ -54,7 +55,7 @@ def checking_setup(options: WorkerOptions, disconnect: Callable[[], None]) -> It
             return
         for check in (_check_queues, _check_schedules):
             try:
-                with committing(options.database):
+                with all_tenants(), committing(options.database):
                     check(options)
             except Exception as error:
                 telemetry.debug("worker.check_failed", f"A startup check failed: {describe_error(error)}")

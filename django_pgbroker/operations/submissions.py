@@ -15,7 +15,7 @@ from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.limits.deduplication import Holder, lock_keys, release_key, take_keys
-from django_pgbroker.tenancy import active_scope
+from django_pgbroker.tenancy import all_tenants
 
 #: How long a repeat waits for the result of the first submission.
 _WAIT_SECONDS = 5.0
@@ -42,7 +42,6 @@ class Submission:
         self._identity = identity
         self._gateway = open_caller_gateway(get_settings().database)
         self._is_recorded = False
-        self._tenant = next(iter(active_scope.get().names), DEFAULT_TENANT)
 
     @contextmanager
     def reserved(self) -> Iterator[None]:
@@ -61,7 +60,7 @@ class Submission:
             yield
         finally:
             if not (self.is_repeat or self._is_recorded):
-                with suppress(DatabaseError, InterfaceError):  # Don't hide the action's own error.
+                with all_tenants(), suppress(DatabaseError, InterfaceError):  # Don't hide the action's own error.
                     release_key(self._gateway, self._key(_IN_PROGRESS), 0)
 
     def record(self, result: object) -> None:
@@ -76,15 +75,15 @@ class Submission:
             case _:
                 status, created_id = _DONE, 0
         self._is_recorded = True
-        with self._gateway.all_or_nothing(read_committed=True):
-            take_keys(self._gateway, [(self._key(status), created_id, self._tenant)])
+        with all_tenants(), self._gateway.all_or_nothing(read_committed=True):
+            take_keys(self._gateway, [(self._key(status), created_id, DEFAULT_TENANT)])
 
     def _reserve(self) -> Holder | None:
         key = self._key(_IN_PROGRESS)
         try:
-            with self._gateway.all_or_nothing(read_committed=True):
+            with all_tenants(), self._gateway.all_or_nothing(read_committed=True):
                 if (holder := lock_keys(self._gateway, [key.id]).get(key.id)) is None:
-                    take_keys(self._gateway, [(key, 0, self._tenant)])
+                    take_keys(self._gateway, [(key, 0, DEFAULT_TENANT)])
         except (DatabaseError, InterfaceError) as error:
             raise wrap_database_error(error, "check whether the form was already submitted") from error
         return holder

@@ -33,6 +33,7 @@ from django_pgbroker.store.workers import (
     is_registered,
     register_worker,
 )
+from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import WorkerOptions
@@ -151,8 +152,9 @@ def open_session(options: WorkerOptions) -> Session:
     _check_queues(options)
     _check_limits(options)
     require_worker_access(CallerGateway(options.database))
-    declare_names(options.database, queues=[share.name for share in options.queues])
-    sync_limits(options.database)
+    with all_tenants():
+        declare_names(options.database, queues=[share.name for share in options.queues])
+        sync_limits(options.database)
     if not connections[options.database].in_atomic_block:
         connections[options.database].close()
     gateway = _open(options)

@@ -20,7 +20,6 @@ class Case(NamedTuple):
 SCHEDULES = "recurring schedules"
 DEPENDENCIES = "dependencies and run groups"
 UNIQUENESS = "unique keys"
-TENANCY = "tenants with rights of their own"
 OPERATOR = "actions of operators: cancel, redrive, delete"
 BULK = "bulk enqueue"
 MODES = "an immediate mode beside the database"

@@ -7,7 +7,6 @@ from tests.cases.case import (
     DEPENDENCIES,
     MODES,
     OPERATOR,
-    TENANCY,
     Case,
 )
 from tests.cases.table_of_schedules import SCHEDULED
@@ -367,14 +366,15 @@ CASES: dict[str, Case] = {
             "admin/test_permissions.py::test_holders_of_every_permission_of_a_model_still_change_nothing",
             "admin/test_verb_permissions.py::test_staff_with_all_permissions_but_the_verbs_may_not",
             "admin/test_verb_permissions.py::test_an_action_of_view_only_staff_changes_nothing",
+            "tenancy/test_limited_staff.py::test_actions_change_only_their_own_tenants",
         ),
-        TENANCY,
     ),
     "B083": Case(
         "quotes in names",
         (
             "cases/test_b083_names.py::test_b083_a_queue_or_job_type_of_such_a_name_is_refused_everywhere",
             "cases/test_b083_names.py::test_b083_a_tenant_of_such_a_name_reaches_its_handler_and_no_other",
+            "tenancy/test_limited_staff.py::test_b083_any_tenant_name_selects_exactly_its_own_rows",
             "cases/test_b083_names.py::"
             "test_b083_a_queue_that_somebody_named_so_by_hand_is_served_paused_and_announced_like_any_other",
             "cases/test_b083_names.py::"
@@ -409,7 +409,10 @@ CASES: dict[str, Case] = {
             "store/test_claim.py::test_a_pause_reaches_prepared_claims_as_soon_as_it_is_committed",
         ),
     ),
-    "B087": Case("a tenant survives on a pooled connection", waits_for=f"{TENANCY}, PgBouncer"),
+    "B087": Case(
+        "a tenant survives on a pooled connection",
+        ("cases/test_b087_tenant_setting.py::test_b087_no_tenant_survives_its_job",),
+    ),
     "B088": Case(
         "raw fields are edited in the admin",
         (
@@ -417,8 +420,8 @@ CASES: dict[str, Case] = {
             "admin/test_verb_pages.py::test_raw_columns_sent_along_are_ignored",
             "admin/test_verb_pages.py::test_a_verb_that_the_state_does_not_allow_is_refused_in_words",
             "admin/test_verb_pages.py::test_a_job_tells_on_its_page_who_did_what_to_it",
+            "tenancy/test_limited_staff.py::test_actions_change_only_their_own_tenants",
         ),
-        TENANCY,
     ),
     "B089": Case(
         "one tenant blocks all others",
