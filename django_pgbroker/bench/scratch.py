@@ -103,7 +103,7 @@ def settings_for_bench(**changes: Any) -> override_settings:
     Args:
         changes: further keys of ``settings.PGBROKER``.
     """
-    ignored = ("QUEUES", "ROUTES", "TENANTS")
+    ignored = ("QUEUES", "ROUTES", "TENANTS", "TENANCY", "STAFF_TENANTS")
     given = {key: value for key, value in getattr(settings, "PGBROKER", {}).items() if key not in ignored}
     return override_settings(DEBUG=False, PGBROKER={**given, "LISTEN": True, **changes})
 

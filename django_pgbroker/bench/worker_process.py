@@ -68,6 +68,7 @@ class Assignment:
         listens: whether it hears of new jobs, or polls alone.
         has_duties: whether it does the maintenance duties too.
         tells_claims: whether it tells the bench how many seconds each claim took on the server.
+        role: if set, it runs with this database role and with ``TENANCY`` on.
     """
 
     alias: str
@@ -77,6 +78,7 @@ class Assignment:
     listens: bool = True
     has_duties: bool = False
     tells_claims: bool = False
+    role: str | None = None
 
 
 def run_worker(assignment: Assignment, pipe: connection.Connection) -> None:
@@ -89,9 +91,11 @@ def run_worker(assignment: Assignment, pipe: connection.Connection) -> None:
     threading.Thread(target=_die_with_parent, daemon=True).start()
     django.setup()
     connections[assignment.alias].settings_dict["NAME"] = assignment.database
+    if assignment.role:
+        connections[assignment.alias].settings_dict["OPTIONS"]["assume_role"] = assignment.role
     _register(assignment, pipe)
     middleware = READY_MIDDLEWARE if assignment.handler == "middleware" else []
-    with settings_for_bench(LISTEN=assignment.listens, MIDDLEWARE=middleware):
+    with settings_for_bench(LISTEN=assignment.listens, MIDDLEWARE=middleware, TENANCY=bool(assignment.role)):
         options = WorkerOptions((QueueShare(QUEUE),), assignment.concurrency, database=assignment.alias)
         worker = TellingWorker(options, pipe.send) if assignment.tells_claims else Worker(options)
         with worker.stopping.on_signals():

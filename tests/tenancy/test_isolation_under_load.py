@@ -97,6 +97,6 @@ def test_no_foreign_row_is_read_or_changed(start, operations):
     print(counts, writes, errors)  # noqa: T201
     assert writes["foreign_writes"] is None
     assert run_sql(MISMATCHES) == []
-    assert set(errors) == {None, "ValueError"}
+    assert set(errors) == {None, "builtins.ValueError"}
     assert writes["own_writes"]
     assert all(counts[name] for name in ("rows read", "enqueue", "act", "depend", "depend refused", "attach refused"))
