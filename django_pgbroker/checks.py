@@ -5,19 +5,22 @@ from pkgutil import resolve_name
 from typing import Any
 
 from django.apps import AppConfig, apps
-from django.core.checks import CheckMessage, Error, register
+from django.core.checks import CheckMessage, Error, Tags, register
 from django.core.checks import Warning as Concern
 from django.db import connections, router
+from django.utils.module_loading import import_string
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
+from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, PgbrokerError
 from django_pgbroker.domain.failures.retry_by_error import walk_choices
+from django_pgbroker.domain.sensitive import looks_like_credential
 from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.schedule_sync import list_declared
 from django_pgbroker.plugins import import_middleware
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import find_undiscovered
+from django_pgbroker.runtime.encryption import import_fernet
 from django_pgbroker.worker.handlers.middleware import is_able, load_chain
 
 #: Options of an alias that keep something on a server connection, which a pooler then hands to others.
@@ -45,6 +48,9 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     if not messages:
         messages += _check_routers(settings.database)
         messages += _check_pooled(settings.database) if settings.transaction_pooler else []
+    messages += _check_encryption()
+    if settings.refuse_plain_credentials:
+        messages += _find_credentials(Error, "django_pgbroker.E020")
     return messages + _check_middleware(settings.middleware) + _check_schedules() + _check_error_names()
 
 
@@ -75,6 +81,47 @@ def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
         )
         for module in sorted(set(find_undiscovered()))
     ]
+
+
+@register(Tags.security, deploy=True)
+def check_credentials(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
+    """Warn about arguments that look like credentials and are stored in plain text."""
+    return _find_credentials(Concern, "django_pgbroker.W020")
+
+
+def _find_credentials(level: type[Error | Concern], check_id: str) -> list[CheckMessage]:
+    return [
+        level(
+            f"Argument {each.name!r} of job type {job_type.name!r} looks like a credential but is not encrypted.",
+            hint=f"Add sensitive=[{each.name!r}] to the job type, or pass a reference to the secret.",
+            id=check_id,
+        )
+        for job_type in registry.all()
+        for each in job_type.signature.parameters
+        if each.name not in job_type.sensitive
+        and looks_like_credential(each.name, bool if isinstance(each.default, bool) else each.annotation)
+    ]
+
+
+def _check_encryption() -> list[CheckMessage]:
+    """Only a warning, because a process may be denied the keys on purpose. The key function is not called."""
+    needing = [each.name for each in registry.all() if each.sensitive]
+    if not needing or (hint := _find_encryption_fault()) is None:
+        return []
+    message = f"Job type {needing[0]!r} has sensitive arguments, which this process cannot encrypt or decrypt."
+    return [Concern(message, hint=hint, id="django_pgbroker.W021")]
+
+
+def _find_encryption_fault() -> str | None:
+    keys = get_settings().encryption_keys
+    try:
+        import_fernet()
+        is_usable = callable(import_string(keys)) if isinstance(keys, str) else bool(keys)
+    except EncryptionKeyUnavailable as error:
+        return str(error)
+    except ImportError as error:
+        return f"PGBROKER['ENCRYPTION_KEYS'] cannot be imported ({error})."
+    return None if is_usable else "Set PGBROKER['ENCRYPTION_KEYS'] to a list of keys or the dotted path of a function."
 
 
 def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:

@@ -47,6 +47,7 @@ from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.names import check_job_type_name, suggest
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
+from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted, read_sensitive
 from django_pgbroker.domain.typed.annotations import KnownClasses
 from django_pgbroker.domain.typed.decoding import decode
 from django_pgbroker.domain.typed.handler_types import HandlerTypes, Upcaster
@@ -172,6 +173,7 @@ class JobType:
         self._read_failure_options()
         with blaming(f"Job type {self.name!r}"):
             self._read_limits()
+            self._read_sensitive()
             types = HandlerTypes(self.arguments or self.handler, self.signature, self.version, self.upcasters)
         object.__setattr__(self, "types", types)
 
@@ -187,6 +189,25 @@ class JobType:
             object.__setattr__(self, "sequence", sequence)
         deduplication = read_deduplication(self.name, self.signature, self.unique, self.debounce, self.sequence)
         object.__setattr__(self, "deduplication", deduplication)
+
+    def _read_sensitive(self) -> None:
+        """Keys are stored as text or as a plain hash, from which a short value could be guessed."""
+        names = read_sensitive(self.sensitive, self.signature)
+        object.__setattr__(self, "sensitive", names)
+        uses: list[tuple[str, Collection[str | None]]] = [
+            ("The key or cost of a limit", (*limit.key_arguments, limit.cost_argument)) for limit in self.limits
+        ]
+        if self.sequence is not None:
+            uses.append(("sequence_key", self.sequence.names))
+        if self.deduplication is not None:
+            template = self.deduplication.template
+            uses.append(("The unique or debounce key", template.names if template else names))
+        for option, used in uses:
+            if exposed := names.intersection(used):
+                raise ConfigurationError(
+                    f"{option} would expose the sensitive argument {min(exposed)!r}. Set a key that uses other "
+                    'arguments, such as "{order_id}".'
+                )
 
     def _read_failure_options(self) -> None:
         try:
@@ -284,7 +305,8 @@ class JobType:
 
     def bind_stored(self, arguments: Mapping[str, object], *, warn: bool = True) -> dict[str, object]:
         """Like ``bind()``, but also accept the stored form, which is how types are given in JSON."""
-        return self.bind((), self.types.restore(arguments), warn=warn)
+        with hiding_invalid(self.sensitive):
+            return self.bind((), self.types.restore(read_encrypted(arguments, self.sensitive)), warn=warn)
 
 
 class Registry:

@@ -1,6 +1,5 @@
 """The pages with the arguments of a job: enqueue a new one, clone one, edit one. Buttons of the screens of jobs."""
 
-import hashlib
 import json
 from collections.abc import Callable
 from typing import Any
@@ -10,6 +9,7 @@ from django.contrib import messages
 from django.core.exceptions import ObjectDoesNotExist, PermissionDenied
 from django.http import HttpRequest, HttpResponse, HttpResponseRedirect
 from django.template.response import TemplateResponse
+from django.utils.crypto import salted_hmac
 from django.utils.html import format_html
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
@@ -25,6 +25,7 @@ from django_pgbroker.admin.submissions import record_result, token_input
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
+from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.models import Job
 from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name, is_for_hands
 from django_pgbroker.operations.enqueue_form import list_fields
@@ -32,7 +33,7 @@ from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.job_verbs import clone_job, edit_job
 from django_pgbroker.presenters.text import job_label
 from django_pgbroker.registry import JobType, registry
-from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.runtime.payloads import has_secrets, load_arguments, load_for_editing
 
 TEMPLATE = "django_pgbroker/admin/arguments.html"
 
@@ -84,7 +85,7 @@ def _enqueue(screen: ActingScreen, request: HttpRequest) -> HttpResponse:
         form = chosen if "job_type" in request.POST else JobTypeForm()
         # this button confirms nothing: what is enqueued is said on the next page
         context = {"form": form, "submit": _("Continue"), "back_url": screen.list_url(), "confirmed": ""}
-        return _draw(screen, request, _("Enqueue a job"), context)
+        return draw_page(screen, request, _("Enqueue a job"), context)
     return _enqueue_type(screen, request, registry.get(chosen.cleaned_data["job_type"]))
 
 
@@ -94,7 +95,7 @@ def _enqueue_type(screen: ActingScreen, request: HttpRequest, job_type: JobType)
     title = _("Enqueue %(job_type)s") % {"job_type": job_type.name}
     if CONFIRMED not in request.POST:
         form = EnqueueForm(fields_of_type=fields, action=ENQUEUE_JOB)
-        return _draw(screen, request, title, {**context, "form": form})
+        return draw_page(screen, request, title, {**context, "form": form})
     form = EnqueueForm(request.POST, fields_of_type=fields, action=ENQUEUE_JOB)
     handle = _attempt(
         form,
@@ -103,7 +104,7 @@ def _enqueue_type(screen: ActingScreen, request: HttpRequest, job_type: JobType)
         ),
     )
     if handle is None:
-        return _draw(screen, request, title, {**context, "form": form})
+        return draw_page(screen, request, title, {**context, "form": form})
     duplicate = _("{job} already exists, so no new job was created.")
     _tell_new_job(screen, request, handle, duplicate if handle.is_duplicate else _("{job} was enqueued."))
     return HttpResponseRedirect(screen.list_url())
@@ -155,9 +156,12 @@ def _answer_about_one(  # noqa: PLR0917
         return HttpResponseRedirect(screen.page_url(pk))
     stored, version = _stored_arguments(job)
     try:
-        arguments = load_arguments(job_type, json.dumps(stored), version, lenient=True)
+        text = json.dumps(stored)
+        if has_secrets(job_type, text):
+            text, version = json.dumps(load_for_editing(job_type, text, version, job.tenant.name)), None
+        arguments = load_arguments(job_type, text, version, None, lenient=True)
     except Exception as error:  # An upcaster or a storage failed. An edit can still repair the job.
-        arguments = job_type.types.restore(stored, lenient=True)
+        arguments = job_type.types.restore(redact_stored(stored, job_type.sensitive), lenient=True)
         if CONFIRMED not in request.POST:
             words = _("The arguments could not be loaded, so the form shows them as they are stored. %(error)s")
             screen.message_user(request, words % {"error": f"{type(error).__name__}: {error}"}, messages.WARNING)
@@ -180,30 +184,32 @@ def _answer_about_one(  # noqa: PLR0917
         screen.message_user(request, words, messages.ERROR)
     if CONFIRMED not in request.POST or is_outdated:
         form = form_class(fields_of_type=fields, action=action)
-        return _draw(screen, request, title, {**context, "form": form})
+        return draw_page(screen, request, title, {**context, "form": form})
     form = form_class(request.POST, fields_of_type=fields, action=action)
     response = _attempt(form, lambda arguments: carry_out(form, arguments))
-    return response or _draw(screen, request, title, {**context, "form": form})
+    return response or draw_page(screen, request, title, {**context, "form": form})
 
 
 def _attempt[T](form: ArgumentsForm, carry_out: Callable[[dict[str, Any]], T]) -> T | None:
     """Do it with what the form says; ``None`` when the form has to be shown again, with its errors."""
-    if not form.is_valid():
-        return None
     try:
-        return carry_out(form.arguments())
+        if form.is_valid():
+            return carry_out(form.arguments())
     except NotPermitted as error:
         raise PermissionDenied(str(error)) from error
     except PgbrokerError as error:
         form.blame(error)
+    form.ask_for_secrets_again()
     return None
 
 
-def _draw(screen: ActingScreen, request: HttpRequest, title: str, context: dict[str, Any]) -> HttpResponse:
+def draw_page(
+    screen: ActingScreen, request: HttpRequest, title: str, context: dict[str, Any], template: str = TEMPLATE
+) -> HttpResponse:
     request.current_app = screen.admin_site.name
     shared = {**screen.admin_site.each_context(request), "opts": screen.opts, "media": screen.media}
     shared |= {"title": title, "confirmed": CONFIRMED, "token_input": token_input(request)}
-    return TemplateResponse(request, TEMPLATE, {**shared, **context})
+    return TemplateResponse(request, template, {**shared, **context})
 
 
 def _tell_new_job(screen: ActingScreen, request: HttpRequest, job: JobHandle, message: str, **values: object) -> None:
@@ -217,8 +223,8 @@ def _reason(form: ArgumentsForm) -> str | None:
 
 
 def mark_of(arguments: dict[str, Any]) -> str:
-    """Differs when the arguments do."""
-    return hashlib.sha256(json.dumps(arguments, sort_keys=True).encode()).hexdigest()
+    """Differs when the arguments do. It is keyed, so that a redacted value cannot be guessed from it."""
+    return salted_hmac("django_pgbroker.mark_of", json.dumps(arguments, sort_keys=True), algorithm="sha256").hexdigest()
 
 
 def _stored_arguments(job: Any) -> tuple[dict[str, Any], int | None]:

@@ -77,6 +77,12 @@ class ArgumentsForm(ReasonForm):
             named, words = "", str(error)
         self.add_error(named or None, words)
 
+    def ask_for_secrets_again(self) -> None:
+        """Sensitive fields come back empty. Submitting them like that would silently drop the new value."""
+        for key in (_key_of(each.name) for each in self.fields_of_type if each.is_sensitive):
+            if self.data.get(key) and key not in self.errors:
+                self.add_error(key, _("Enter this value again."))
+
     def _text_of(self, field: ArgumentField) -> str:
         value = self.cleaned_data[_key_of(field.name)]
         return {True: "true", False: "false"}[value] if isinstance(value, bool) else str(value)
@@ -135,6 +141,8 @@ def _make_field(field: ArgumentField) -> forms.Field:
     optional = _("Leave blank to use the handler's default.")
     hint = field.hint if field.is_required else f"{field.hint} {optional}".strip()
     shared: Mapping[str, Any] = {"label": label, "help_text": hint, "initial": field.initial}
+    if field.is_sensitive:
+        return _make_secret_field(field, hint)
     if field.kind is FieldKind.FLAG and field.is_required:
         return forms.BooleanField(required=False, **{**shared, "initial": field.initial == "true"})
     if field.kind in {FieldKind.FLAG, FieldKind.CHOICE}:
@@ -143,6 +151,19 @@ def _make_field(field: ArgumentField) -> forms.Field:
         choices += [(text_of(value), text_of(value)) for value in values]
         return forms.ChoiceField(required=field.is_required, choices=choices, **{**shared, "help_text": field.hint})
     return forms.CharField(required=field.is_required, strip=False, widget=_make_widget(field), **shared)
+
+
+def _make_secret_field(field: ArgumentField, hint: str) -> forms.Field:
+    hints = [field.hint, _("Leave blank to keep the stored value.")] if field.keeps_secret else [hint]
+    if field.kind in {FieldKind.FLAG, FieldKind.CHOICE}:
+        hints.append(_("Choices: %(choices)s.") % {"choices": ", ".join(map(text_of, field.choices or (True, False)))})
+    return forms.CharField(
+        label=field.name,
+        required=field.is_required and not field.keeps_secret,
+        strip=False,
+        help_text=" ".join(filter(None, [_("Sensitive."), *hints])),
+        widget=forms.PasswordInput(attrs={"autocomplete": "new-password"}),
+    )
 
 
 def _make_widget(field: ArgumentField) -> forms.Widget:

@@ -32,12 +32,14 @@ from django_pgbroker.admin.job_list.filters import ANY_TIME, JOB_FILTERS, Prefet
 from django_pgbroker.admin.job_list.preview import describe_arguments
 from django_pgbroker.admin.job_page import JobPage
 from django_pgbroker.admin.keyset import KeysetChangeList
+from django_pgbroker.admin.reveal import with_reveal
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.domain.states import LIVE_STATES, JobState
 from django_pgbroker.models import ArchivedJob, Job, Worker
 from django_pgbroker.operations.job_detail import with_job_names
 from django_pgbroker.presenters.jobs import describe_attempts
 from django_pgbroker.presenters.text import describe_job, format_amount, job_label
+from django_pgbroker.runtime.encryption import find_sensitive
 
 
 class BaseJobScreen(JobPage):
@@ -105,7 +107,7 @@ class BaseJobScreen(JobPage):
 
     @admin.display(description=gettext_lazy("job type and arguments"))
     def summary(self, job: Any) -> SafeString:
-        arguments = describe_arguments(getattr(job, "preview", []))
+        arguments = describe_arguments(getattr(job, "preview", []), find_sensitive(job.job_type.name))
         return format_html('<div>{0}<code class="pgb-preview" title="{1}">{1}</code></div>', job_type(job), arguments)
 
     @admin.display(description=gettext_lazy("enqueued"))
@@ -121,6 +123,7 @@ class BaseJobScreen(JobPage):
 
 @admin.register(Job)
 @with_enqueue
+@with_reveal
 @with_argument_pages
 @with_actions("job")
 class JobScreen(BaseJobScreen):

@@ -91,6 +91,9 @@ class PostHandler(ButtonHandler):
     def _answer(self, model_admin: Any, request: HttpRequest, *args: Any, **kwargs: Any) -> HttpResponseBase:
         back_url = model_admin.page_url(kwargs["pk"]) if "pk" in kwargs else model_admin.list_url()
         if request.method == "POST":
+            # Keep job arguments out of Django's error reports.
+            hidden = [name for name in request.POST if name.startswith(("argument", "run_group"))]
+            request.sensitive_post_parameters = hidden  # type: ignore[attr-defined]
             view: Callable[[], Any] = partial(self.func, model_admin, request, *args, **kwargs)
             return submit_once(model_admin, request, view, back_url)
         request.current_app = model_admin.admin_site.name

@@ -81,6 +81,11 @@ class PgBrokerBackend(BaseTaskBackend):
         plain_args, plain_kwargs = to_json_types([args, kwargs])
         arguments, positional = declaration.parameters.pack(plain_args, plain_kwargs)
         job_type, options = registry.get(job_type_name(task)), _read_options(task, declaration.task)
+        if job_type.sensitive and args and hasattr(task.func, "__wrapped__"):
+            raise TypeError(
+                f"Task {task.module_path!r} has sensitive arguments and a decorator, which could change their "
+                "positions. Pass all arguments by keyword."
+            )
         headers = write_header(task, self.alias, positional)
         [handle] = enqueue_jobs([prepare_job(job_type, arguments, options, None, own_headers=headers)])
         warn_if_undiscovered(task)

@@ -79,7 +79,7 @@ def read_result(handle: JobHandle, arguments: Mapping[str, Any] | None = None) -
             f"module first, or use JobHandle({job.id}) for a plain job."
         )
     if arguments is None:
-        arguments = load_arguments(registry.get(job.job_type), job.arguments, job.version, lenient=True)
+        arguments = load_arguments(registry.get(job.job_type), job.arguments, job.version, None, lenient=True)
     header = json.loads(job.headers or "{}").get(TASK_HEADER, {})
     args, kwargs = declaration.parameters.unpack(arguments, header.get("positional", ()))
     task = declaration.copy_task(_read_changes(header, declaration.alias))

@@ -131,6 +131,13 @@ CLONE_JOB = Action(
     ),
     help="Enqueue a copy of a job in any state.", examples="4711 --queue bulk",
 )
+REVEAL_JOB = Action(
+    "job.reveal", _("Reveal arguments"), _("revealed"), "reveal_job", Role.ADMIN,
+    function=f"{_OPERATIONS}.reveal.reveal_job", needs_reason=True,
+    help="Print a job's sensitive arguments, and record that in the audit log.", examples="4711 --reason 'ticket 812'",
+)
+#: The audit name for ``pgbroker_reencrypt``.
+REENCRYPT_JOB = Action("job.reencrypt", _("Re-encrypt"), _("re-encrypted"), "edit_job", Role.ADMIN)
 ENQUEUE_JOB = Action(
     "job.enqueue", _("Enqueue"), _("enqueued"), "enqueue_job", Role.ADMIN,
     function=f"{_OPERATIONS}.enqueue_by_hand.enqueue_by_name",

@@ -24,6 +24,13 @@ _RESERVED = RESERVED_KEYS | {CONTEXT_ARGUMENT}
 _JSON_KINDS = (str, int, float, bool, list, dict, type(None))
 
 
+@dataclass(frozen=True, repr=False)
+class Encrypted:
+    """An argument that is already encrypted. It is stored again as it is, which needs no key."""
+
+    token: str
+
+
 class Parameter(NamedTuple):
     """One argument of a handler."""
 
@@ -155,7 +162,11 @@ def _describe_stranger(name: str, named: Sequence[str]) -> str:
 
 
 def _check_argument(job_type: str, parameter: Parameter, value: object) -> None:
-    if type(value) is not parameter.annotation and not _fits(value, parameter.annotation):
+    if (
+        type(value) is not parameter.annotation
+        and type(value) is not Encrypted
+        and not _fits(value, parameter.annotation)
+    ):
         wanted = inspect.formatannotation(parameter.annotation)
         raise InvalidArguments(job_type, parameter.name, f"Expected {wanted}, got {type(value).__name__}.")
 

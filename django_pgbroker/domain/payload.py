@@ -14,6 +14,7 @@ from types import MappingProxyType
 from typing import Any
 
 from django_pgbroker.domain.errors import InvalidPayload, PayloadTooLarge
+from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.text import abridge, bounded_repr
 
 DEFAULT_LIMIT_BYTES = 65_536
@@ -104,6 +105,7 @@ def sanitise_text(text: str, limit: int) -> str:
         text: anything, such as the message of an exception.
         limit: the most characters of the answer; room for the mark (50 characters) is assumed.
     """
+    text = redact(text)
     clean = text[: limit + 1].replace("\x00", r"\x00").encode("utf-8", "backslashreplace").decode("utf-8")
     if len(clean) <= limit:
         return clean

@@ -1,3 +1,68 @@
-"""Remove the values of sensitive arguments from text."""
+"""Remove the values of sensitive arguments from text. The functions that format untrusted text call ``redact()``."""
+
+import html
+import json
+from collections.abc import Iterable, Iterator
+from contextvars import ContextVar
+from urllib.parse import quote, quote_plus
 
 REDACTED = "[redacted]"
+
+#: A shorter text matches almost any message, and the gaps would give it away.
+SHORTEST_SECRET = 3
+
+
+class Secrets:
+    """The texts to redact. Their escaped forms are computed on first use, because most jobs never need them."""
+
+    def __init__(self) -> None:
+        self._texts: frozenset[str] = frozenset()
+        self._forms: set[str] | None = None
+
+    def add(self, texts: Iterable[str]) -> None:
+        self._texts |= {text for text in map(str.strip, texts) if len(text) >= SHORTEST_SECRET}
+        self._forms = None
+
+    def redact(self, text: str) -> str:
+        if (forms := self._forms) is None:
+            forms = self._forms = {REDACTED, *(form for each in self._texts for form in _list_forms(each))}
+        # Matches can overlap, so replacing them one by one would leave parts of a value.
+        spans = sorted(span for form in forms if form in text for span in _find_spans(form, text))
+        pieces, position = [], 0
+        for start, end in spans:
+            if start >= position:
+                pieces += [text[position:start], REDACTED]
+            position = max(position, end)
+        return "".join(pieces) + text[position:]
+
+
+active_secrets: ContextVar[Secrets | None] = ContextVar("pgbroker_secrets", default=None)
+
+
+def redact(text: str) -> str:
+    """Remove the active secrets. Call this before you truncate or escape a text."""
+    secrets = active_secrets.get()
+    return text if secrets is None else secrets.redact(text)
+
+
+def _find_spans(form: str, text: str) -> Iterator[tuple[int, int]]:
+    end = 0
+    while (start := text.find(form, end)) >= 0:
+        yield start, (end := start + len(form))
+
+
+def _list_forms(text: str) -> set[str]:
+    data = text.encode(errors="backslashreplace")
+    forms = {quote(data), quote(data, safe=""), quote_plus(data), html.escape(text), text.replace("'", "''")}
+    # The traceback of an exception group indents each line.
+    forms.update(line for line in map(str.strip, text.splitlines()) if len(line) >= SHORTEST_SECRET)
+    # Twice, as in the repr() of an exception whose message contains a repr().
+    return forms.union(*map(_list_escapes, _list_escapes(text)))
+
+
+def _list_escapes(text: str) -> set[str]:
+    forms = {text, json.dumps(text)[1:-1], json.dumps(text, ensure_ascii=False)[1:-1]}
+    for form in (repr(text)[1:-1], ascii(text)[1:-1], repr(text.encode(errors="backslashreplace"))[2:-1]):
+        # Whether repr() escapes a quote depends on the surrounding text.
+        forms |= {form, form.replace("'", r"\'")}
+    return forms

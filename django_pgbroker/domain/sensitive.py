@@ -3,13 +3,30 @@
 A token is not stored under its argument's name, so a worker from an earlier release cannot mistake it for the value.
 """
 
-from collections.abc import Collection, Mapping
+import re
+from collections.abc import Collection, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Any, NamedTuple, Self
 
-from django_pgbroker.domain.errors import InvalidPayload
-from django_pgbroker.domain.payload import ENCRYPTED_KEY, TYPES_KEY
+from django_pgbroker.domain.arguments import CONTEXT_ARGUMENT, Encrypted, HandlerSignature
+from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
+from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.payload import DEEPEST_LEVEL, ENCRYPTED_KEY, RESERVED_KEYS, TYPES_KEY, member_path
+from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.typed.decoding import split_types
+from django_pgbroker.domain.typed.records import dump_record, is_pydantic, is_record
+
+#: Starts the reason of a job that a worker could not decrypt. ``acknowledge_jobs.sql`` doesn't count it as a snooze.
+WAITING_FOR_KEY = "waiting for an encryption key: "
+
+_TOKEN = re.compile(r"gAAAA[A-Za-z0-9_=-]{95,}")
+
+_CREDENTIAL = re.compile(
+    r"(?:^token|pass(?:word|wd|phrase)|secret|credentials?|authorization|(?:api|access|private|secret|signing)[_-]?key"
+    r"|(?:api|access|auth|bearer|refresh|session)[_-]?token)$",
+    re.IGNORECASE,
+)
 
 
 class StoredArguments(NamedTuple):
@@ -61,3 +78,83 @@ def redact_stored(stored: Any, declared: Collection[str] = ()) -> Any:
     for name in names:
         parts.put(name, REDACTED)
     return parts.join()
+
+
+def keep_secrets(given: Mapping[str, Any], former: Any, declared: Collection[str]) -> Mapping[str, Any]:
+    """Replace each ``REDACTED`` in ``given`` with the sensitive argument of that name in ``former``."""
+    if not (names := [name for name in list_sensitive(former, declared) if given.get(name) == REDACTED]):
+        return given
+    new, old = StoredArguments.split(given), StoredArguments.split(former)
+    for name in names:
+        new.put(name, old.values.get(name), old.types.get(name))
+        if name in old.tokens:
+            del new.values[name]
+            new.tokens[name] = old.tokens[name]
+    return new.join()
+
+
+def read_encrypted(given: Mapping[str, Any], declared: Collection[str]) -> Mapping[str, Any]:
+    """Return arguments in the stored form with each token as an ``Encrypted`` value under its own name."""
+    for name in declared:
+        if given.get(name) == REDACTED:
+            raise InvalidPayload(member_path("arguments", name), "There is no stored value to keep. Enter the value.")
+    if ENCRYPTED_KEY not in given:
+        return given
+    parts = StoredArguments.split(given)
+    for name, token in parts.tokens.items():
+        if not isinstance(token, str) or not _TOKEN.fullmatch(token):
+            raise InvalidPayload(member_path("arguments", name), "The encrypted value is invalid. Enter the value.")
+        parts.values.setdefault(name, Encrypted(token))
+    return parts._replace(tokens={}).join()
+
+
+def read_sensitive(given: object, signature: HandlerSignature) -> frozenset[str]:
+    """Validate the ``sensitive`` option of a job type."""
+    if not isinstance(given, list | tuple | set | frozenset) or not all(isinstance(name, str) for name in given):
+        raise ConfigurationError(
+            f'sensitive must be a list of argument names, such as ["card"], got {show_value(given)}.'
+        )
+    for name in given:
+        if name in {CONTEXT_ARGUMENT, *RESERVED_KEYS} or not (name in signature.names or signature.is_open):
+            raise ConfigurationError(
+                f"sensitive refers to {name!r}, which is not an argument of the handler. "
+                f"{suggest(name, signature.names)}".rstrip()
+            )
+    return frozenset(map(plain, given))
+
+
+def looks_like_credential(name: str, kind: object) -> bool:
+    """``kind`` is the argument's type. A flag such as ``reset_password`` is not a credential."""
+    return kind is not bool and _CREDENTIAL.search(name) is not None
+
+
+def list_texts(value: Any, levels: int = DEEPEST_LEVEL) -> Iterator[str]:
+    """Yield the text of each part of a value. Dict keys that look like field names are left out."""
+    if value is None or isinstance(value, bool) or not levels:
+        return
+    with suppress(Exception):  # From the value's own class. Its stored form is listed separately.
+        if is_record(type(value)) or is_pydantic(type(value)):
+            value = dump_record(value) if is_record(type(value)) else dict(value)
+        if isinstance(value, Mapping):
+            value = [*(key for key in value if not str(key).isidentifier()), *value.values()]
+        if isinstance(value, list | tuple):
+            for part in value:
+                yield from list_texts(part, levels - 1)
+        else:
+            yield from (value,) if type(value) is str else (str(value), repr(value))
+
+
+@contextmanager
+def hiding_invalid(names: Collection[str]) -> Iterator[None]:
+    """Remove the parts of an ``InvalidPayload`` that can quote one of these arguments: dict keys and the cause."""
+    try:
+        yield
+    except InvalidPayload as error:
+        paths = [member_path("arguments", name) for name in names]
+        inside = [path for path in paths if f"{error.path}.".startswith((f"{path}.", f"{path}["))]
+        if inside or (names and error.path == "arguments"):
+            error.path = inside[0] if inside else error.path
+            if (cause := error.__cause__) is not None and (text := str(cause)):
+                error.hint = error.hint.replace(text, REDACTED)
+            error.args, error.__cause__, error.__context__ = (error.path, error.hint), None, None
+        raise

@@ -7,6 +7,8 @@ from dataclasses import fields, is_dataclass
 from itertools import chain
 from types import SimpleNamespace
 
+from django_pgbroker.domain.redaction import redact
+
 #: The limits of a value that is passed to ``repr()``. A shared part counts each time it appears.
 _MOST_PARTS = 20_000
 _MOST_CHARACTERS = 1_000_000
@@ -42,13 +44,13 @@ def abridge(text: str, limit: int) -> str:
 
 def bounded_repr(value: object) -> str:
     """Return ``repr(value)``, or an outline if that would be huge. Raises whatever ``repr()`` raises."""
-    return repr(value) if _is_small(value) else _Outline(maxlevel=3, maxstring=80).repr(value)
+    return redact(repr(value) if _is_small(value) else _Outline(maxlevel=3, maxstring=80).repr(value))
 
 
 def bounded_str(value: object) -> str:
     """Return ``str(value)``, or an outline if that would be huge. Raises whatever ``str()`` raises."""
     if is_cheap_to_print(value):
-        return str(value)
+        return redact(str(value))
     if isinstance(value, BaseException):
         value = value.args[0] if len(value.args) == 1 else value.args
     return bounded_repr(value)
@@ -65,6 +67,9 @@ def is_cheap_to_print(value: object) -> bool:
 
 
 class _Outline(reprlib.Repr):
+    def repr_str(self, value: str, level: int) -> str:
+        return super().repr_str(redact(value), level)
+
     def repr_instance(self, value: object, level: int) -> str:
         """Name the type only, because the default calls ``repr()`` before it truncates."""
         if type(value) is bytes:

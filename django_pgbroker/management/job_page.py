@@ -39,6 +39,7 @@ def encode_detail(detail: JobDetail, acts: Sequence[Any]) -> dict[str, Any]:
         "is_prefetched": detail.is_prefetched,
         "run_group_id": job.run_group_id,
         **{field.name: getattr(carrier, field.name, None) for field in PayloadFields._meta.fields},
+        "arguments": detail.arguments,
         "cancel_requested_by": job.cancel_requested_by if is_live else None,
         "cancel_reason": job.cancel_reason if is_live else None,
         "result": None if is_live else job.result,

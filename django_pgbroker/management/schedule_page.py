@@ -16,6 +16,7 @@ from django_pgbroker.management.schedule_rows import encode_preview, encode_run,
 from django_pgbroker.operations.schedules.schedule_overview import ScheduleDetail
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
 from django_pgbroker.presenters.schedules import run_time_sections, schedule_sections
+from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 
 def encode_schedule_detail(detail: ScheduleDetail, acts: Sequence[Any]) -> dict[str, Any]:
@@ -39,7 +40,7 @@ def write_schedule_detail(out: OutputWrapper, detail: ScheduleDetail, acts: Sequ
         detail = replace(detail, preview=replace(detail.preview, to_come=[]))
     identity = [
         ("schedule", f"{row.name} (#{row.pk})"),
-        ("definition", json.dumps(row.definition, ensure_ascii=False, sort_keys=True)),
+        ("definition", json.dumps(redact_definition(row.definition), ensure_ascii=False, sort_keys=True)),
     ]
     present = partial(schedule_sections, detail)
     write_page(out, present, identity=identity, now=row.read_at, history=acts, next_steps=_next_steps(detail))

@@ -9,6 +9,7 @@ from django_pgbroker.management.listing import write_moment
 from django_pgbroker.operations.schedules.schedule_history import HeatStrip, RunOverview
 from django_pgbroker.operations.schedules.schedule_overview import ScheduleOverview
 from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview
+from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 SCHEDULE_HEAD = ("id", "schedule", "tenant", "runs", "when", "next", "standing", "last", "owner")
 UPCOMING_HEAD = ("next", "in", "id", "schedule", "tenant", "runs", "when", "standing")
@@ -82,7 +83,7 @@ def encode_schedule(each: ScheduleOverview) -> dict[str, Any]:
         "disabled_reason": row.disabled_reason,
         "created_at": row.created_at,
         "created_by": row.created_by,
-        "definition": row.definition,
+        "definition": redact_definition(row.definition),
     }
 
 

@@ -8,12 +8,14 @@ from django.db.models import F, OuterRef, QuerySet, Subquery, TextField
 from django.db.models.functions import Cast
 
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.domain.text import abridge
 from django_pgbroker.models import DeadLetter, Job, JobPayload, Schedule
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.runtime.redaction import redacting
 
 _BATCH = 500
 _EXAMPLES = 5
@@ -46,9 +48,9 @@ def check_stored(alias: str, *, dead_letters: bool = False) -> CheckReport:
     """Check all unfinished jobs and the schedules that are not declared in code. Nothing is changed or locked."""
     report = CheckReport()
     groups: dict[tuple[str, str], dict[str, Problem]] = {}
-    for job_id, name, version, text in _read_jobs(alias, dead_letters):
+    for job_id, name, version, text, tenant in _read_jobs(alias, dead_letters):
         report.jobs += 1
-        for level, message in _check_job(name, version, text):
+        for level, message in _check_job(name, version, text, tenant):
             known = groups.setdefault((level, name), {})
             shown = message if message in known or len(known) < _MOST_MESSAGES else "Other problems."
             problem = known.setdefault(shown, Problem(level, shown, job_type=name))
@@ -65,31 +67,38 @@ def check_stored(alias: str, *, dead_letters: bool = False) -> CheckReport:
     return report
 
 
-def _check_job(name: str, version: int, text: str) -> list[tuple[str, str]]:
+@redacting()
+def _check_job(name: str, version: int, text: str, tenant: str) -> list[tuple[str, str]]:
     job_type = registry.find(name)
     if job_type is None:
         return [("error", "The job type is not registered. If it was renamed or moved, add this name to its aliases.")]
     if version > job_type.version:
         return [("error", f"Version {version} is newer than the code's version {job_type.version}.")]
     try:
-        arguments = job_type.bind((), load_arguments(job_type, text, version), warn=False)
+        arguments = job_type.bind((), load_arguments(job_type, text, version, tenant), warn=False)
         if job_type.arguments is not None:
             job_type.arguments(**arguments)
     except Exception as error:  # upcasters and storages can raise anything
         reason = str(error) if isinstance(error, PgbrokerError) else f"{type(error).__name__}: {error}"
-        return [("error", f"Version {version}: {abridge(reason, 400)}")]
+        return [("error", f"Version {version}: {abridge(redact(reason), 400)}")]
     return [("warning", message) for message in job_type.types.find_mismatches(arguments)]
 
 
-def _read_jobs(alias: str, dead_letters: bool) -> Iterator[tuple[int, str, int, str]]:
+def _read_jobs(alias: str, dead_letters: bool) -> Iterator[tuple[int, str, int, str, str]]:
     """Read in short queries, and only columns that exist before the new code's migrations are applied."""
-    job_type = Job.objects.filter(pk=OuterRef("pk")).values("job_type__name")
-    sources: list[QuerySet[Any]] = [JobPayload.objects.annotate(type_name=Subquery(job_type))]
+    job = Job.objects.filter(pk=OuterRef("pk"))
+    sources: list[QuerySet[Any]] = [
+        JobPayload.objects.annotate(
+            type_name=Subquery(job.values("job_type__name")), tenant_name=Subquery(job.values("tenant__name"))
+        )
+    ]
     if dead_letters:
-        sources.append(DeadLetter.objects.annotate(type_name=F("job_type__name")))
+        sources.append(DeadLetter.objects.annotate(type_name=F("job_type__name"), tenant_name=F("tenant__name")))
     for source in sources:
         rows = (
-            source.using(alias).order_by("pk").values_list("pk", "type_name", "version", Cast("arguments", TextField()))
+            source.using(alias)
+            .order_by("pk")
+            .values_list("pk", "type_name", "version", Cast("arguments", TextField()), "tenant_name")
         )
         after = 0
         while batch := list(rows.filter(pk__gt=after)[:_BATCH]):

@@ -5,7 +5,7 @@ from typing import Unpack
 
 from asgiref.sync import sync_to_async
 
-from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, show_value
+from django_pgbroker.domain.errors import InvalidOption, InvalidPayload
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
@@ -108,7 +108,9 @@ async def aenqueue(
 def bind_dict(job_type: JobType, arguments: object) -> dict[str, object]:
     """Check a dict of arguments against the handler's signature."""
     if type(arguments) is not dict and not isinstance(arguments, Mapping):
-        raise InvalidPayload("arguments", f"Expected a dict of the handler's arguments, got {show_value(arguments)}.")
+        raise InvalidPayload(
+            "arguments", f"Expected a dict of the handler's arguments, got {type(arguments).__name__}."
+        )
     return job_type.bind((), arguments)
 
 

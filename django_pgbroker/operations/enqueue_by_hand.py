@@ -7,7 +7,7 @@ from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.actions import ENQUEUE_JOB
-from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, show_value
+from django_pgbroker.domain.errors import InvalidOption, InvalidPayload
 from django_pgbroker.domain.names import OWN_JOB_TYPES
 from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_unknown
 from django_pgbroker.operations.actors import Acting, read_actor
@@ -59,7 +59,9 @@ def enqueue_by_name(
         if name not in OPTIONS_BY_HAND:
             raise InvalidOption(describe_unknown(name, OPTIONS_BY_HAND))
     if not isinstance(arguments, Mapping):
-        raise InvalidPayload("arguments", f"Expected a dict of the handler's arguments, got {show_value(arguments)}.")
+        raise InvalidPayload(
+            "arguments", f"Expected a dict of the handler's arguments, got {type(arguments).__name__}."
+        )
     settings = get_settings()
     # before anything is told about job types
     require(who, ENQUEUE_JOB)

@@ -16,6 +16,7 @@ from django.utils import timezone
 
 from django_pgbroker.domain.arguments import MISSING, Parameter
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
+from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.typed.annotations import KnownClasses, split
 from django_pgbroker.domain.typed.conversion import convert
 from django_pgbroker.domain.typed.decoding import decode
@@ -55,6 +56,8 @@ class ArgumentField:
         annotation: the type that the input is converted to.
         classes: those that JSON input in the stored form may name.
         keeps_initial: whether the initial value stays unconverted unless it is edited.
+        is_sensitive: whether its value must never be displayed.
+        keeps_secret: whether an empty field stands for the stored sensitive value.
     """
 
     job_type: str
@@ -67,6 +70,8 @@ class ArgumentField:
     annotation: Any = Any
     classes: KnownClasses = _NO_CLASSES
     keeps_initial: bool = False
+    is_sensitive: bool = False
+    keeps_secret: bool = False
 
 
 def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> tuple[ArgumentField, ...]:
@@ -78,13 +83,15 @@ def list_fields(job_type: JobType, stored: Mapping[str, Any] | None = None) -> t
             JSON, and one that the handler does not take stands among the other arguments, so that nothing is lost.
             Without any, fields begin with the handler's defaults where they can show them.
     """
+    unnamed = sorted({*job_type.sensitive} - {*job_type.signature.names})
+    parameters = [*job_type.signature.parameters, *(Parameter(name, False, Any) for name in unnamed)]
     if stored is None:
-        found = [_begin(_describe(job_type, each), each.default) for each in job_type.signature.parameters]
+        found = [_begin(_describe(job_type, each), each.default) for each in parameters]
         stored = {}
     else:
-        found = [_describe(job_type, each) for each in job_type.signature.parameters]
+        found = [_describe(job_type, each) for each in parameters]
     filled = [_fill(field, stored[field.name]) if field.name in stored else field for field in found]
-    others = {name: value for name, value in stored.items() if name not in job_type.signature.names}
+    others = {name: value for name, value in stored.items() if name not in (*job_type.signature.names, *unnamed)}
     if others or job_type.signature.is_open:
         hint = "Additional arguments as a JSON object."
         field = ArgumentField(
@@ -120,7 +127,9 @@ def read_argument(field: ArgumentField, text: str) -> Any:
     try:
         value = _READERS[field.kind](field, text)
     except InvalidPayload as error:
-        raise InvalidArguments(field.job_type, field.name, error.hint) from None
+        raise InvalidArguments(
+            field.job_type, field.name, "Enter a valid value." if field.is_sensitive else error.hint
+        ) from None
     except (LookupError, ValueError, RecursionError):
         raise InvalidArguments(field.job_type, field.name, _INVALID[field.kind]) from None
     if field.keeps_initial and _write_stored(value) == field.initial:
@@ -128,7 +137,11 @@ def read_argument(field: ArgumentField, text: str) -> Any:
     try:
         value = convert(value, field.annotation)
     except ValueError as error:
-        reason = "Enter a valid value." if field.kind is FieldKind.TEXT else f"Enter a valid value. {error}"
+        reason = (
+            "Enter a valid value."
+            if field.kind is FieldKind.TEXT or field.is_sensitive
+            else f"Enter a valid value. {error}"
+        )
         raise InvalidArguments(field.job_type, field.name, reason) from None
     is_local_time = isinstance(value, datetime) and settings.USE_TZ and timezone.is_naive(value)
     return timezone.make_aware(value) if is_local_time else value
@@ -143,7 +156,9 @@ def _read_each(fields: tuple[ArgumentField, ...], given: Mapping[str, str]) -> I
     for field in fields:
         text = given.get(field.name, "")
         if not text:
-            if field.is_required:
+            if field.keeps_secret:
+                yield field.name, REDACTED
+            elif field.is_required:
                 raise InvalidArguments(field.job_type, field.name, MISSING)
             continue
         value = read_argument(field, text)
@@ -168,6 +183,7 @@ def _describe(job_type: JobType, parameter: Parameter) -> ArgumentField:
         None,
         typed or Any,
         job_type.types.classes,
+        is_sensitive=parameter.name in job_type.sensitive,
     )
 
 
@@ -193,11 +209,13 @@ def _judge(annotation: Any) -> tuple[FieldKind, str, tuple[Any, ...]]:
 
 def _begin(field: ArgumentField, default: Any) -> ArgumentField:
     """With the handler's default, if the field gives back just that."""
-    text = None if default is None else _write(field, default)
+    text = None if default is None or field.is_sensitive else _write(field, default)
     return replace(field, initial=text) if text is not None and _gives_back(field, text, default) else field
 
 
 def _fill(field: ArgumentField, value: Any) -> ArgumentField:
+    if field.is_sensitive:
+        return replace(field, keeps_secret=True)
     text = _write(field, value)
     if text is not None and _gives_back(field, text, value):
         return replace(field, initial=text)

@@ -10,13 +10,23 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.own_headers import SEQUENCE_HEADER
+from django_pgbroker.domain.redaction import REDACTED
+from django_pgbroker.domain.sensitive import keep_secrets
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.pipeline.offload import offload
 from django_pgbroker.operations.pipeline.run import run_pipeline
 from django_pgbroker.operations.redrive_keys import RedriveKeys, describe_held_key, find_unique_key
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.payloads import dump_arguments, load_key_arguments, read_payload
+from django_pgbroker.runtime.encryption import redact_arguments
+from django_pgbroker.runtime.payloads import (
+    dump_arguments,
+    encrypt_payload,
+    has_secrets,
+    load_for_editing,
+    load_key_arguments,
+    read_payload,
+)
 from django_pgbroker.store import job_changes as store
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
@@ -166,15 +176,15 @@ def _release(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options,
 
 def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     [job] = held
-    arguments, version = _encode(job.job_type, options["arguments"])
+    arguments, version = _encode(gateway, job, options["arguments"])
     if reason := _check_keys(gateway, job, arguments):
         return Outcome([], {}, unchanged=reason)
     arguments = offload(gateway, job.id, job.job_type, arguments)
     before = store.edit_job(gateway, job.id, arguments, version, is_dead_letter=job.state.is_finished)
     if before is None:
         return Outcome([], {}, unchanged="payload no longer exists")
-    after = {"arguments": json.loads(arguments)}
-    return Outcome([job.id], after, before={"arguments": json.loads(before)}, woken=_queues_of(held))
+    old, new = ({"arguments": redact_arguments(json.loads(text), job.job_type)} for text in (before, arguments))
+    return Outcome([job.id], new, before=old, woken=_queues_of(held))
 
 
 def _check_keys(gateway: CallerGateway, job: HeldJob, arguments: str) -> str | None:
@@ -204,11 +214,11 @@ def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, ac
     changes = {name: options[name] for name in ("queue", "priority") if options.get(name) is not None}
     spec = clone.spec._replace(created_by=actor.name, **changes)
     if "arguments" in options:
-        arguments, version = _encode(job.job_type, options["arguments"])
+        arguments, version = _encode(gateway, job, options["arguments"])
         spec = spec._replace(version=version)
         clone = clone._replace(headers=_with_sequence(clone.headers, job.job_type, arguments))
     else:
-        arguments = read_payload(clone.arguments)
+        arguments = encrypt_payload(job.job_type, read_payload(clone.arguments), job.tenant)
     key = find_unique_key(job, arguments)
     keys = () if key is None else (key.on_conflict("ignore"),)
     stored = run_pipeline([clone._replace(spec=spec, arguments=arguments, keys=keys)])
@@ -227,10 +237,15 @@ def _with_sequence(headers: str | None, job_type: str, arguments: str) -> str | 
     return write_json({**json.loads(headers or "{}"), SEQUENCE_HEADER: sequence})
 
 
-def _encode(job_type: str, arguments: Mapping[str, object]) -> tuple[str, int]:
+def _encode(gateway: CallerGateway, job: HeldJob, arguments: Mapping[str, object]) -> tuple[str, int]:
     """Arguments as they are stored, checked against the handler, and the version of the payload."""
-    known = registry.get(job_type)
-    return dump_arguments(known, known.bind_stored(arguments), get_settings()), known.version
+    known, settings = registry.get(job.job_type), get_settings()
+    keeps = any(isinstance(value, str) and value == REDACTED for value in arguments.values())
+    stored = store.find_job_to_clone(gateway, job, settings.default_timeout_seconds) if keeps else None
+    if stored is not None and has_secrets(known, stored.arguments):
+        former = load_for_editing(known, stored.arguments, stored.spec.version, job.tenant)
+        arguments = keep_secrets(arguments, former, known.sensitive)
+    return dump_arguments(known, known.bind_stored(arguments), settings, job.tenant), known.version
 
 
 def _queues_of(held: Sequence[HeldJob]) -> frozenset[str]:

@@ -13,6 +13,7 @@ from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read_occurrence
+from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import JobState, ParkedReason
 from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
@@ -21,6 +22,7 @@ from django_pgbroker.models.querysets import with_titles
 from django_pgbroker.operations.failures.retry_outlook import RetryOutlook, foresee_retries
 from django_pgbroker.operations.limits.overview import LimitWait, read_limit_waits
 from django_pgbroker.operations.workflows.dependency_overview import JobDependencies, read_dependencies
+from django_pgbroker.runtime.encryption import redact_arguments
 
 #: The most executions and steps that are read with one job.
 SHOWN_ROWS = 50
@@ -76,6 +78,18 @@ class JobDetail:
         return self.is_live and self.job.is_prefetched
 
     @property
+    def arguments(self) -> Any:
+        """The stored arguments, with sensitive values redacted."""
+        return redact_arguments(getattr(self.carrier, "arguments", None), self.job.job_type.name)
+
+    @property
+    def missing_key(self) -> str | None:
+        """Why the last worker could not decrypt a job that is still waiting."""
+        reason = (self.executions[0].reason or "") if self.executions else ""
+        is_waiting = self.is_live and self.state is not JobState.RUNNING and reason.startswith(WAITING_FOR_KEY)
+        return reason.removeprefix(WAITING_FOR_KEY) if is_waiting else None
+
+    @property
     def state_help(self) -> str:
         return str(PREFETCHED_HELP) if self.is_prefetched else ""
 
@@ -92,17 +106,15 @@ def with_job_names(jobs: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
 def read_job(job_id: int, *, using: str | None = None) -> JobDetail:
     """Return the details of a live or archived job, or raise ``JobNotFound``."""
     database = using or get_settings().database
-    return read_job_detail(_find_job(job_id, database), database)
+    return read_job_detail(find_job(job_id, database), database)
 
 
 def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
     """Return the details of a job that was read through ``with_job_names()``."""
     database = using or get_settings().database
-    carrier, progress, progress_at = job, getattr(job, "progress", None), None
-    if isinstance(job, Job):
-        carrier = getattr(job, "payload", None)
-        if progress is not None:
-            progress, progress_at = progress.told._asdict(), progress.updated_at
+    carrier, progress, progress_at = find_payload(job), getattr(job, "progress", None), None
+    if isinstance(job, Job) and progress is not None:
+        progress, progress_at = progress.told._asdict(), progress.updated_at
     history = Execution.objects.using(database).for_job(job.pk).order_by("-lease_token")
     executions = tuple(history.prefetch_related("worker")[:SHOWN_ROWS])
     last_failure = next((each for each in executions if each.traceback), None)
@@ -128,7 +140,12 @@ def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
     )
 
 
-def _find_job(job_id: int, database: str) -> Any:
+def find_payload(job: Any) -> Any:
+    """Return the row that has a job's arguments, or ``None`` if it is gone."""
+    return getattr(job, "payload", None) if isinstance(job, Job) else job
+
+
+def find_job(job_id: int, database: str) -> Any:
     """A job can be archived between two queries, and then be redriven."""
     for model in (Job, ArchivedJob, Job):
         rows = model._default_manager.using(database).filter(pk=job_id).annotate(read_at=Clock())

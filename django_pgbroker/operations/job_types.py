@@ -1,7 +1,7 @@
 """``@job``: turn a function into a job type that can still be called, and be enqueued. For the jobs.py of apps."""
 
 import functools
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Never, cast
 
@@ -108,6 +108,7 @@ def job(
     unique: bool | Unique = False,
     debounce: Debounce | None = None,
     tags: Tag | Iterable[Tag] | None = None,
+    sensitive: Collection[str] = (),
     **unknown: Never,
 ) -> Callable[[Callable[..., Any]], DeclaredJob[..., Any]]:
     """Register a sync or async function as the handler of a job type.
@@ -168,6 +169,8 @@ def job(
         unique: `True` or a `Unique`. Enqueueing a duplicate of an unfinished job returns that job.
         debounce: A `Debounce` that merges a burst of enqueues into one job.
         tags: Tags for every job of this type, in addition to those passed to `enqueue()`.
+        sensitive: The names of arguments to encrypt with `ENCRYPTION_KEYS`, and to redact in the admin, commands, logs
+            and stored errors.
 
     Raises:
         ConfigurationError: The name, an option or the handler's signature is invalid.
@@ -241,6 +244,7 @@ def job(
             unique=unique,
             debounce=debounce,
             tags=fixed_tags,
+            sensitive=sensitive,
         )
         _check_scheduled_arguments(declared)
         _look_like(declared, handler)

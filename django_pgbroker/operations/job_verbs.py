@@ -192,7 +192,7 @@ def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Aski
 
     Args:
         job_id: The job's ID.
-        arguments: All of the handler's arguments by name.
+        arguments: All of the handler's arguments by name. Pass `"[redacted]"` to keep a sensitive argument.
         **asking: `actor` (required), `reason`, `source` and `using`. See `cancel_jobs()`.
 
     Raises:
@@ -240,7 +240,9 @@ def clone_job(
 
 def _check_mapping(arguments: Mapping[str, object]) -> Mapping[str, object]:
     if not isinstance(arguments, Mapping):
-        raise InvalidPayload("arguments", f"Expected a dict of the handler's arguments, got {show_value(arguments)}.")
+        raise InvalidPayload(
+            "arguments", f"Expected a dict of the handler's arguments, got {type(arguments).__name__}."
+        )
     return arguments
 
 

@@ -8,6 +8,7 @@ from asgiref.sync import sync_to_async
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
+from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.operations.enqueue import store_job
 from django_pgbroker.operations.handles import JobHandle, Result_co
 from django_pgbroker.registry import JobType
@@ -47,6 +48,13 @@ class Signature(Chainable, Generic[Result_co]):  # noqa: UP046
     arguments: Mapping[str, object]
     options: JobOptions = NO_OPTIONS
     using: str | None = None
+
+    def __repr__(self) -> str:
+        arguments = redact_stored(self.arguments, self.job_type.sensitive)
+        return (
+            f"Signature(job_type={self.job_type!r}, arguments={arguments!r}, options={self.options!r}, "
+            f"using={self.using!r})"
+        )
 
     def using_options(self, **changes: Any) -> "Signature[Result_co]":
         """Return a copy of this signature with some options replaced.

@@ -128,6 +128,7 @@ def _waiting_fields(detail: JobDetail) -> list[Field]:
     return optional(
         (_("Parked reason"), None if job.parked_reason is None else _parked_reason(job.parked_reason)),
         (_("Waiting for"), joined(", ", [unmet, *_parked_by(detail)])),
+        (_("Waiting for an encryption key"), detail.missing_key),
         (_("Cancellation requested"), job.cancel_requested_at),
         (_("Requested by"), joined(": ", [job.cancel_requested_by, job.cancel_reason])),
     )
@@ -274,7 +275,7 @@ def _traceback(detail: JobDetail) -> list[Section]:
 def _arguments(detail: JobDetail) -> list[Section]:
     if (carrier := detail.carrier) is None:
         return []
-    arguments, remark = split_types(carrier.arguments)[0], ""
+    arguments, remark = split_types(detail.arguments)[0], ""
     if isinstance(arguments, dict):
         # A long value must not push the IDs out of view.
         arguments = dict(sorted(arguments.items(), key=lambda item: len(str(item[1])) > _SHORT_ARGUMENT))

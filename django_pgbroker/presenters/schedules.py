@@ -36,6 +36,8 @@ from django_pgbroker.presenters.values import (
     name,
     optional,
 )
+from django_pgbroker.runtime.encryption import redact_arguments
+from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 _TONES = {
     "enabled": "active", "disabled": "paused", "late": "expired", "failing": "failed", "removed": "paused",
@@ -148,7 +150,7 @@ def _fields(overview: ScheduleOverview) -> list[Field]:
 
 def _target(spec: ScheduleSpec) -> Section:
     def arguments(job: Any) -> str | None:
-        return pretty_json(dict(job.arguments)) if job.arguments else None
+        return pretty_json(redact_arguments(dict(job.arguments), job.job)) if job.arguments else None
 
     target = spec.target
     if isinstance(target, GroupTemplate):
@@ -222,4 +224,4 @@ def _invalid(schedule: Any) -> Section:
         read_schedule(schedule.definition)
     except InvalidSchedule as error:
         remark = f"{remark} {error}"
-    return Section(_("Definition"), remark=remark, text=pretty_json(schedule.definition), tone="red")
+    return Section(_("Definition"), remark=remark, text=pretty_json(redact_definition(schedule.definition)), tone="red")

@@ -9,34 +9,143 @@ from typing import Any
 from django.core.files.storage import Storage, storages
 
 from django_pgbroker.conf import Settings, get_settings
-from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, PayloadTooLarge, show_value
-from django_pgbroker.domain.payload import FILE_KEY, LARGEST_PAYLOAD_BYTES, TYPES_KEY
+from django_pgbroker.domain.arguments import Encrypted
+from django_pgbroker.domain.errors import (
+    ConfigurationError,
+    InvalidArguments,
+    InvalidPayload,
+    PayloadTooLarge,
+    show_value,
+)
+from django_pgbroker.domain.failures.tracebacks import summarize_error
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, LARGEST_PAYLOAD_BYTES, TYPES_KEY, encode_arguments
+from django_pgbroker.domain.sensitive import (
+    StoredArguments,
+    hiding_invalid,
+    list_sensitive,
+    looks_like_credential,
+    redact_stored,
+)
 from django_pgbroker.domain.typed.encoding import encode
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive
+from django_pgbroker.runtime.redaction import redacting, remember_secrets
 
 #: ``store/sql/name_payload_file.sql`` builds these names.
 FILE_NAME = re.compile(r"pgbroker/[0-9a-f]+/(?P<job>\d{1,18})-(?P<transaction>\d{1,18})-\w+\.json")
 
 
-def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings: Settings) -> str:
-    """Return bound arguments as JSON text. It exceeds ``PAYLOAD_LIMIT_BYTES`` only if it can go to a storage."""
+def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings: Settings, tenant: str | None) -> str:
+    """Return bound arguments as JSON text. It exceeds ``PAYLOAD_LIMIT_BYTES`` only if it can go to a storage.
+
+    ``tenant=None`` only validates sensitive arguments, which needs no key, and redacts them.
+    """
     limit = LARGEST_PAYLOAD_BYTES if settings.payload_storage else settings.payload_limit_bytes
+    if settings.refuse_plain_credentials:
+        _refuse_credentials(job_type, arguments)
     try:
-        return encode(
-            arguments if type(arguments) is dict else dict(arguments), "arguments", limit, job_type.types.classes
-        )
+        if not job_type.sensitive:
+            try:
+                return encode(
+                    arguments if type(arguments) is dict else dict(arguments),
+                    "arguments",
+                    limit,
+                    job_type.types.classes,
+                )
+            except InvalidPayload:
+                # A value that other code encrypted stays encrypted.
+                if Encrypted not in map(type, arguments.values()):
+                    raise
+        return _dump_sensitive(job_type, arguments, limit, tenant)
     except PayloadTooLarge as error:
         if settings.payload_storage:
             raise
         raise PayloadTooLarge(error.path, f"{error.hint} To do that automatically, set PAYLOAD_STORAGE.") from None
 
 
-def load_arguments(job_type: JobType, text: str, version: int | None, *, lenient: bool = False) -> dict[str, Any]:
-    """Return the arguments as the handler receives them. ``version=None`` skips the upcasters."""
+def _dump_sensitive(job_type: JobType, arguments: Mapping[str, object], limit: int, tenant: str | None) -> str:
+    tokens = {name: value.token for name, value in arguments.items() if type(value) is Encrypted}
+    plain = {name: value for name, value in arguments.items() if name not in tokens}
+    with hiding_invalid(job_type.sensitive):
+        text = encode(plain, "arguments", limit, job_type.types.classes)
+    stored = StoredArguments.split(json.loads(text))._replace(tokens=tokens).join()
+    if tenant is None:
+        return write_stored(redact_stored(stored, job_type.sensitive))
+    return encode_arguments(encrypt_arguments(stored, job_type.sensitive, tenant), limit)
+
+
+def _refuse_credentials(job_type: JobType, arguments: Mapping[str, object]) -> None:
+    for name, value in arguments.items():
+        if name not in job_type.sensitive and value is not None and looks_like_credential(str(name), type(value)):
+            raise InvalidArguments(
+                job_type.name,
+                name,
+                f"The name looks like a credential, and REFUSE_PLAIN_CREDENTIALS is set. Add sensitive=[{name!r}] to "
+                "the job type, or pass a reference to the secret.",
+            )
+
+
+def write_stored(stored: Mapping[str, Any]) -> str:
+    """Return the JSON text of arguments in the stored form. ``json.dumps()`` would let large floats become integers."""
+    return encode_arguments(stored, LARGEST_PAYLOAD_BYTES)
+
+
+def encrypt_payload(job_type: str, text: str, tenant: str, *, rotate: bool = False) -> str:
+    """Apply ``encrypt_arguments()`` to complete JSON text. Return the same text if there is nothing to do."""
+    stored = json.loads(text)
+    encrypted = encrypt_arguments(stored, find_sensitive(job_type), tenant, rotate=rotate)
+    return text if encrypted == stored else write_stored(encrypted)
+
+
+def has_secrets(job_type: JobType, text: str | None) -> bool:
+    return bool(job_type.sensitive) or ENCRYPTED_KEY in (text or "")
+
+
+def load_arguments(
+    job_type: JobType, text: str, version: int | None, tenant: str | None, *, lenient: bool = False
+) -> dict[str, Any]:
+    """Return the arguments as the handler receives them. ``version=None`` skips the upcasters.
+
+    ``tenant=None`` redacts sensitive arguments instead of decrypting them. Such a job is not upcast.
+    """
     arguments: dict[str, Any] = dict(json.loads(read_payload(text)))
+    if job_type.sensitive or ENCRYPTED_KEY in arguments:
+        return _load_sensitive(job_type, arguments, version, tenant, lenient)
     if TYPES_KEY in arguments or job_type.upcasters:
         arguments = job_type.types.restore(arguments, version, lenient=lenient)
     return arguments
+
+
+def _load_sensitive(
+    job_type: JobType, stored: dict[str, Any], version: int | None, tenant: str | None, lenient: bool
+) -> dict[str, Any]:
+    names = {*list_sensitive(stored), *job_type.sensitive}
+    if tenant is None:
+        return dict(job_type.types.restore(redact_stored(stored, names), lenient=lenient))
+    stored = decrypt_arguments(stored, tenant)
+    remember_secrets(stored, names)
+    with hiding_invalid(names):
+        arguments: dict[str, Any] = job_type.types.restore(stored, version, lenient=lenient)
+    remember_secrets(arguments, names)
+    return arguments
+
+
+def load_for_editing(job_type: JobType, text: str, version: int | None, tenant: str) -> dict[str, Any]:
+    """Return a job's arguments in the stored form of the current version. Only upcasting needs the key."""
+    text = read_payload(text)
+    stored: dict[str, Any] = json.loads(text)
+    if version is None or not any(source >= version for source in job_type.upcasters):
+        return stored
+    with redacting():
+        try:
+            upcast = encode(
+                load_arguments(job_type, text, version, tenant, lenient=True), "arguments", LARGEST_PAYLOAD_BYTES
+            )
+        except Exception as error:
+            problem = summarize_error(error)
+        else:
+            return dict(encrypt_arguments(json.loads(upcast), {*list_sensitive(stored), *job_type.sensitive}, tenant))
+    raise InvalidPayload("arguments", f"Could not upcast the stored arguments ({problem}).")
 
 
 def load_key_arguments(job_type: JobType, text: str) -> dict[str, Any]:

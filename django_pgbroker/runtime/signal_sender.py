@@ -4,7 +4,7 @@ import threading
 import time
 from collections import deque
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -15,6 +15,7 @@ from django.dispatch import Signal
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.runtime.django_connections import has_open_transaction, leave_standby, leave_tenant_schema
+from django_pgbroker.runtime.redaction import redacting
 from django_pgbroker.tenancy import Scoped, scope_of_job
 
 #: So many signals may wait; what comes beyond is dropped.
@@ -56,6 +57,7 @@ class HookCall(NamedTuple):
     failure: JobFailure
     #: Called on delivery, because it can run upcasters and read a storage.
     load_arguments: Callable[[], Mapping[str, Any]] | None = None
+    has_secrets: bool = False
 
     @property
     def name(self) -> str:
@@ -64,7 +66,7 @@ class HookCall(NamedTuple):
 
     def deliver(self) -> None:
         """Call it; what it raises is logged."""
-        with Scoped(scope_of_job(self.failure.tenant)):
+        with Scoped(scope_of_job(self.failure.tenant)), redacting() if self.has_secrets else nullcontext():
             self._call()
 
     def _call(self) -> None:

@@ -18,6 +18,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
 from django_pgbroker.models import Job
 from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.encryption import decrypt_arguments
 from django_pgbroker.runtime.payloads import load_arguments
 from django_pgbroker.tenancy import ALL_TENANTS, unless_active
 from django_pgbroker.testing.job_types import JobReference, find_job_type, find_task_declaration
@@ -131,7 +132,7 @@ def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:
         EnqueuedJob(
             id=job.id,
             job_type=job.job_type.name,
-            arguments=_load_arguments(job.job_type.name, job.text, job.payload.version),
+            arguments=_load_arguments(job.job_type.name, job.text, job.payload.version, job.tenant.name),
             queue=job.queue.name,
             tenant=job.tenant.name,
             priority=job.priority,
@@ -142,9 +143,13 @@ def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:
     ]
 
 
-def _load_arguments(name: str, text: str, version: int) -> dict[str, Any]:
+def _load_arguments(name: str, text: str, version: int, tenant: str) -> dict[str, Any]:
     job_type = registry.find(name)
-    return load_arguments(job_type, text, version) if job_type else dict(json.loads(text))
+    return (
+        load_arguments(job_type, text, version, tenant)
+        if job_type
+        else dict(decrypt_arguments(json.loads(text), tenant))
+    )
 
 
 def _format_call(name: str, arguments: Mapping[str, Any]) -> str:

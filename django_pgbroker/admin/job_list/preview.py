@@ -1,12 +1,14 @@
 """A one-line preview of a job's arguments."""
 
+from collections.abc import Collection
 from typing import Any
 
 from django.db.models import Func, JSONField
 from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import shorten
-from django_pgbroker.domain.payload import FILE_KEY, TYPES_KEY
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
+from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.text import make_printable
 
 _MOST_ARGUMENTS = 8
@@ -21,17 +23,23 @@ class ArgumentsPreview(Func):
         WHEN jsonb_typeof(%(expressions)s) = 'object' THEN to_jsonb(ARRAY(
             SELECT CASE WHEN pg_column_size(value) > 500 THEN jsonb_build_array(key)
                 ELSE jsonb_build_array(key, value::text) END
-            FROM jsonb_each(%(expressions)s)
+            FROM (
+                SELECT key, value FROM jsonb_each(%(expressions)s) WHERE key <> '{ENCRYPTED_KEY}'
+                UNION ALL
+                SELECT key, '"{REDACTED}"' FROM jsonb_each(%(expressions)s -> '{ENCRYPTED_KEY}')
+                WHERE jsonb_typeof(%(expressions)s -> '{ENCRYPTED_KEY}') = 'object'
+            ) AS argument
             WHERE key <> '{TYPES_KEY}' AND octet_length(key) <= 500
             LIMIT {_MOST_ARGUMENTS + 1}
         )) END
     """  # noqa: S608
 
 
-def describe_arguments(preview: list[list[Any]] | None) -> str:
+def describe_arguments(preview: list[list[Any]] | None, sensitive: Collection[str] = ()) -> str:
     """Write arguments in the syntax of the search box: ``order_id=42 note="gift"``."""
     if preview is None:
         return _("(too large to preview)")
+    preview = [[each[0], f'"{REDACTED}"'] if each[0] in sensitive else each for each in preview]
     parts = [
         f"{shorten(name, 40)}={shorten(value[0], 60) if value else '…'}"
         for name, *value in preview[:_MOST_ARGUMENTS]

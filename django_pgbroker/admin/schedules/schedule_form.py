@@ -39,6 +39,7 @@ from django_pgbroker.operations.enqueue_by_hand import is_for_hands
 from django_pgbroker.operations.enqueue_form import OTHER_ARGUMENTS, list_fields
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.schedule_secrets import keep_definition_secrets, redact_definition
 from django_pgbroker.tenancy import active_scope
 
 #: Stands for what runs while the rest is checked.
@@ -70,7 +71,8 @@ class ScheduleForm(ScheduleFields):
 
     def fill(self, subject: Any) -> None:
         """Offer what there is, and begin with the definition."""
-        given = subject if isinstance(subject, dict) else {}
+        self._stored = subject
+        given = redact_definition(subject) if isinstance(subject, dict) else {}
         declared = get_settings().queues or {}
         offer_names(self, "queue", sorted({*list_queues(), *declared}), empty=_("Job type default"))
         own = active_scope.get().names or (DEFAULT_TENANT,)
@@ -189,6 +191,7 @@ class ScheduleForm(ScheduleFields):
             return
         named = self.cleaned_data.get("name") or self.known_name or "new"
         try:
+            spec = read_schedule(keep_definition_secrets(spec.as_json(), self._stored))
             check_target(spec, self.cleaned_data.get("tenant") or self.known_tenant or DEFAULT_TENANT, named)
         except PgbrokerError as error:
             self.blame(error)

@@ -94,7 +94,7 @@ def _describe_group(group: BaseExceptionGroup[BaseException]) -> list[str]:
                 left.append(each)
             else:
                 leaves.add(fingerprint_error(each))
-    return [_name_class(group), shape_message(str(group.message)), *map(str, sorted(leaves))]
+    return [_name_class(group), shape_message(bounded_str(group.message)), *map(str, sorted(leaves))]
 
 
 def _find_causes(error: BaseException) -> list[BaseException]:

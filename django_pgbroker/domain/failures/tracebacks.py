@@ -6,6 +6,7 @@ from textwrap import indent
 from traceback import format_exception, format_exception_only, format_tb
 
 from django_pgbroker.domain.failures.stack_memory import StackMemory
+from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.text import abridge, bounded_str, is_cheap_to_print, make_lines_printable, make_printable
 
 TRACEBACK_LIMIT = 20_000
@@ -43,13 +44,13 @@ def format_traceback(error: BaseException) -> str:
         return summarize_traceback(error)
     chain = list(islice(_follow_causes(error), _LONGEST_CHAIN + 1))
     if len(chain) > _LONGEST_CHAIN or any(isinstance(link, BaseExceptionGroup) for link, _ in chain):
-        return "".join(format_exception(error))
+        return redact("".join(format_exception(error)))
     parts = []
     for link, joint in reversed(chain):
         if link.__traceback__ is not None:
             parts += [_HEAD, _stacks.recall(link.__traceback__)]
         parts += [*format_exception_only(link), joint]
-    return "".join(parts)
+    return redact("".join(parts))
 
 
 def is_oversized(error: BaseException) -> bool:

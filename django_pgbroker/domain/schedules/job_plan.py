@@ -2,13 +2,13 @@
 
 import json
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.names import OWN_JOB_TYPES, check_job_type_name, check_queue_name, suggest
 from django_pgbroker.domain.options import JobOptions, read_required_text, read_seconds, read_whole
-from django_pgbroker.domain.payload import TYPES_KEY, encode_arguments
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, TYPES_KEY, encode_arguments
 from django_pgbroker.domain.tags import read_tags
 from django_pgbroker.domain.typed.encoding import encode
 
@@ -35,7 +35,7 @@ class JobPlan:
     """
 
     job: str
-    arguments: Mapping[str, Any]
+    arguments: Mapping[str, Any] = field(repr=False)
     queue: str | None = None
     priority: int | str | None = None
     max_attempts: int | None = None
@@ -104,8 +104,8 @@ def _read_priority(given: object) -> int | str:
 def _read_arguments(given: object) -> dict[str, Any]:
     """As they come back from the database."""
     if not isinstance(given, Mapping):
-        raise InvalidOption(f"arguments must be a dict of the handler's arguments, got {show_value(given)}.")
-    if TYPES_KEY in given:  # already in the stored form
+        raise InvalidOption(f"arguments must be a dict of the handler's arguments, got {type(given).__name__}.")
+    if TYPES_KEY in given or ENCRYPTED_KEY in given:  # already in the stored form
         text = encode_arguments(given, _LARGEST_ARGUMENTS)
     else:
         text = encode(dict(given), "arguments", _LARGEST_ARGUMENTS)

@@ -6,7 +6,7 @@ from contextlib import suppress
 from functools import cached_property, partial
 from typing import Any
 
-from django_pgbroker.domain.arguments import HandlerSignature
+from django_pgbroker.domain.arguments import Encrypted, HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
 from django_pgbroker.domain.payload import member_path
 from django_pgbroker.domain.typed.annotations import KnownClasses, evaluate, is_typed, walk_classes
@@ -43,7 +43,11 @@ class HandlerTypes:
         """Describe each argument that will not arrive as its annotated type."""
         for name, hint in self.typed_parameters.items():
             with suppress(RecursionError):  # encoding reports a value that contains itself
-                if (value := arguments.get(name)) is not None and not matches(value, hint):
+                if (
+                    (value := arguments.get(name)) is not None
+                    and type(value) is not Encrypted
+                    and not matches(value, hint)
+                ):
                     yield (
                         f"Argument {name!r} is annotated as {inspect.formatannotation(hint)}, but the handler will "
                         f"receive the {type(value).__name__} that was passed, without conversion."

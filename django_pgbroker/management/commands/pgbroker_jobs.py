@@ -3,13 +3,14 @@
 from argparse import Namespace
 from functools import partial
 
-from django.core.management.base import CommandParser
+from django.core.management.base import CommandError, CommandParser
 
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.states import FINISHED_STATES
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.management.action_command import ActionCommand, Call
+from django_pgbroker.management.exit_codes import ExitCode
 from django_pgbroker.management.job_page import encode_detail, write_detail
 from django_pgbroker.management.job_rows import FINISHED_HEAD, LIVE_HEAD, encode_job, finished_row, live_row
 from django_pgbroker.management.job_selection import add_filter_options, add_selection, read_filter
@@ -98,6 +99,12 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
             return VerbReport(options.action.name, changed=1, ids=(options.id,), created=(call(options.id).id,))
 
         self.carry_out(options, clone, ResultText(options.action))
+
+    def perform_reveal(self, options: Namespace, call: Call) -> None:
+        if options.dry_run:
+            raise CommandError("reveal is always audited. Remove --dry-run.", returncode=ExitCode.USAGE)
+        values = call(options.id)
+        write_json(self.stdout, {"id": options.id, "arguments": values} if options.json else values)
 
     def perform_enqueue(self, options: Namespace, call: Call) -> None:
         self.carry_out(options, partial(call, options.target), ResultText(options.action, f"job {options.target!r}"))

@@ -45,6 +45,7 @@ from django_pgbroker.operations.schedules.schedule_overview import find_schedule
 from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, preview_schedule
 from django_pgbroker.operations.schedules.schedule_runs import Backfill
 from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
+from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 #: So many acts are shown with one schedule.
 _SHOWN_ACTS = 20
@@ -207,7 +208,7 @@ manage.py pgbroker_schedules sync
 
     def perform_edit(self, options: Namespace, call: Call) -> None:
         found = find_schedule(options.target, tenant=options.tenant, using=options.database).overview.schedule
-        definition = merge_words(found.definition, collect_words(options))
+        definition = merge_words(redact_definition(found.definition), collect_words(options))
         self.change_one(options, partial(call, f"#{found.pk}", definition, tenant=options.tenant))
 
     def perform_backfill(self, options: Namespace, call: Call) -> None:

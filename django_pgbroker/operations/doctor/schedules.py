@@ -18,6 +18,7 @@ from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.schedule_health import read_schedule_health
 from django_pgbroker.operations.schedules.schedule_overview import LATE_AFTER
 from django_pgbroker.operations.schedules.schedule_sync import list_declared
+from django_pgbroker.runtime.schedule_secrets import decrypt_definition
 
 _ALARM_AFTER = timedelta(minutes=5)
 
@@ -166,4 +167,8 @@ def _find_difference(declared: DeclaredSchedule, row: Any, owner: str) -> str | 
         return f"name already used by a schedule {f'owned by {row.owner}' if row.owner else 'not declared in code'}"
     if row.removed_at is not None:
         return "declared in code but marked as removed in the database"
-    return None if row.definition == declared.spec.as_json() else "definition differs from the database"
+    try:
+        stored = decrypt_definition(row.definition, declared.tenant)
+    except PgbrokerError as error:
+        return str(error)
+    return None if stored == declared.spec.as_json() else "definition differs from the database"

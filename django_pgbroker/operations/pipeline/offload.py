@@ -13,7 +13,7 @@ from django.core.files.base import ContentFile
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.domain.payload import FILE_KEY, TYPES_KEY
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
 from django_pgbroker.operations.pipeline.deduplicate import Stored
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.payloads import FILE_NAME, get_storage
@@ -50,7 +50,8 @@ def offload(gateway: CallerGateway, job_id: int, job_type: str, text: str) -> st
 
 
 def _is_oversize(text: str) -> bool:
-    return len(text.encode()) > get_settings().payload_limit_bytes
+    settings = get_settings()
+    return settings.payload_storage is not None and len(text.encode()) > settings.payload_limit_bytes
 
 
 def _write_file(gateway: CallerGateway, job_id: int, text: str) -> str:
@@ -64,6 +65,7 @@ def _shorten(job_type: str, text: str, file: str) -> str:
     """Keep the arguments that limits read in SQL, and short ones that identify the job in the admin."""
     arguments = json.loads(text)
     types = arguments.pop(TYPES_KEY, {})
+    tokens = arguments.pop(ENCRYPTED_KEY, None)
     known = registry.find(job_type)
     names = {name for limit in (known.limits if known else ()) for name in (*limit.key_arguments, limit.cost_argument)}
     short = [name for name, value in arguments.items() if len(f"{name}{value}") <= _PREVIEW_CHARACTERS]
@@ -71,4 +73,6 @@ def _shorten(job_type: str, text: str, file: str) -> str:
     kept = {name: value for name, value in arguments.items() if name in names}
     if kept_types := {name: each for name, each in types.items() if name in names}:
         kept[TYPES_KEY] = kept_types
+    if tokens:
+        kept[ENCRYPTED_KEY] = dict.fromkeys(tokens)
     return json.dumps({**kept, FILE_KEY: file}, ensure_ascii=False)

@@ -72,7 +72,7 @@ def prepare_job(
         if options is NO_OPTIONS
         else decide(job_type, options, settings)
     )
-    text = dump_arguments(job_type, arguments, settings)
+    text = dump_arguments(job_type, arguments, settings, spec.tenant)
     if job_type.sequence is not None:
         own_headers = {**own_headers, SEQUENCE_HEADER: job_type.sequence.render(arguments, job_type.signature)}
     headers = None
@@ -81,7 +81,9 @@ def prepare_job(
     is_occurrence = SCHEDULE_HEADER in own_headers
     keys: tuple[JobKey, ...] = ()
     if options.idempotency_key is not None:
-        request = (job_type.name, write_canonical(arguments, job_type.signature), str(links and links.group_id))
+        # The request is stored as a plain hash, from which a short secret could be guessed.
+        public = {name: value for name, value in arguments.items() if name not in job_type.sensitive}
+        request = (job_type.name, write_canonical(public, job_type.signature), str(links and links.group_id))
         keys = (make_idempotency_key(options.idempotency_key, spec.tenant, settings.idempotency_seconds, request),)
     if job_type.deduplication is not None:
         if links is not None and (links.group_id or not is_occurrence):

@@ -91,7 +91,7 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
         signature = _sign(plan, tenant, name)
         if isinstance(spec.target, GroupTemplate):
             refuse_keys(signature, "in a scheduled run group")
-        dump_arguments(signature.job_type, signature.arguments, settings)
+        dump_arguments(signature.job_type, signature.arguments, settings, None)
         queues.add(decide(signature.job_type, signature.options, settings).queue)
     return frozenset(queues)
 

@@ -20,6 +20,7 @@ from django_pgbroker.operations.permissions import require
 from django_pgbroker.operations.schedules.occurrences import find_queues
 from django_pgbroker.operations.schedules.schedule_lookup import resolve_schedule
 from django_pgbroker.runtime.new_names import create_missing_tenant
+from django_pgbroker.runtime.schedule_secrets import encrypt_definition, is_same_definition, redact_definition
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules import schedule_changes as store
@@ -95,9 +96,9 @@ def plan_next(spec: ScheduleSpec, now: datetime) -> datetime:
     return found
 
 
-def write_definition(spec: ScheduleSpec) -> str:
+def write_definition(spec: ScheduleSpec, tenant: str) -> str:
     """A definition as the table keeps it."""
-    return json.dumps(spec.as_json(), ensure_ascii=False)
+    return json.dumps(encrypt_definition(spec.as_json(), tenant), ensure_ascii=False)
 
 
 def find_queues_of(found: FoundSchedule) -> frozenset[str]:
@@ -131,12 +132,12 @@ def replace_definition(  # noqa: PLR0917
     """
     former = json.loads(held.definition)
     wanted = spec.as_json()
-    if former == wanted:
+    if is_same_definition(former, wanted, held.tenant):
         return False
     counts_from, next_run_at = held.counts_from, held.next_run_at
     if not _is_due_alike(held, spec):
         counts_from, next_run_at = held.now, plan(spec, held.now)
-    store.change_schedule(gateway, held.id, write_definition(spec), counts_from, next_run_at)
+    store.change_schedule(gateway, held.id, write_definition(spec, held.tenant), counts_from, next_run_at)
     note_change(gateway, action, held, acting, {"definition": former}, {"definition": wanted})
     return True
 
@@ -156,6 +157,10 @@ def note_change(  # noqa: PLR0917
         django.db.DatabaseError: as the server answered.
     """
     target = {"schedule": schedule.id, "name": schedule.name}
+    before, after = (
+        {key: redact_definition(value) if key == "definition" else value for key, value in each.items()}
+        for each in (before, after)
+    )
     ActionRun(action, acting, gateway).audit(target, before, after, count=count, tenant_id=schedule.tenant_id)
 
 
@@ -197,7 +202,7 @@ def add_schedule(gateway: CallerGateway, new: NewSchedule, acting: Actor, action
             "transaction."
         )
     schedule_id, tenant_id = stored
-    after = {"definition": json.loads(new.definition), "is_enabled": new.is_enabled}
+    after = {"definition": redact_definition(json.loads(new.definition)), "is_enabled": new.is_enabled}
     ActionRun(action, acting, gateway).audit(
         {"schedule": schedule_id, "name": new.name}, after=after, tenant_id=tenant_id
     )

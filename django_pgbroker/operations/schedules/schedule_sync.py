@@ -194,7 +194,7 @@ def _find_next(spec: ScheduleSpec, now: datetime) -> datetime | None:
 
 def _create(gateway: CallerGateway, declared: DeclaredSchedule, acting: Actor) -> None:
     now = read_clock(gateway)
-    definition, next_run_at = write_definition(declared.spec), _find_next(declared.spec, now)
+    definition, next_run_at = write_definition(declared.spec, declared.tenant), _find_next(declared.spec, now)
     owner = acting.name
     new = NewSchedule(declared.tenant, declared.name, definition, True, owner, owner, now, next_run_at)
     add_schedule(gateway, new, acting, actions.SYNC_SCHEDULE)
@@ -202,7 +202,7 @@ def _create(gateway: CallerGateway, declared: DeclaredSchedule, acting: Actor) -
 
 def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSchedule, acting: Actor) -> None:
     next_run_at = _find_next(declared.spec, found.now)
-    restore_schedule(gateway, found.id, write_definition(declared.spec), found.now, next_run_at)
+    restore_schedule(gateway, found.id, write_definition(declared.spec, declared.tenant), found.now, next_run_at)
     before = {"is_removed": True, "definition": json.loads(found.definition)}
     after = {"is_removed": False, "definition": declared.spec.as_json()}
     note_change(gateway, actions.SYNC_SCHEDULE, found, acting, before, after)

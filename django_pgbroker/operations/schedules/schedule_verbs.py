@@ -26,6 +26,7 @@ from django_pgbroker.operations.schedules.schedule_changes import (
     wrapping_errors,
     write_definition,
 )
+from django_pgbroker.runtime.schedule_secrets import keep_definition_secrets
 from django_pgbroker.store.schedules import schedule_changes as store
 from django_pgbroker.store.schedules.schedule_changes import NewSchedule
 from django_pgbroker.tenancy import require_tenant
@@ -83,7 +84,7 @@ def create_schedule(
         with wrapping_errors(actions.CREATE_SCHEDULE), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
             now = read_clock(gateway)
             first = plan_next(spec, now)
-            new = NewSchedule(owner, named, write_definition(spec), is_enabled, None, acting.name, now, first)
+            new = NewSchedule(owner, named, write_definition(spec, owner), is_enabled, None, acting.name, now, first)
             return add_schedule(gateway, new, acting, actions.CREATE_SCHEDULE)
     except IntegrityError as error:
         raise ScheduleExists(
@@ -131,6 +132,7 @@ def edit_schedule(
                 f"Schedule {held.name!r} is declared in {describe_owner(held.owner)} and must be edited there. You "
                 "can still disable it."
             )
+        spec = read_schedule(keep_definition_secrets(spec.as_json(), json.loads(held.definition)))
         require_for(acting, verb, held.tenant, check_target(spec, held.tenant, held.name))
         return replace_definition(gateway, held, spec, acting, verb)
 

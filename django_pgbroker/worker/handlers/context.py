@@ -4,6 +4,7 @@ import json
 import logging
 import time
 from collections.abc import Awaitable, Callable, Mapping, MutableMapping
+from contextlib import nullcontext
 from contextvars import ContextVar
 from datetime import UTC, datetime
 from functools import cached_property
@@ -16,9 +17,11 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.own_headers import hide_own
 from django_pgbroker.domain.progress import make_progress
 from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.domain.redaction import Secrets, active_secrets
 from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read_occurrence
 from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.domain.workflows.parent_results import ParentResults
+from django_pgbroker.runtime.redaction import redact_fields, redacting
 from django_pgbroker.worker.handlers.link import JobLink
 from django_pgbroker.worker.handlers.parent_results import read_parent_results, read_signals
 from django_pgbroker.worker.handlers.steps import JobMemory, Step
@@ -72,6 +75,8 @@ class JobContext:
         self._make_memory = make_memory
         self._database = database
         self._begun_at = time.monotonic()
+        # For threads that the handler starts, which don't inherit context variables.
+        self._secrets = active_secrets.get()
 
     @property
     def deadline_at(self) -> datetime | None:
@@ -142,7 +147,7 @@ class JobContext:
     @cached_property
     def logger(self) -> logging.LoggerAdapter[logging.Logger]:
         """A logger named `django_pgbroker.jobs.<job type>` that adds `log_fields` to its records."""
-        return JobLogger(self.job_type, self.log_fields)
+        return JobLogger(self.job_type, self.log_fields, self._secrets)
 
     @property
     def log_fields(self) -> dict[str, Any]:
@@ -192,6 +197,8 @@ class JobContext:
             InvalidOption: A value is out of range.
             JobStopped: The job is cancelled or has timed out. Not raised when the worker is shutting down.
         """
+        if self._secrets is not None and isinstance(stage, str):
+            stage = self._secrets.redact(stage)
         self._link.report_progress(self.id, self.lease_token, make_progress(done, total, stage))
         self._link.beat(self.lease_token)
         stop = self._link.find_stop(self.lease_token)
@@ -286,11 +293,19 @@ def current_job() -> JobContext | None:
 class JobLogger(logging.LoggerAdapter[logging.Logger]):
     """Add the job's IDs to ``record.fields``, keeping the caller's ``extra`` and ``fields``."""
 
-    def __init__(self, job_type: str, fields: dict[str, Any]) -> None:
+    def __init__(self, job_type: str, fields: dict[str, Any], secrets: Secrets | None = None) -> None:
         super().__init__(telemetry.get_logger(f"{LOGGER_PREFIX}{job_type}"), {"fields": fields})
         self._fields = fields
+        self._secrets = secrets
+
+    def log(self, level: int, msg: object, *args: object, **kwargs: Any) -> None:
+        kwargs["stacklevel"] = kwargs.get("stacklevel", 1) + 1
+        with nullcontext() if self._secrets is None else redacting(self._secrets):
+            super().log(level, msg, *args, **kwargs)
 
     def process(self, msg: Any, kwargs: MutableMapping[str, Any]) -> tuple[Any, MutableMapping[str, Any]]:
         extra = kwargs.get("extra") or {}
+        if self._secrets is not None:
+            extra = redact_fields(dict(extra))
         kwargs["extra"] = {"event": None, **extra, "fields": {**self._fields, **extra.get("fields", {})}}
         return msg, kwargs

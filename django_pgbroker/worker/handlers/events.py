@@ -13,11 +13,12 @@ from django_pgbroker.domain.directives import Directive, Discard, Retry
 from django_pgbroker.domain.failures.error_classes import name_class
 from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import is_readable
 from django_pgbroker.registry import Hook, JobType
-from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.runtime.payloads import has_secrets, load_arguments
 from django_pgbroker.runtime.signal_sender import HookCall, Sending, send_later
 from django_pgbroker.runtime.waiting_log import tell_quarantined
 from django_pgbroker.signals import (
@@ -132,14 +133,19 @@ def _choose_hooks(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> 
 
 def _call_of(option: str, hook: Hook, verdict: Verdict, claim: ClaimedJob, directory: Directory) -> HookCall:
     job_type = directory.job_types[claim.job_type_id]
-    load = None if claim.arguments is None else partial(load_arguments, job_type, claim.arguments, claim.version)
-    return HookCall(option, hook, _describe(verdict, claim, directory), load)
+    load = (
+        None
+        if claim.arguments is None
+        else partial(load_arguments, job_type, claim.arguments, claim.version, claim.tenant_name)
+    )
+    return HookCall(option, hook, _describe(verdict, claim, directory), load, has_secrets(job_type, claim.arguments))
 
 
 def _describe(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> JobFailure:
+    job_type = directory.job_types[claim.job_type_id]
     return JobFailure(
         job_id=claim.id,
-        job_type=directory.job_types[claim.job_type_id].name,
+        job_type=job_type.name,
         queue=directory.queues[claim.queue_id],
         tenant=claim.tenant_name,
         attempt=claim.attempt,
@@ -149,7 +155,7 @@ def _describe(verdict: Verdict, claim: ClaimedJob, directory: Directory) -> JobF
         error=verdict.error,
         delay_seconds=verdict.delay_seconds,
         run_seconds=verdict.run_microseconds / 1_000_000,
-        arguments=None if claim.arguments is None else json.loads(claim.arguments),
+        arguments=None if claim.arguments is None else redact_stored(json.loads(claim.arguments), job_type.sensitive),
     )
 
 

@@ -16,14 +16,17 @@ from asgiref.sync import async_to_sync, sync_to_async
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.directives import Directive, TransactionEnded
+from django_pgbroker.domain.errors import EncryptionKeyUnavailable
 from django_pgbroker.domain.failures.exception_groups import walk_leaves
-from django_pgbroker.domain.payload import FILE_KEY
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.stops import JobStopped, Stop, StopKind
 from django_pgbroker.domain.verdicts import judge_error, judge_result, judge_stop, record_error
 from django_pgbroker.registry import JobType, choose_retry_policy, registry
-from django_pgbroker.runtime.payloads import load_arguments
+from django_pgbroker.runtime.payloads import has_secrets, load_arguments
+from django_pgbroker.runtime.redaction import redacting
 from django_pgbroker.runtime.running_claim import enter_job
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.tenancy import Scoped, scope_of_job
@@ -41,6 +44,7 @@ from django_pgbroker.worker.handlers.hygiene import (
 from django_pgbroker.worker.handlers.interruption import Region
 from django_pgbroker.worker.handlers.link import Directory, HandlerHeartbeats, JobLink
 from django_pgbroker.worker.handlers.middleware import load_chain
+from django_pgbroker.worker.handlers.missing_key import KeyMissing, KeyWaits
 from django_pgbroker.worker.handlers.steps import JobMemory
 
 
@@ -91,6 +95,7 @@ class Executor:
         self._heartbeats = heartbeats
         self._is_muted = is_muted
         self._chain = load_chain()
+        self._key_waits = KeyWaits()
 
     def execute(self, claim: ClaimedJob, region: Region) -> Verdict:
         """Run one job and return its outcome. Never raises. ``JobStopped`` can be raised in it through ``region``."""
@@ -99,6 +104,9 @@ class Executor:
         if job_type.chunk:
             [verdict] = self.execute_chunk([claim], region)
             return verdict
+        if has_secrets(job_type, claim.arguments) and active_secrets.get() is None:
+            with redacting():
+                return self.execute(claim, region)
         if job_type.heartbeat_timeout_seconds is None:
             return self._run(job_type, claim, region, started)
         self._heartbeats.begin(claim, job_type.heartbeat_timeout_seconds)
@@ -112,7 +120,9 @@ class Executor:
 
         The claims must be one group of ``split_by_tenant()``.
         """
-        with Scoped(scope_of_job(claims[0].tenant_name)):
+        job_type = self._directory.job_types[claims[0].job_type_id]
+        is_sensitive = any(has_secrets(job_type, claim.arguments) for claim in claims)
+        with Scoped(scope_of_job(claims[0].tenant_name)), redacting() if is_sensitive else nullcontext():
             return self._execute_chunk(claims, region)
 
     def _execute_chunk(self, claims: Sequence[ClaimedJob], region: Region) -> list[Verdict]:
@@ -250,6 +260,8 @@ class Executor:
     def _judge(self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int) -> Verdict:
         try:
             settle_connections(error, closes_all=self._is_forced(claim))
+            if type(error) is KeyMissing:
+                return self._key_waits.postpone(job_type.name, claim, str(error))
             verdict = self._judge_raised(job_type, claim, error, run_microseconds)
         except BaseException as broken:
             error = broken
@@ -315,7 +327,10 @@ def _limit(job_type: JobType) -> AbstractContextManager[None]:
 def _load_arguments(job_type: JobType, claim: ClaimedJob) -> dict[str, Any]:
     if claim.arguments is None:
         raise PayloadMissing(f"Job {claim.id} has no row in pgbroker.job_payload.")
-    return load_arguments(job_type, claim.arguments, claim.version)
+    try:
+        return load_arguments(job_type, claim.arguments, claim.version, claim.tenant_name)
+    except EncryptionKeyUnavailable as error:
+        raise KeyMissing(str(error)) from None
 
 
 def _describe_open(aliases: Sequence[str]) -> str:
@@ -351,6 +366,9 @@ class AsyncExecutor(Executor):
         """Run one job in the current task and return its outcome. Never raises."""
         started = perf_counter()
         job_type = self._directory.job_types[claim.job_type_id]
+        if has_secrets(job_type, claim.arguments) and active_secrets.get() is None:
+            with redacting():
+                return await self.execute_async(claim)
         if job_type.heartbeat_timeout_seconds is None:
             return await self._run_async(job_type, claim, started)
         self._heartbeats.begin(claim, job_type.heartbeat_timeout_seconds)
@@ -362,8 +380,9 @@ class AsyncExecutor(Executor):
     async def _run_async(self, job_type: JobType, claim: ClaimedJob, started: float) -> Verdict:
         try:
             enter_job(claim)
-            if FILE_KEY in (claim.arguments or "") or (job_type.upcasters and claim.version != job_type.version):
-                # A storage blocks, and an upcaster may use the ORM.
+            text = claim.arguments or ""
+            if FILE_KEY in text or ENCRYPTED_KEY in text or (job_type.upcasters and claim.version != job_type.version):
+                # A storage blocks, and an upcaster or a key function may use the ORM.
                 arguments = await sync_to_async(_load_arguments)(job_type, claim)
             else:
                 arguments = _load_arguments(job_type, claim)

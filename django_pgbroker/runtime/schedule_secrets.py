@@ -1,0 +1,69 @@
+"""Sensitive arguments in a schedule definition. Each function takes parsed JSON and returns a changed copy."""
+
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from typing import Any
+
+from django_pgbroker.domain.errors import EncryptionKeyUnavailable
+from django_pgbroker.domain.sensitive import keep_secrets
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive, redact_arguments
+
+type Path = tuple[str, ...]
+
+
+def encrypt_definition(definition: Any, tenant: str, *, rotate: bool = False) -> Any:
+    return _change(
+        definition, lambda _, job, stored: encrypt_arguments(stored, find_sensitive(job), tenant, rotate=rotate)
+    )
+
+
+def decrypt_definition(definition: Any, tenant: str) -> Any:
+    return _change(definition, lambda _path, _job, stored: decrypt_arguments(stored, tenant))
+
+
+def redact_definition(definition: Any) -> Any:
+    return _change(definition, lambda _, job, stored: redact_arguments(stored, job))
+
+
+def keep_definition_secrets(definition: Any, former: Any) -> Any:
+    """Replace each ``REDACTED`` with the former value, if the job has the same position and job type."""
+    plans = dict(_list_plans(former))
+
+    def keep(path: Path, job: str, stored: Any) -> Any:
+        if path not in plans or registry.find(plans[path]["job"]) is not registry.find(job):
+            return stored
+        return keep_secrets(stored, plans[path]["arguments"], find_sensitive(job))
+
+    return _change(definition, keep)
+
+
+def is_same_definition(stored: Any, wanted: Any, tenant: str) -> bool:
+    """Compare by plain text, because each encryption gives a new token. ``stored`` must also be fully encrypted."""
+    with suppress(EncryptionKeyUnavailable):
+        return bool(
+            stored == encrypt_definition(stored, tenant)
+            and (stored == wanted or decrypt_definition(stored, tenant) == decrypt_definition(wanted, tenant))
+        )
+    return False
+
+
+def _list_plans(node: Any, path: Path = ()) -> Iterator[tuple[Path, dict[str, Any]]]:
+    """Yield each job that has arguments. The deepest is at ``run_group.jobs.<name>``."""
+    if not isinstance(node, dict) or len(path) > 3:
+        return
+    if isinstance(node.get("job"), str) and isinstance(node.get("arguments"), dict):
+        yield path, node
+    else:
+        for key, each in node.items():
+            yield from _list_plans(each, (*path, key))
+
+
+def _change(definition: Any, change: Callable[[Path, str, Any], Any]) -> Any:
+    for path, plan in list(_list_plans(definition)):
+        definition = _replace_at(definition, (*path, "arguments"), change(path, plan["job"], plan["arguments"]))
+    return definition
+
+
+def _replace_at(node: Any, path: Path, value: Any) -> Any:
+    return {**node, path[0]: _replace_at(node[path[0]], path[1:], value)} if path else value

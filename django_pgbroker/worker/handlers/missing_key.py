@@ -1,0 +1,37 @@
+"""Postpone a job whose sensitive arguments this worker cannot decrypt."""
+
+import random
+import time
+from contextlib import suppress
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.payload import sanitise_text
+from django_pgbroker.domain.records import ClaimedJob, Verdict
+from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.verdicts import REASON_LIMIT
+
+_DELAY_SECONDS = (30, 60)
+_LOG_INTERVAL_SECONDS = 60
+
+
+class KeyMissing(Exception):
+    """The job's own arguments cannot be decrypted. An ``EncryptionKeyUnavailable`` from its handler is a failure."""
+
+
+class KeyWaits:
+    """Creates the outcomes of such jobs, and logs each problem at most once a minute."""
+
+    def __init__(self) -> None:
+        self._logged_at: dict[tuple[str, str], float] = {}
+
+    def postpone(self, job_type: str, claim: ClaimedJob, problem: str) -> Verdict:
+        now, last = time.monotonic(), self._logged_at.get((job_type, problem))
+        if last is None or now - last >= _LOG_INTERVAL_SECONDS:
+            self._logged_at[job_type, problem] = now
+            with suppress(Exception):
+                message = f"{job_type} is {WAITING_FOR_KEY}{problem}"
+                telemetry.warning("job.key_unavailable", message, job=claim.id, job_type=job_type)
+        delay = random.uniform(*_DELAY_SECONDS)  # noqa: S311
+        reason = sanitise_text(WAITING_FOR_KEY + problem, REASON_LIMIT)
+        return Verdict(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason)
