@@ -87,6 +87,7 @@ nav:
           - how-to/queues.md
           - how-to/change-limits.md
           - how-to/permissions.md
+          - how-to/sensitive-arguments.md
           - how-to/doctor.md
   - Reference:
       - reference/jobs.md

@@ -16,7 +16,7 @@ from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.screen import ReadOnlyScreen, Rows
 from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.models import AuditEntry, ErrorGroup
-from django_pgbroker.operations.audit_log import AuditQuery, read_audit
+from django_pgbroker.operations.audit_log import AuditQuery, read_audit, read_changes
 from django_pgbroker.presenters.text import job_label, pretty_json, run_group_label, source_label
 from django_pgbroker.presenters.values import Section
 
@@ -103,7 +103,8 @@ class AuditEntryScreen(ReadOnlyScreen):
             (_("Tenant"), obj.tenant.name if obj.tenant else NOTHING),
             (_("Reason"), obj.reason),
         ]
-        stored = ((_("Target"), obj.target), (_("Before"), obj.before), (_("After"), obj.after))
+        before, after = read_changes(obj)
+        stored = ((_("Target"), obj.target), (_("Before"), before), (_("After"), after))
         texts = [Section(title, text=pretty_json(value)) for title, value in stored if value is not None]
         return [Section(_("Action"), facts), *texts]
 

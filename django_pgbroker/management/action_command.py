@@ -132,7 +132,7 @@ class ActionCommand(BrokerCommand):
     def run(self, options: Namespace) -> None:
         """Perform the action that the command line names."""
         action = options.action
-        options.actor = _name_system() if options.username is None else _find_user(options.username)
+        options.actor = name_system() if options.username is None else _find_user(options.username)
         # Only the output is untranslated: LocaleMiddleware stores the active language with new jobs.
         function = translation.override(self._caller_language)(load_function(action))
         call = partial(
@@ -275,7 +275,7 @@ def _find_user(username: str) -> Person:
     return found
 
 
-def _name_system() -> str:
+def name_system() -> str:
     """The account of this process, never what an environment variable says."""
     account = f"uid {os.getuid()}" if pwd else "unknown"
     with suppress(KeyError, OSError):

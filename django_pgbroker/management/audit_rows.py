@@ -5,6 +5,7 @@ from typing import Any
 
 from django_pgbroker.management.listing import write_moment
 from django_pgbroker.models import AuditEntry
+from django_pgbroker.operations.audit_log import read_changes
 
 AUDIT_HEAD = ("id", "time", "actor", "source", "action", "count", "target", "reason", "change")
 
@@ -14,6 +15,7 @@ _MOST_NAMED = 10
 
 def encode_entry(entry: AuditEntry) -> dict[str, Any]:
     """One entry with the keys that the reference documents."""
+    before, after = read_changes(entry)
     return {
         "id": entry.pk,
         "occurred_at": entry.occurred_at,
@@ -22,8 +24,8 @@ def encode_entry(entry: AuditEntry) -> dict[str, Any]:
         "action": entry.action,
         "target": entry.target,
         "reason": entry.reason,
-        "before": entry.before,
-        "after": entry.after,
+        "before": before,
+        "after": after,
         "count": entry.count,
         "tenant": entry.tenant.name if entry.tenant else None,
     }
@@ -61,5 +63,5 @@ def _describe_target(target: Any) -> str:
 
 def _describe_change(entry: AuditEntry) -> str:
     """What it was before and is since, as JSON."""
-    before, after = (json.dumps(value or {}, ensure_ascii=False) for value in (entry.before, entry.after))
+    before, after = (json.dumps(value or {}, ensure_ascii=False) for value in read_changes(entry))
     return f"{before} -> {after}"

@@ -9,8 +9,11 @@ from django.db.models import F, Q, QuerySet
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.options import read_text
+from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.pages import Page, read_page
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,3 +136,18 @@ def _read_by_target(wanted: QuerySet[Any, Any], query: AuditQuery, before: int |
         wanted = wanted.filter(pk__lt=before)
     rows = list(wanted.order_by((F("id") + 0).desc())[: limit + 1])
     return Page(tuple(rows[:limit]), rows[limit - 1].pk if len(rows) > limit else None)
+
+
+def read_changes(entry: AuditEntry) -> tuple[Any, Any]:
+    """Return ``before`` and ``after`` for display. An entry can be older than a job type's ``sensitive`` option."""
+    return _redact_change(entry.before), _redact_change(entry.after)
+
+
+def _redact_change(change: Any) -> Any:
+    if isinstance(change, dict) and "definition" in change:
+        return {**change, "definition": redact_definition(change["definition"])}
+    if isinstance(change, dict) and "arguments" in change:
+        # The entry doesn't name the job type.
+        names = {name for each in registry.all() for name in each.sensitive}
+        return {**change, "arguments": redact_stored(change["arguments"], names)}
+    return change

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from asgiref.sync import sync_to_async
 
-from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, show_value
+from django_pgbroker.domain.errors import InvalidOption, PgbrokerError
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
@@ -46,7 +46,8 @@ def enqueue_each[T](items: Iterable[T], prepare: Callable[[int, T], NewJob]) -> 
     """Prepare all items, then enqueue them together. An error names the index of its item."""
     if isinstance(items, Mapping | str | bytes) or not isinstance(items, Iterable):
         raise InvalidOption(
-            f"enqueue_many() requires a list or another iterable, got {show_value(items)}. For one job, use enqueue()."
+            f"enqueue_many() requires a list or another iterable, got {type(items).__name__}. "
+            "For one job, use enqueue()."
         )
     jobs: list[NewJob] = []
     for index, item in enumerate(items):

@@ -40,8 +40,8 @@ def taking(annotation):
 
 
 def deliver(job_type, value):
-    text = dump_arguments(job_type, job_type.bind([value], {}), get_settings())
-    return load_arguments(job_type, text, 1)["value"]
+    text = dump_arguments(job_type, job_type.bind([value], {}), get_settings(), "default")
+    return load_arguments(job_type, text, 1, "default")["value"]
 
 
 def round_trip(value):
@@ -202,7 +202,7 @@ class Login(pydantic.BaseModel):
 )
 def test_a_value_that_could_not_be_restored_is_refused_at_once(annotation, value):
     with pytest.raises(InvalidPayload):
-        dump_arguments(taking(annotation), {"value": value}, get_settings())
+        dump_arguments(taking(annotation), {"value": value}, get_settings(), "default")
 
 
 @pytest.mark.parametrize(("annotation", "value"), [(str, UUID(int=1)), (float, Decimal(1)), (list[int], (1,))])

@@ -1,0 +1,47 @@
+"""``manage.py pgbroker_reencrypt``: encrypt stored sensitive arguments with the first key."""
+
+from argparse import Namespace
+
+from django.core.management.base import CommandError, CommandParser
+
+from django_pgbroker.domain.plurals import counted
+from django_pgbroker.management.action_command import name_system
+from django_pgbroker.management.broker_command import BrokerCommand
+from django_pgbroker.management.exit_codes import ExitCode
+from django_pgbroker.management.listing import write_json
+from django_pgbroker.management.paging import read_id
+from django_pgbroker.operations.actors import read_actor
+from django_pgbroker.operations.reencrypt import Reencryption
+
+
+class Command(BrokerCommand):
+    help = (
+        "Encrypt the sensitive arguments of all jobs and schedules with the first key in ENCRYPTION_KEYS, so that "
+        "you can remove older keys. It is safe to interrupt and repeat."
+    )
+    examples = """
+manage.py pgbroker_reencrypt
+manage.py pgbroker_reencrypt --after 4711
+"""
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        parser.add_argument("--after", type=read_id, default=0, metavar="ID", help="Continue after this job ID.")
+        self.add_read_options(parser)
+
+    def run(self, options: Namespace) -> None:
+        work = Reencryption(read_actor(name_system(), "command", None), options.database, options.after)
+        try:
+            work.run()
+        except BaseException:
+            if work.last_id:
+                self.stderr.write(f"Stopped early. To continue, pass --after {work.last_id}.")
+            raise
+        if options.json:
+            skipped = [{"reason": reason, "count": count} for reason, count in work.skipped.items()]
+            write_json(self.stdout, {"jobs": work.jobs, "schedules": work.schedules, "skipped": skipped})
+        else:
+            self.stdout.write(f"Re-encrypted {counted(work.jobs, 'job')} and {counted(work.schedules, 'schedule')}.")
+            for reason, count in work.skipped.items():
+                self.stdout.write(f"Skipped {count:,}: {reason}")
+        if work.skipped:
+            raise CommandError("The skipped values may still need an older key.", returncode=ExitCode.IN_PART)
