@@ -33,5 +33,5 @@ class KeyWaits:
                 message = f"{job_type} is {WAITING_FOR_KEY}{problem}"
                 telemetry.warning("job.key_unavailable", message, job=claim.id, job_type=job_type)
         delay = random.uniform(*_DELAY_SECONDS)  # noqa: S311
-        reason = sanitise_text(WAITING_FOR_KEY + problem, REASON_LIMIT)
+        reason = WAITING_FOR_KEY + sanitise_text(problem, REASON_LIMIT - len(WAITING_FOR_KEY))
         return Verdict(claim.id, claim.lease_token, Outcome.SNOOZED, JobState.SCHEDULED, delay, reason=reason)
