@@ -77,6 +77,7 @@ nav:
           - how-to/monitoring.md
           - how-to/logging.md
           - how-to/retention.md
+          - how-to/database-roles.md
           - how-to/backup.md
       - Operate:
           - how-to/admin.md

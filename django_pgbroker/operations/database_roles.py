@@ -42,7 +42,12 @@ def compare_roles(alias: str, prefix: str | None = None, *, rls: bool | None = N
             f"This database already uses the prefix {catalog.prefix!r}. Leave out --prefix, or rename the five roles "
             "with ALTER ROLE first."
         )
-    return Comparison(catalog, prefix or catalog.prefix or DEFAULT_PREFIX, rls=catalog.has_rls if rls is None else rls)
+    prefix = prefix or catalog.prefix or DEFAULT_PREFIX
+    comparison = Comparison(catalog, prefix, rls=catalog.has_rls if rls is None else rls)
+    for name in (comparison.owner, *comparison.runtime) if prefix != catalog.prefix else ():
+        if name in catalog.roles and "login" in catalog.roles[name].attributes:
+            raise ConfigurationError(f"{name} is already the name of a login. Choose other role names with --prefix.")
+    return comparison
 
 
 def choose_rls(*, disable: bool = False) -> bool | None:

@@ -24,7 +24,7 @@ from tests.worker.links import make_loose_context
 pytestmark = pytest.mark.slow
 
 PAGE = (ROOT / "docs/how-to/backup.md").read_text()
-DUMP, RENAME, RESTORE, DROP = re.findall(r"^\$ (.*)", PAGE, re.MULTILINE)
+DUMP, RENAME, RESTORE, DROP = re.findall(r"^\$ (.*)", PAGE, re.MULTILINE)[:4]
 
 ADD_EXECUTION = """
 insert into pgbroker.execution (

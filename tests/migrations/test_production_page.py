@@ -1,6 +1,5 @@
 """What docs/how-to/run-in-production.md says of rights, connections and the list form, tried."""
 
-import re
 import signal
 import time
 from collections.abc import Iterator
@@ -15,7 +14,14 @@ from tests.migrations.conftest import ROOT, Database, Project, finish
 pytestmark = pytest.mark.slow
 
 PAGE = (ROOT / "docs/how-to/run-in-production.md").read_text()
-[GRANTS] = re.findall(r"```sql\n(.*?)```", PAGE, re.DOTALL)
+#: What release 0.1.0 documented.
+GRANTS = """
+grant usage on schema pgbroker to shop;
+grant select, insert, update, delete on all tables in schema pgbroker to shop;
+grant usage, select on all sequences in schema pgbroker to shop;
+grant execute on all functions in schema pgbroker to shop;
+grant select on django_migrations to shop;
+"""
 JOBS = """
 from django_pgbroker import job
 
@@ -51,7 +57,7 @@ def role(database: Database) -> Iterator[str]:
         connection.execute(sql.SQL("drop owned by {0}; drop role {0}").format(sql.Identifier(name)))
 
 
-def test_a_role_with_the_grants_of_the_page_enqueues_and_works_without_the_duties(shop: Project, role: str) -> None:
+def test_a_role_with_direct_grants_enqueues_and_works_without_the_duties(shop: Project, role: str) -> None:
     with shop.database.connect() as connection:
         connection.execute(GRANTS.replace(" to shop", f" to {role}"))
     shop.configure(default=shop.database.settings(USER=role))
@@ -60,7 +66,7 @@ def test_a_role_with_the_grants_of_the_page_enqueues_and_works_without_the_dutie
     shop.run("-m", "django", "pgbroker_worker", "--queues", "new", "--until-empty", "--no-maintenance")
 
     assert shop.run("-c", RESULT.format(job_id)).strip() == "3"
-    # what the grants leave to the owner, as the page says
+    # what the grants leave to the owner
     with (shop.folder / "project_settings.py").open("a") as settings:
         settings.write("PGBROKER = {'PARTITION_DAYS_AHEAD': 60}\n")
     reaper = shop.start("-m", "django", "pgbroker_reaper", "--once")

@@ -182,12 +182,10 @@ class Comparison:
             if bodies.get(name) == function.body:
                 continue
             target = f"function pgbroker.{name}"
-            # A low cost keeps the plans that statements have without policies. Statistics on the live tables are
-            # unreliable, and a sequential scan would stay in the function's plan cache.
+            # A low cost keeps the plans that statements have without policies.
             create = (
                 f"create or replace {target} returns {function.returns} language plpgsql {function.options} cost 2 "
                 f"security {'definer' if function.is_definer else 'invoker'} set search_path = pg_catalog, pg_temp "
-                f"{'set enable_seqscan = off ' if name.startswith('sees') and 'bigint' in name else ''}"
                 f"as $${function.body}$$"
             )
             grant = f"grant execute on {target} to {', '.join(self.runtime)}"

@@ -58,7 +58,6 @@ class Access(NamedTuple):
 
 
 _WRITE = "insert update delete"
-_WITHOUT_TENANT = all_of("(tenant_id IS NULL)", IN_ANY_TENANT)
 #: Enqueueing locks a key by inserting a row with only its hash.
 _UNUSED_KEY = all_of("(job_id IS NULL)", "(tenant_id IS NULL)", IN_ANY_TENANT)
 
@@ -74,7 +73,7 @@ TABLES = {
         by_tenant(run_group_id="group"),
         producer="select insert delete update(state, available_at, claim_order, parked_on, parked_reason, unmet, "
         "cancel_requested_at, cancel_requested_by, cancel_reason)",
-        operator="update(queue_id, priority, expires_at, fair_tenant_id, limit_ids)",
+        operator="update(queue_id, priority, fair_tenant_id)",
         worker="update",
     ),
     "job_payload": Access(
@@ -97,12 +96,12 @@ TABLES = {
         operator="update(arguments, version)",
     ),
     "execution": Access(by_tenant(job_id="job"), producer="select", worker="insert"),
-    "audit_entry": Access(policy(is_active(), check=any_of(is_active(), _WITHOUT_TENANT)), producer="insert"),
+    "audit_entry": Access(policy(is_active(), check=any_of(is_active(), "(tenant_id IS NULL)")), producer="insert"),
     "legal_hold": Access(by_tenant(), operator="insert delete"),
     "stat_minute": Access(ALL_TENANTS_ONLY, worker=_WRITE),
     "stat_summary": Access(ALL_TENANTS_ONLY, worker=_WRITE),
     # Failures
-    "error_group": Access(ALL_TENANTS_ONLY, both="insert update", worker="delete"),
+    "error_group": Access(ALL_TENANTS_ONLY, both="update", worker="insert delete"),
     "error_group_member": Access(by_tenant(), both="insert update", worker="delete"),
     "error_delta": Access(by_tenant(), both=_WRITE),
     "breaker": Access(SHARED, both="update", worker="insert delete"),

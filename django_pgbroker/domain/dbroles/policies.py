@@ -50,7 +50,9 @@ def links(**parents: str) -> list[str]:
 def policy(*visible: str, check: str | None = None) -> Policy:
     """Allow rows that meet any condition. The test for all tenants is first, so workers evaluate nothing else."""
     is_all = _once("sees_all_tenants")
-    return Policy(any_of(is_all, *visible), any_of(is_all, *([check] if check else visible)))
+    # The planner expects IS NOT NULL to keep nearly all rows, and so chooses the same plans as without a policy.
+    using = f"(NULLIF({any_of(is_all, *visible)}, false) IS NOT NULL)"
+    return Policy(using, any_of(is_all, *([check] if check else visible)))
 
 
 def by_tenant(**parents: str) -> Policy:
@@ -61,6 +63,9 @@ def by_tenant(**parents: str) -> Policy:
 ALL_TENANTS_ONLY = policy()
 HAS_ACTIVE_NAME = f"(name = ANY ({_once('active_tenant_names')}::text[]))"
 IN_ANY_TENANT = f"(cardinality({_once('active_tenant_names')}) > 0)"
+
+#: Statistics on the live tables are unreliable, and a sequential scan would stay in a function's plan cache.
+_BY_INDEX = "set enable_seqscan = off"
 
 
 class PolicyFunction(NamedTuple):
@@ -89,7 +94,7 @@ def list_policy_functions(unrestricted_roles: list[str]) -> dict[str, PolicyFunc
         ),
         "sees_live_job(bigint)": _finding("job"),
         # Only a volatile function sees a row that the calling statement has inserted.
-        "sees_new_job(bigint)": _finding("job")._replace(options="volatile"),
+        "sees_new_job(bigint)": _finding("job")._replace(options=f"volatile {_BY_INDEX}"),
         "sees_job(bigint)": _finding("job", "archived_job"),
         "sees_group(bigint)": _finding("run_group"),
         "sees_schedule(bigint)": _finding("schedule"),
@@ -104,7 +109,7 @@ def _returning(expression: str, returns: str = "boolean") -> PolicyFunction:
 
 def _finding(*tables: str) -> PolicyFunction:
     tests = (f"if exists (select from pgbroker.{table} where id = $1) then return true; end if;" for table in tables)
-    return PolicyFunction(f"begin {' '.join(tests)} return false; end")
+    return PolicyFunction(f"begin {' '.join(tests)} return false; end", options=f"stable parallel safe {_BY_INDEX}")
 
 
 def _linking(parent: str, sequence: str) -> PolicyFunction:

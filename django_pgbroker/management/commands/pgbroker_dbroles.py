@@ -19,7 +19,7 @@ class Command(BrokerCommand):
     examples = """
 manage.py pgbroker_dbroles apply
 manage.py pgbroker_dbroles check --json
-manage.py pgbroker_dbroles sql --prefix shop
+manage.py pgbroker_dbroles sql --prefix shop_jobs
 """
 
     def add_arguments(self, parser: CommandParser) -> None:
@@ -56,6 +56,8 @@ manage.py pgbroker_dbroles sql --prefix shop
         left = comparison.list_differences()
         for each in left:
             self.stderr.write(f"Not fixed: {each.message}")
+        if comparison.rls and any(each.code == "foreign_grant" for each in left):
+            self.stderr.write("With row-level security, a login needs one of the roles. Direct grants are not enough.")
         if any(each.statements for each in left):
             raise CommandError(f"Some changes had no effect. Run this command as a member of {comparison.owner}.")
 

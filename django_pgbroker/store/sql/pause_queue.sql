@@ -1,7 +1,7 @@
 -- purpose: stop the claims of a queue and record who did it, in one statement; a pause that is there already is replaced
 -- params:  queue, actor, source text; reason text (or null); resume_at timestamptz, resume_seconds float8 (when the pause
 --          ends, the latter from now; never if both are null)
--- returns: id; no row when the queue is paused in just this way already, or does not exist
+-- returns: true; no row when the queue is paused in just this way already, or does not exist
 -- moves:
 -- locks:   the queue's row
 -- index:   queue_name_key
@@ -44,4 +44,4 @@ with held as materialized (
 ) }}
 from held
 join paused on paused.id = held.id
-returning id;
+returning true;

@@ -1,6 +1,6 @@
 -- purpose: let a queue be claimed again and record who did it, in one statement
 -- params:  queue, actor, source text; reason text (or null)
--- returns: id; no row when the queue is not paused or does not exist
+-- returns: true; no row when the queue is not paused or does not exist
 -- moves:
 -- locks:   the queue's row
 -- index:   queue_name_key
@@ -22,4 +22,4 @@ with held as materialized (
     jsonb_build_object('paused_at', null)
 ) }}
 from held
-returning id;
+returning true;

@@ -1,7 +1,7 @@
 -- purpose: change by how much waiting outweighs priority in a queue and record who did it; the jobs that are there keep
 --          their order until ``reorder_jobs`` comes to them
 -- params:  queue, actor, source text; reason text (or null); ageing_seconds int
--- returns: id; no row when it is so already, or the queue does not exist
+-- returns: true; no row when it is so already, or the queue does not exist
 -- moves:
 -- locks:   the queue's row
 -- index:   queue_name_key
@@ -20,4 +20,4 @@ with held as materialized (
     jsonb_build_object('ageing_seconds', ageing_seconds), jsonb_build_object('ageing_seconds', %(ageing_seconds)s::int)
 ) }}
 from held
-returning id;
+returning true;
