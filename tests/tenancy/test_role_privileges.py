@@ -71,7 +71,7 @@ def test_a_worker_runs_everything_that_a_producer_enqueues(roles, echo, declare,
         handles = [first, *broker.enqueue_many([echo.s("a"), echo.using(idempotency_key="k").s("b")])]
         with broker.run_group("import") as group:
             handles.append(book.using(group=group, depends_on=[first]).enqueue())
-        handles.append(echo.using(depends_on=[{"kind": "signal", "name": "paid"}]).enqueue())
+        handles.append(echo.using(depends_on=[{"kind": "signal", "name": "paid", "deadline": 3600}]).enqueue())
         broker.send_signal("paid", **ANN)
         debounced = refresh.enqueue(1)
         assert refresh.enqueue(2).id == debounced.id
@@ -102,13 +102,13 @@ def test_an_operator_acts_for_some_tenants_and_can_read_the_audit_entries(roles,
         run_until_empty()
         run_maintenance()
     with all_tenants():
-        ids = [echo.using(tenant=name).enqueue().id for name in ("acme", "globex", "other")]
+        ids = [echo.using(tenant=name, queue="slow").enqueue().id for name in ("acme", "globex", "other")]
 
     with roles.login("operator"), Scoped(Scope(("acme", "globex"))):
         assert broker.postpone_jobs(ids, delay=60, **ANN).changed == 2
         assert broker.run_jobs_now(ids, **ANN).changed == 2
         assert broker.set_job_priorities(ids, 5, **ANN).changed == 2
-        assert broker.move_jobs(ids, "slow", **ANN).changed == 2
+        assert broker.move_jobs(ids, "default", **ANN).changed == 2
         for job_id in (ids[0], dead[0]):
             broker.edit_job(job_id, {"text": "edited"}, **ANN)
             broker.clone_job(job_id, **ANN)
