@@ -9,8 +9,11 @@ from django.contrib.auth.models import Permission
 from django.test import Client
 from django.urls import reverse
 
+from django_pgbroker import job
+from django_pgbroker.domain.actions import REENCRYPT_JOB, REVEAL_JOB
 from django_pgbroker.domain.verbs import SYNC_SCHEDULE, VERBS
 from django_pgbroker.models import AuditEntry
+from django_pgbroker.registry import registry
 from tests.admin.addresses import ACTIONS, ADDRESSES, APP, VALUES, Address, list_everything
 from tests.admin.screens import list_url
 
@@ -18,6 +21,15 @@ pytestmark = [pytest.mark.slow, pytest.mark.django_db]
 
 each_address = pytest.mark.parametrize("address", ADDRESSES, ids=str)
 each_action = pytest.mark.parametrize("address", ACTIONS, ids=str)
+
+
+@pytest.fixture
+def receipts(receipts, address):
+    """Only a job with sensitive arguments can be revealed."""
+    if address.verb is REVEAL_JOB:
+        declared = registry.get("shop.send_receipt")
+        registry.forget(declared.name)
+        job(declared.name, sensitive=["order_id"])(declared.handler)
 
 
 def sent_for(address: Address) -> dict[str, Any]:
@@ -37,7 +49,7 @@ def sent_as_action(address: Address, row: Any) -> dict[str, Any]:
 
 
 def test_every_verb_has_an_address_on_a_screen():
-    assert {address.verb for address in ADDRESSES} == set(VERBS) - {SYNC_SCHEDULE}
+    assert {address.verb for address in ADDRESSES} == set(VERBS) - {SYNC_SCHEDULE, REENCRYPT_JOB}
 
 
 @each_address
@@ -92,7 +104,7 @@ def test_exactly_the_two_permissions_do_it_and_the_audit_names_the_user(
 
     response = browser.post(f"{address.of(row)}{filter_for(address, row)}", sent_for(address))
 
-    assert response.status_code == 302, response.context["form"].errors
+    assert response.status_code == (200 if address.verb is REVEAL_JOB else 302), response.context["form"].errors
     entry = AuditEntry.objects.order_by("-pk").first()
     assert entry is not None
     assert (entry.action, entry.source, entry.reason) == (address.verb.name, "ui", "a good one")

@@ -171,7 +171,7 @@ def test_whatever_the_table_has_is_read_or_refused_by_the_one_error(value):
         ({"job": "pgbroker.change_jobs"}, "job", "pgbroker.change_jobs"),
         ({"run_group": {"jobs": {"a": {"job": "x"}}}}, "job", "run_group"),
         ({"arguments": {"a": object()}}, "arguments", "arguments"),
-        ({"arguments": [1]}, "job", "[1]"),
+        ({"arguments": [1]}, "job", "list"),
         ({"priority": 101}, "job", "100"),
         ({"priority": "no such\0level"}, "job", "priority"),
         ({"max_attempts": 0}, "job", "max_attempts"),
