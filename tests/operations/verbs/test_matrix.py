@@ -12,7 +12,7 @@ from tests.operations.verbs.acts import ACTS, make_job, state_of
 pytestmark = pytest.mark.django_db
 
 #: Verbs on jobs that do not take a job that exists.
-_OF_NO_JOB = {"job.enqueue"}
+_WITHOUT_STATES = {"job.enqueue", "job.reveal", "job.reencrypt"}
 
 EVERY_ACT = pytest.mark.parametrize("act", ACTS, ids=lambda act: act.verb.name)
 EVERY_STATE = pytest.mark.parametrize("state", JobState, ids=str)
@@ -24,7 +24,7 @@ def everything():
 
 
 def test_the_matrix_has_every_verb_on_jobs():
-    assert {act.verb.name for act in ACTS} == {verb.name for verb in VERBS if verb.subject == "job"} - _OF_NO_JOB
+    assert {act.verb.name for act in ACTS} == {verb.name for verb in VERBS if verb.subject == "job"} - _WITHOUT_STATES
 
 
 @EVERY_ACT
