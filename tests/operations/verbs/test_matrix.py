@@ -11,7 +11,7 @@ from tests.operations.verbs.acts import ACTS, make_job, state_of
 
 pytestmark = pytest.mark.django_db
 
-#: Verbs on jobs that do not take a job that exists.
+#: Actions that declare no job states.
 _WITHOUT_STATES = {"job.enqueue", "job.reveal", "job.reencrypt"}
 
 EVERY_ACT = pytest.mark.parametrize("act", ACTS, ids=lambda act: act.verb.name)
