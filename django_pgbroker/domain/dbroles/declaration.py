@@ -82,7 +82,9 @@ TABLES = {
     ),
     "job_progress": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
     "job_step": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
-    "job_tag": Access(by_tenant(job_id="job"), producer="select insert", both="delete"),
+    "job_tag": Access(
+        policy(is_active(), check=all_of(is_active(), sees("job", "job_id"))), producer="select insert", both="delete"
+    ),
     "job_key": Access(
         policy(is_active(), _UNUSED_KEY, check=any_of(_UNUSED_KEY, all_of(is_active(), *links(job_id="job")))),
         producer="select insert delete update(job_id, tenant_id, held_until, request)",
