@@ -79,6 +79,7 @@ nav:
           - how-to/retention.md
           - how-to/database-roles.md
           - how-to/backup.md
+          - how-to/personal-data.md
       - Operate:
           - how-to/admin.md
           - how-to/dashboard.md

@@ -13,8 +13,8 @@ _TERM = re.compile(
     """,
     re.VERBOSE,
 )
-_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?")
-_CONSTANTS = {"true": "true", "false": "false", "null": "null", "none": "null"}
+NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?")
+CONSTANTS = {"true": "true", "false": "false", "null": "null", "none": "null"}
 
 
 class Term(NamedTuple):
@@ -53,21 +53,25 @@ def parse_search(text: str) -> list[Term]:
     return list(dict.fromkeys(terms))
 
 
-def _paths(key: str) -> list[str]:
+def argument_paths(key: str) -> list[tuple[str, ...]]:
+    """Return the places in stored arguments that a key such as ``customer.id`` can mean."""
     first, *rest = key.split(".")
     # backend/arguments.py stores some arguments of Django tasks under these keys.
     alias = {"args": "*args", "ctx": "(ctx)"}.get(first, f"**{first}")
-    paths = dict.fromkeys([(first, *rest), (alias, *rest), (key,)])
-    return [".".join(["$", *map(_quote, path)]) for path in paths]
+    return list(dict.fromkeys([(first, *rest), (alias, *rest), (key,)]))
+
+
+def _paths(key: str) -> list[str]:
+    return [".".join(["$", *map(_quote, path)]) for path in argument_paths(key)]
 
 
 def _value_tests(value: str) -> list[str]:
     tests = [f"@ == {_quote(value)}"]
-    if _NUMBER.fullmatch(value):
+    if NUMBER.fullmatch(value):
         # A Decimal is stored as a string and keeps its trailing zeros.
         whole, _, fraction = value.partition(".")
         tests += [f"@ == {value}", f'@ like_regex "^{whole}[.]{fraction.rstrip("0")}0*$"']
-    if constant := _CONSTANTS.get(value.lower()):
+    if constant := CONSTANTS.get(value.lower()):
         tests.append(f"@ == {constant}")
     with suppress(ValueError):
         tests.append(f'@ == "{UUID(value)}"')

@@ -2,7 +2,8 @@
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.duty import Duty, Swept
-from django_pgbroker.runtime.payloads import FILE_NAME, get_storage
+from django_pgbroker.runtime.payload_files import list_files
+from django_pgbroker.runtime.payloads import get_storage
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.held_jobs import find_existing
@@ -40,9 +41,4 @@ class PayloadFilePruner(Duty):
 def _list_files(gateway: Gateway) -> list[tuple[int, str]]:
     """Return the job ID and name of each file whose transaction has finished."""
     folder, horizon = find_folder(gateway)
-    try:
-        _, names = get_storage().listdir(folder)
-    except FileNotFoundError:
-        return []
-    found = (FILE_NAME.fullmatch(f"{folder}/{name}") for name in names)
-    return [(int(each["job"]), each[0]) for each in found if each and int(each["transaction"]) < horizon]
+    return [(file.job_id, file.name) for file in list_files(folder) if file.transaction < horizon]

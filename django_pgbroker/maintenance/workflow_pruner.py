@@ -5,6 +5,7 @@ from collections.abc import Callable
 from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.duty import Duty, Swept
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.workflows.workflow_pruning import (
     Pruned,
     prune_edges,
@@ -39,7 +40,7 @@ class WorkflowPruner(Duty):
     def tick(self, gateway: Gateway, batch: int) -> Swept:
         """Look at up to ``batch`` rows of each table that was not gone through in this round."""
         days = get_settings().retention_days
-        if days is None:
+        if days is None or lock_holds(gateway):
             return Swept(0)
         rows = 0
         for number, prune in enumerate(_PRUNINGS):

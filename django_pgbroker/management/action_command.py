@@ -9,7 +9,7 @@ from functools import partial
 from typing import Any
 
 from django.contrib.auth import get_user_model
-from django.core.management.base import CommandError, CommandParser
+from django.core.management.base import CommandError, CommandParser, OutputWrapper
 from django.db import transaction
 from django.utils import translation
 
@@ -214,12 +214,8 @@ class ActionCommand(BrokerCommand):
             return text.to_report(result)
 
         asks = is_many and not options.yes and not options.dry_run
-        if asks and not sys.stdin.isatty():
-            raise CommandError(
-                "This action may change multiple objects, and stdin is not a terminal. Pass --yes to confirm, or "
-                "--dry-run to preview it.",
-                returncode=ExitCode.NOT_PERMITTED,
-            )
+        if asks:
+            require_terminal()
         if asks or options.dry_run:
             with undoing_new_names(options.database), transaction.atomic(using=options.database):
                 report = run(preview or call)
@@ -231,16 +227,9 @@ class ActionCommand(BrokerCommand):
                 self._print(options, text, report)
                 return
             if exit_code_of(report) in {ExitCode.DONE, ExitCode.IN_PART}:
-                self._confirm(f"{summarize(text, report)} {options.action.label}?")
+                confirm(self.stderr, f"{summarize(text, report)} {options.action.label}?")
             text.is_dry_run = False
         self._print(options, text, run(call))
-
-    def _confirm(self, question: str) -> None:
-        """Ask on stderr, because stdout may be a file."""
-        self.stderr.write(f"{question} [y/N] ", str, ending="")
-        self.stderr.flush()
-        if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
-            raise CommandError("Not confirmed. Nothing was changed.", returncode=ExitCode.NOT_PERMITTED)
 
     def _print(self, options: Namespace, text: ResultText, report: VerbReport) -> None:
         code, summary = exit_code_of(report), summarize(text, report)
@@ -260,6 +249,23 @@ class ActionCommand(BrokerCommand):
     def _examples(self, subcommand: str, arguments: str) -> str:
         command = self.__module__.rpartition(".")[2]
         return "\n".join(f"manage.py {command} {subcommand} {line}" for line in arguments.splitlines())
+
+
+def require_terminal() -> None:
+    if not sys.stdin.isatty():
+        raise CommandError(
+            "This action may change multiple objects, and stdin is not a terminal. Pass --yes to confirm, or "
+            "--dry-run to preview it.",
+            returncode=ExitCode.NOT_PERMITTED,
+        )
+
+
+def confirm(stderr: OutputWrapper, question: str) -> None:
+    """Ask on stderr, because stdout may be a file."""
+    stderr.write(f"{question} [y/N] ", str, ending="")
+    stderr.flush()
+    if sys.stdin.readline().strip().lower() not in {"y", "yes"}:
+        raise CommandError("Not confirmed. Nothing was changed.", returncode=ExitCode.NOT_PERMITTED)
 
 
 def _find_user(username: str) -> Person:

@@ -32,6 +32,7 @@ from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob
 from django_pgbroker.store.limits.deduplication import release_key
+from django_pgbroker.store.personal_data.holds import lock_holds
 from django_pgbroker.store.workflows.revive import find_hopeless, hold_open_parents, note_endings_again, recount_unmet
 from django_pgbroker.store.workflows.settle import settle_through
 
@@ -143,8 +144,11 @@ def _redrive(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, 
 
 
 def _discard(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options, actor: Actor) -> Outcome:
-    changed = store.change(gateway, "discard_jobs", held, actor=actor.name, reason=actor.reason)
-    return Outcome(changed, {"state": JobState.CANCELLED.label})
+    protected = {hold.tenant for hold in lock_holds(gateway)}
+    refused = {job.id: "its tenant is under a legal hold" for job in held if job.tenant in protected}
+    free = [job for job in held if job.id not in refused]
+    changed = store.change(gateway, "discard_jobs", free, actor=actor.name, reason=actor.reason)
+    return Outcome(changed, {"state": JobState.CANCELLED.label}, reasons=refused)
 
 
 def _postpone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:

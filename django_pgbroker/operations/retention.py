@@ -5,6 +5,7 @@ from datetime import datetime
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.personal_data.holds import find_holds
 from django_pgbroker.store.retention import count_default_rows, find_old_partitions
 
 
@@ -27,6 +28,7 @@ class RetentionPlan:
     days: int | None
     partitions: tuple[DuePartition, ...] = ()
     default_rows: int = 0
+    held_tenants: tuple[str, ...] = ()
 
     @property
     def is_empty(self) -> bool:
@@ -50,6 +52,8 @@ def plan_retention(using: str | None = None, days: int | None = None) -> Retenti
     if limit is None:
         return RetentionPlan(None)
     gateway = open_caller_gateway(using or settings.database)
+    if holds := find_holds(gateway):
+        return RetentionPlan(limit, held_tenants=tuple(hold.tenant for hold in holds))
     return RetentionPlan(
         limit,
         tuple(DuePartition(*partition) for partition in find_old_partitions(gateway, limit)),

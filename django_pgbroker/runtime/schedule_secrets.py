@@ -48,6 +48,11 @@ def is_same_definition(stored: Any, wanted: Any, tenant: str) -> bool:
     return False
 
 
+def list_planned_jobs(definition: Any) -> list[dict[str, Any]]:
+    """Return the parts that have ``job`` and ``arguments``. These are not copies."""
+    return [plan for _, plan in _list_plans(definition)]
+
+
 def _list_plans(node: Any, path: Path = ()) -> Iterator[tuple[Path, dict[str, Any]]]:
     """Yield each job that has arguments. The deepest is at ``run_group.jobs.<name>``."""
     if not isinstance(node, dict) or len(path) > 3:

@@ -194,6 +194,12 @@ class CallerGateway:
             cursor.nextset()
             return list(cursor.fetchall())
 
+    def fetch_generated(self, text: str) -> list[Row]:
+        """Run a generated statement that has no parameters, and return its rows, if any."""
+        with self.connection.cursor() as cursor:
+            cursor.execute(text)
+            return list(cursor.fetchall()) if cursor.description else []
+
     def _fetch_in_three(self, name: str, params: Params | None, synchronise: Callable[[], None]) -> list[Row]:
         with self.connection.cursor() as cursor:
             cursor.execute(f"savepoint {_SAVEPOINT}")

@@ -19,7 +19,7 @@ def set_file(gateway: CallerGateway, job_id: int, name: str) -> None:
     gateway.execute("set_payload_file", {"id": job_id, "name": name})
 
 
-def find_folder(gateway: Gateway) -> tuple[str, int]:
+def find_folder(gateway: Gateway | CallerGateway) -> tuple[str, int]:
     """Return this database's folder, and a transaction ID below which all transactions have finished."""
     [(folder, horizon)] = gateway.fetch("find_payload_folder")
     return folder, horizon

@@ -32,6 +32,7 @@ JSON_HELP = """
   default_rows    The number of rows that were (or would be) deleted from the
                   default partitions, counted up to 100001 per partition.
   left            The partitions past the retention period that still exist.
+  held_tenants    The tenants under a legal hold, which pauses retention.
 
 Only whole partitions are dropped, so history can be kept for up to one extra
 PARTITION_PERIOD. Dead letters are never deleted automatically. Workers run the
@@ -106,12 +107,15 @@ def _as_json(before: RetentionPlan, after: RetentionPlan, *, is_dry_run: bool) -
         "partitions": [asdict(each) for each in gone],
         "default_rows": before.default_rows if is_dry_run else before.default_rows - after.default_rows,
         "left": sorted(left),
+        "held_tenants": list(before.held_tenants),
     }
 
 
 def _as_text(outcome: dict[str, Any]) -> str:
     if outcome["retention_days"] is None:
         return "PGBROKER['RETENTION_DAYS'] is None, so history is kept forever."
+    if outcome["held_tenants"]:
+        return "Retention is paused by a legal hold. See `manage.py pgbroker_holds list`."
     partitions = [DuePartition(**each) for each in outcome["partitions"]]
     if not partitions and not outcome["default_rows"]:
         return f"Nothing to delete. No partition is entirely older than {counted(outcome['retention_days'], 'day')}."

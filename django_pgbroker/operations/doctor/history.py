@@ -9,6 +9,7 @@ from django_pgbroker.domain.sizes import describe_bytes
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.store.doctor import inspect_server
 from django_pgbroker.store.partitions import Partition, list_partitions
+from django_pgbroker.store.personal_data.holds import find_holds
 from django_pgbroker.store.retention import DEFAULT_ROWS_BOUND, count_default_rows, find_old_partitions
 
 _PARENTS = ("archived_job_finished", "execution")
@@ -74,6 +75,13 @@ def examine_retention(subject: Subject) -> Finding:
         )
     overdue = find_old_partitions(subject.gateway, days + _OVERDUE_DAYS)
     figures = {"retention_days": days, "overdue": [partition.name for partition in overdue]}
+    if holds := find_holds(subject.gateway):
+        return Finding(
+            Level.WARNING,
+            f"Retention is paused for all tenants by {counted(len(holds), 'legal hold')}.",
+            "History grows until the last hold is released. See `manage.py pgbroker_holds list`.",
+            figures,
+        )
     if not overdue:
         return Finding(
             Level.OK, f"No partitions are overdue. History is kept for {counted(days, 'day')}.", figures=figures

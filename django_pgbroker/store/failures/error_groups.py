@@ -22,7 +22,7 @@ class MemberCounts(NamedTuple):
     job_types: int
 
 
-def fold_error_deltas(gateway: Gateway, batch: int) -> int:
+def fold_error_deltas(gateway: Gateway | CallerGateway, batch: int) -> int:
     """Count up to ``batch`` deltas in their groups, the oldest first; in the caller's transaction. Returns how many.
 
     What another fold has counted while this one waited for it is seen, as each statement looks anew. Where somebody
@@ -30,7 +30,7 @@ def fold_error_deltas(gateway: Gateway, batch: int) -> int:
     and those of others are counted.
 
     Args:
-        gateway: a connection of the broker's own, in a transaction: deltas that are counted are gone with its commit.
+        gateway: in a transaction: deltas that are counted are gone with its commit.
         batch: the most deltas.
 
     Raises:
@@ -40,11 +40,11 @@ def fold_error_deltas(gateway: Gateway, batch: int) -> int:
     if not ids:
         return 0
     params = {"ids": array_of_integers(ids), "sample_seconds": SAMPLE_SECONDS}
-    [folded] = gateway.fetch_one("fold_error_deltas", params)
+    [(folded,)] = gateway.fetch("fold_error_deltas", params)
     return int(folded)
 
 
-def _lock_deltas(gateway: Gateway, batch: int) -> list[int]:
+def _lock_deltas(gateway: Gateway | CallerGateway, batch: int) -> list[int]:
     """Up to ``batch`` of the oldest deltas whose groups are free; both are held then."""
     held: set[int] = set()
     free: list[int] = []

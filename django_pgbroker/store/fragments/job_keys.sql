@@ -13,7 +13,7 @@ cross join lateral (
 cross join lateral (
     select
         limit_id, case when is_per_tenant then job.tenant_id end as tenant_id,
-        format(key_pattern, variadic array(select given ->> jsonb_array_elements_text(key_arguments))) as key,
+        {{ limit_key_text(given) }} as key,
         case when jsonb_typeof(given -> cost_argument) = 'number' or (
             given -> 'pgbroker.types' ->> cost_argument = 'decimal'
             and given ->> cost_argument ~ '^-?[0-9]{1,99}([.][0-9]{1,99})?(E[+-][0-9]{1,2})?$'

@@ -24,4 +24,5 @@ cross join lateral (
 where parent.relnamespace = 'pgbroker'::regnamespace
     and parent.relname in ('archived_job_finished', 'execution')
     and bounds.upper <= pgbroker.clock() - %(days)s::bigint * interval '24 hours'
+    and {{ has_no_legal_hold }}
 order by bounds.upper, parent.relname, child.relname

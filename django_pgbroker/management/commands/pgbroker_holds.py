@@ -1,0 +1,56 @@
+"""``manage.py pgbroker_holds``: place, release and list legal holds."""
+
+from argparse import Namespace
+
+from django.core.management.base import CommandError, CommandParser
+
+from django_pgbroker.management.action_command import name_system
+from django_pgbroker.management.broker_command import BrokerCommand
+from django_pgbroker.management.exit_codes import ExitCode
+from django_pgbroker.management.listing import write_json, write_moment, write_rows
+from django_pgbroker.operations.actors import read_actor
+from django_pgbroker.operations.personal_data.holds import list_holds, set_hold
+
+_COLUMNS = ("tenant", "placed_at", "placed_by", "reason")
+
+
+class Command(BrokerCommand):
+    help = "Place, release and list legal holds, which keep a tenant's data from being erased."
+    examples = "manage.py pgbroker_holds place acme --reason 'case 2291'\nmanage.py pgbroker_holds list"
+
+    def add_arguments(self, parser: CommandParser) -> None:
+        self.add_read_options(
+            self.add_subcommand(parser, "list", self._list, "List the legal holds.", "manage.py pgbroker_holds list")
+        )
+        for name, purpose in (
+            ("place", "Place a legal hold on a tenant. This also pauses history retention for all tenants."),
+            ("release", "Release a tenant's legal hold."),
+        ):
+            example = f"manage.py pgbroker_holds {name} acme --reason 'case 2291'"
+            own = self.add_subcommand(parser, name, self._change, purpose, example)
+            own.set_defaults(is_held=name == "place")
+            own.add_argument("tenant", metavar="TENANT", help="The tenant's name.")
+            own.add_argument("--reason", metavar="TEXT", help="Record this reason (required, up to 200 characters).")
+            self.add_read_options(own)
+
+    def _list(self, options: Namespace) -> None:
+        holds = list_holds(options.database)
+        if options.json:
+            write_json(self.stdout, {"holds": [{name: getattr(hold, name) for name in _COLUMNS} for hold in holds]})
+        else:
+            rows = [(hold.tenant, write_moment(hold.placed_at), hold.placed_by, hold.reason) for hold in holds]
+            write_rows(self.stdout, _COLUMNS, rows, "No tenant is under a legal hold.", is_whole=True)
+
+    def _change(self, options: Namespace) -> None:
+        tenant, is_held = options.tenant, options.is_held
+        actor = read_actor(name_system(), "command", options.reason)
+        is_changed = set_hold(options.database, actor, tenant, is_held=is_held)
+        if options.json:
+            write_json(self.stdout, {"tenant": tenant, "is_held": is_held, "changed": int(is_changed)})
+        elif is_changed and is_held:
+            self.stdout.write(f"Placed a legal hold on tenant {tenant!r}. History retention is paused for all tenants.")
+        elif is_changed:
+            self.stdout.write(f"Released the legal hold on tenant {tenant!r}.")
+        if not is_changed:
+            status = "already" if is_held else "not"
+            raise CommandError(f"Tenant {tenant!r} is {status} under a legal hold.", returncode=ExitCode.NOTHING)

@@ -1,0 +1,50 @@
+"""The options and output that ``pgbroker_export`` and ``pgbroker_erase`` share."""
+
+from argparse import Namespace
+from typing import Any
+
+from django.core.management.base import CommandError, CommandParser
+
+from django_pgbroker.domain.text import make_printable
+from django_pgbroker.management.action_command import name_system
+from django_pgbroker.management.broker_command import BrokerCommand
+from django_pgbroker.management.listing import write_json, write_rows
+from django_pgbroker.operations.actors import read_actor
+from django_pgbroker.operations.personal_data.request import Request, read_request
+
+
+class DataCommand(BrokerCommand):
+    def add_arguments(self, parser: CommandParser) -> None:
+        parser.add_argument("--tenant", action="append", metavar="NAME", help="Select the data of this tenant.")
+        parser.add_argument(
+            "--match",
+            action="append",
+            metavar="KEY=VALUE",
+            help="Select the jobs and schedules with this argument, such as user_id=42 or customer.id=7.",
+        )
+        parser.add_argument(
+            "--reason", metavar="TEXT", help="Record this reason in the audit log (up to 200 characters)."
+        )
+        self.add_read_options(parser)
+
+    def read_request(self, options: Namespace) -> Request:
+        actor = read_actor(name_system(), "command", options.reason)
+        return read_request(options.database, actor, _read_once(options, "tenant"), _read_once(options, "match"))
+
+    def write_report(self, options: Namespace, report: dict[str, Any]) -> None:
+        if options.json:
+            write_json(self.stdout, report)
+            return
+        write_rows(self.stdout, ("table", "rows"), [(table, str(count)) for table, count in report["rows"].items()])
+        for problem in report["problems"]:
+            self.stderr.write(make_printable(f"{problem['object']}: {problem['why']}"))
+
+
+def _read_once(options: Namespace, name: str) -> str | None:
+    """By default, argparse would silently use the last value. ``call_command()`` passes a keyword as a string."""
+    given = getattr(options, name)
+    if given is None or isinstance(given, str):
+        return given
+    if len(given) != 1:
+        raise CommandError(f"--{name} can only be given once. Run the command separately for each value.")
+    return str(given[0])

@@ -1,0 +1,80 @@
+"""Read arguments from rows, files and tokens, and keep track of those that can't be read."""
+
+import json
+from collections.abc import Iterator
+from contextlib import contextmanager
+from functools import lru_cache
+from typing import Any
+
+from django.db import Error
+
+from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
+from django_pgbroker.domain.personal_data.audit import as_dict
+from django_pgbroker.domain.verb_report import MOST_NAMED
+from django_pgbroker.models import Tenant
+from django_pgbroker.operations.personal_data.request import Request
+from django_pgbroker.runtime.encryption import decrypt_arguments, redact_arguments
+from django_pgbroker.runtime.payloads import read_payload
+
+
+class Problems:
+    """The objects that an export or erasure could not handle. All are counted and the first ones are described."""
+
+    def __init__(self) -> None:
+        self.count = 0
+        self.described: dict[str, str] = {}
+
+    def add(self, name: str, why: str) -> None:
+        if name not in self.described:
+            self.count += 1
+            if len(self.described) < MOST_NAMED:
+                self.described[name] = why
+
+    @contextmanager
+    def catching(self, name: str) -> Iterator[None]:
+        """Record an error from a key or from the storage, which can raise any exception."""
+        try:
+            yield
+        except Error:
+            raise
+        except Exception as error:
+            why = str(error) if isinstance(error, PgbrokerError) else f"PAYLOAD_STORAGE raised {type(error).__name__}."
+            self.add(name, why)
+
+    def as_json(self) -> dict[str, Any]:
+        described = [{"object": name, "why": why} for name, why in self.described.items()]
+        return {"problem_count": self.count, "problems": described}
+
+
+class ArgumentReader:
+    """In both methods, ``name`` identifies the row in the list of problems."""
+
+    def __init__(self, request: Request) -> None:
+        self.problems = Problems()
+        self._match = request.match
+        tenants = Tenant.objects.using(request.gateway.alias)
+        self._name_tenant = lru_cache(4096)(lambda tenant_id: tenants.get(pk=tenant_id).name)
+
+    def is_match(self, name: str, stored: Any, tenant_id: int) -> bool:
+        """Open a file or a token only if the argument can be in it."""
+        if self._match is None or self._match.is_in(stored):
+            return True
+        with self.problems.catching(name):
+            if FILE_KEY in as_dict(stored) and self._match.names.isdisjoint(stored):
+                stored = _load(stored)
+            if not self._match.names.isdisjoint(as_dict(as_dict(stored).get(ENCRYPTED_KEY))):
+                stored = decrypt_arguments(stored, self._name_tenant(tenant_id))
+        return self._match.is_in(stored)
+
+    def read(self, name: str, stored: Any, tenant_id: int, job_type: str | None, *, reveal: bool) -> Any:
+        """Return the complete arguments, or as much of them as is readable."""
+        with self.problems.catching(name):
+            stored = _load(stored)
+            if reveal:
+                return decrypt_arguments(stored, self._name_tenant(tenant_id))
+        return redact_arguments(stored, job_type)
+
+
+def _load(stored: Any) -> Any:
+    return json.loads(read_payload(json.dumps(stored))) if FILE_KEY in as_dict(stored) else stored

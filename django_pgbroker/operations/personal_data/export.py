@@ -1,0 +1,121 @@
+"""Write a selection as JSON Lines, from one snapshot of the database."""
+
+import json
+from collections import Counter
+from collections.abc import Iterator
+from enum import IntEnum
+from functools import lru_cache
+from typing import Any, TextIO
+
+from django_pgbroker.domain.payload import FILE_KEY
+from django_pgbroker.domain.personal_data.audit import EXPORT, as_dict
+from django_pgbroker.domain.personal_data.tables import FILES, TABLES, Table
+from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
+from django_pgbroker.domain.states import JobState, Outcome
+from django_pgbroker.domain.workflows.dependency_states import GroupState
+from django_pgbroker.models import JobType, Queue, Tenant
+from django_pgbroker.operations.personal_data.files import find_files
+from django_pgbroker.operations.personal_data.request import Request, require_autocommit
+from django_pgbroker.operations.personal_data.selection import Batch, Selection, list_recorded_arguments
+from django_pgbroker.runtime.encryption import redact_arguments
+from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
+from django_pgbroker.store.personal_data import lookup, rows
+from django_pgbroker.store.personal_data.rows import Record
+
+_NAMED: dict[str, Any] = {"tenant": Tenant, "queue": Queue, "job_type": JobType}
+_LABELLED: dict[str, tuple[str, type[IntEnum]]] = {
+    "job": ("state", JobState),
+    "archived_job": ("state", JobState),
+    "execution": ("outcome", Outcome),
+    "run_group": ("state", GroupState),
+    "schedule_run": ("state", OccurrenceState),
+}
+
+
+def export_data(request: Request, out: TextIO, *, reveal: bool) -> dict[str, Any]:
+    """Write a line for each row and a last line with the summary, which is also returned."""
+    require_autocommit(request.gateway)
+    # Committed first, so that no data leaves the database without an entry.
+    request.audit(EXPORT, {"revealed": reveal})
+    counts: Counter[str] = Counter()
+    with rows.snapshot(request.gateway):
+        selection = Selection(request, for_erasure=False)
+        for table, row in _Records(selection, reveal=reveal):
+            out.write(json.dumps({"table": table, "row": row}, ensure_ascii=False) + "\n")
+            counts[table] += 1
+    problems = selection.reader.problems
+    summary = {"is_complete": not problems.count, "rows": dict(counts)}
+    # The problems are not in the file, because they can be about other people's jobs.
+    out.write(json.dumps({"summary": summary}) + "\n")
+    return summary | problems.as_json()
+
+
+class _Records:
+    def __init__(self, selection: Selection, *, reveal: bool) -> None:
+        self._selection = selection
+        self._gateway = selection.request.gateway
+        self._reveal = reveal
+        self._find_name = lru_cache(4096)(self._read_name)
+
+    def __iter__(self) -> Iterator[tuple[str, Record]]:
+        for table in TABLES.values():
+            for batch in self._selection.batches(table) if table.is_exported else ():
+                for row in self._read(table, batch):
+                    yield table.name, self._add_names(table, row)
+        for file in find_files(self._selection):
+            if file.job and not file.is_in_use:
+                row = {"job_id": file.job_id, "arguments": {FILE_KEY: file.name}}
+                yield FILES, self._open(file.name, row, file.job.tenant_id, file.job.job_type)
+
+    def _read(self, table: Table, batch: Batch) -> Iterator[Record]:
+        found = rows.read(self._gateway, table, batch)
+        jobs = lookup.find_jobs(self._gateway, batch) if found and "arguments" in found[0] else {}
+        for row in found:
+            key = row[table.key]
+            if "arguments" in row:
+                yield self._open(f"job {key}", row, batch[key], jobs[key].job_type if key in jobs else None)
+            elif table.name == "audit_entry":
+                yield self._restrict_entry(row)
+            elif table.name == "limit_key":
+                # The other columns are about all jobs that share the key.
+                yield {"limit_id": row["limit_id"], "key": row["key"]}
+            else:
+                for plan in list_planned_jobs(row.get("definition")):
+                    if self._selection.reader.is_match(f"schedule {key}", plan["arguments"], batch[key]):
+                        plan.update(self._open(f"schedule {key}", plan, batch[key], plan["job"]))
+                    else:
+                        plan["arguments"] = None
+                yield row
+
+    def _open(self, name: str, row: Record, tenant_id: int, job_type: str | None) -> Record:
+        """Return a copy with the complete arguments, so that only one payload file is in memory at a time."""
+        arguments = self._selection.reader.read(name, row["arguments"], tenant_id, job_type, reveal=self._reveal)
+        return row | {"arguments": arguments}
+
+    def _restrict_entry(self, entry: Record) -> Record:
+        """Leave out everything that can be about other people's jobs."""
+        ids = as_dict(entry["target"]).get("jobs", ())
+        own = [job_id for job_id in ids if job_id in self._selection.jobs]
+        match = self._selection.request.match
+        is_tenants_own = not match and entry["tenant_id"]
+        if len(ids) > 1 and len(own) < len(ids) and not is_tenants_own:
+            return entry | {"target": {"jobs": own}, "count": len(own), "reason": None, "before": None, "after": None}
+        for part in list_recorded_arguments(entry):
+            if match and not own and not match.is_in(part["arguments"]):
+                part["arguments"] = None
+            elif not self._reveal:
+                job_types = (job.job_type for job in lookup.find_jobs(self._gateway, ids).values())
+                part["arguments"] = redact_arguments(part["arguments"], next(job_types, part.get("job")))
+        return entry
+
+    def _add_names(self, table: Table, row: Record) -> Record:
+        for kind in _NAMED:
+            if row_id := row.pop(f"{kind}_id", None):
+                row[kind] = self._find_name(kind, row_id)
+        if table.name in _LABELLED:
+            column, labels = _LABELLED[table.name]
+            row[column] = labels(row[column]).name.lower()
+        return row
+
+    def _read_name(self, kind: str, row_id: int) -> Any:
+        return _NAMED[kind].objects.using(self._gateway.alias).filter(pk=row_id).values_list("name", flat=True).first()

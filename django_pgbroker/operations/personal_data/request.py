@@ -1,0 +1,79 @@
+"""Validate and audit a request to export or erase data."""
+
+from dataclasses import dataclass
+from typing import Any
+
+from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, NotPermitted
+from django_pgbroker.domain.names import check_tenant_name
+from django_pgbroker.domain.personal_data.match import Match
+from django_pgbroker.models import Tenant
+from django_pgbroker.operations.actors import Actor
+from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.store.audit import write_audit
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.personal_data.lookup import inspect_access
+from django_pgbroker.tenancy import is_limited
+
+
+@dataclass(frozen=True)
+class Request:
+    """A tenant, a match or both, and the actor. Without a match, the request is for the whole tenant."""
+
+    gateway: CallerGateway
+    actor: Actor
+    tenant: str | None
+    tenant_id: int | None
+    match: Match | None
+
+    def covers(self, tenant_id: int) -> bool:
+        return self.tenant_id in {None, tenant_id}
+
+    def audit(self, action: str, after: dict[str, Any] | None = None, count: int = 1) -> None:
+        """Write an audit entry. It names the argument but never contains the value, not even in the reason."""
+        target = {"tenant": self.tenant, "argument": self.match and self.match.key}
+        reason = self.actor.reason
+        write_audit(
+            self.gateway,
+            actor=self.actor.name,
+            source=self.actor.source,
+            action=action,
+            target={key: value for key, value in target.items() if value},
+            reason=self.match.remove_from(reason) if self.match and reason else reason,
+            after=after,
+            count=count,
+            tenant_id=self.tenant_id,
+        )
+
+
+def read_request(alias: str, actor: Actor, tenant: str | None, match: str | None = None) -> Request:
+    parsed = None if match is None else Match(match)
+    if tenant is None and parsed is None:
+        raise InvalidOption("No data selected. Pass --tenant NAME, --match KEY=VALUE or both.")
+    gateway = open_for_all_tenants(alias)
+    tenant_id = None
+    if tenant is not None:
+        found = Tenant.objects.using(alias).filter(name=check_tenant_name(tenant)).first()
+        if found is None:
+            raise InvalidOption(f"Unknown tenant {tenant!r}. Check the spelling and the database.")
+        tenant_id = found.pk
+    return Request(gateway, actor, tenant, tenant_id, parsed)
+
+
+def open_for_all_tenants(alias: str) -> CallerGateway:
+    """Refuse a connection with hidden rows, which would report that nothing is stored."""
+    gateway = open_caller_gateway(alias)
+    access = inspect_access(gateway)
+    if is_limited() or not access.sees_all_tenants:
+        raise NotPermitted(
+            f"The database role {access.role!r} cannot see all tenants here, so the result would be incomplete. Set "
+            "PGBROKER['TENANCY'] to True, and run the command outside tenant() with an operator or migration login."
+        )
+    return gateway
+
+
+def require_autocommit(gateway: CallerGateway) -> None:
+    if gateway.is_in_transaction:
+        raise ConfigurationError(
+            "Export and erasure manage their own transactions. Run them outside atomic(), and use TransactionTestCase "
+            "in tests."
+        )

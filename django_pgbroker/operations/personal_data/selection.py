@@ -1,0 +1,234 @@
+"""Find the rows that belong to a request. Export, the dry run and erasure all use the same rules."""
+
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from itertools import batched
+from typing import Any
+
+from django_pgbroker.domain.actions import DELETE_SCHEDULE
+from django_pgbroker.domain.failures.fingerprint import read_fingerprint
+from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, VALUE_KEY
+from django_pgbroker.domain.personal_data.audit import COMPLIANCE_ACTIONS, as_dict, scrub_entry
+from django_pgbroker.domain.personal_data.match import Match
+from django_pgbroker.domain.personal_data.owners import Owners
+from django_pgbroker.domain.personal_data.tables import TABLES, Link, Table
+from django_pgbroker.operations.personal_data.arguments import ArgumentReader
+from django_pgbroker.operations.personal_data.request import Request
+from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
+from django_pgbroker.store.personal_data import lookup, rows
+from django_pgbroker.store.personal_data.rows import Record
+from django_pgbroker.store.workflows.group_fold import DELTA_BATCH
+from django_pgbroker.store.workflows.group_reads import count_group_members
+
+#: The keys of some rows, each with the ID of the tenant that it was selected for.
+type Batch = dict[Any, int]
+
+#: The number of keys in one transaction.
+BATCH = 200
+
+#: The tenant ID for a row whose tenant is no longer known.
+UNKNOWN_TENANT = -1
+
+
+def in_batches(pairs: Iterable[tuple[Any, int]]) -> Iterator[Batch]:
+    return map(dict, batched(pairs, BATCH))
+
+
+class Selection:
+    """No index covers tenants or arguments, so each table is scanned in windows and the selected IDs are kept.
+
+    Args:
+        for_erasure: Also select shared rows that may contain a copy of the data: error groups and internal jobs.
+        earlier: The selection of the previous pass, to find rows about its jobs that were written in the meantime.
+    """
+
+    def __init__(self, request: Request, *, for_erasure: bool, earlier: "Selection | None" = None) -> None:
+        self.request = request
+        self.reader = ArgumentReader(request)
+        self.jobs = Owners()
+        #: Includes the jobs that earlier passes have deleted.
+        self.known_jobs: Owners = earlier.known_jobs if earlier else Owners()
+        self._gateway = request.gateway
+        self._for_erasure = for_erasure
+        self._ids = {name: Owners() for name in ("run_group", "schedule", "signal", "error_group", "limit_key")}
+        self._signal_names: set[tuple[int, str]] = set()
+
+        internal = self._select_jobs()
+        if request.match:
+            self._select_workflows(request.match)
+        else:
+            self._select_tenant_rows()
+        if for_erasure:
+            self._select_internal_jobs(internal)
+        else:
+            for job in internal:
+                self.drop_job(job.id)
+        for batch in in_batches(self.jobs):
+            for table, found in lookup.find_shared_rows(self._gateway, batch).items():
+                for key, tenant_id in found.items():
+                    self._ids[table].add(key, tenant_id)
+
+    def batches(self, table: Table) -> Iterator[Batch]:
+        return in_batches(self._find(table))
+
+    def drop_job(self, job_id: int) -> None:
+        self.jobs.discard(job_id)
+        self.known_jobs.discard(job_id)
+
+    def _add_job(self, job_id: int, tenant_id: int) -> None:
+        self.jobs.add(job_id, tenant_id)
+        self.known_jobs.add(job_id, tenant_id)
+
+    def _scan(self, table: str, *columns: str) -> Iterator[Record]:
+        return rows.scan(self._gateway, TABLES[table], self.request.tenant_id, *columns)
+
+    def _find(self, table: Table) -> Iterable[tuple[Any, int]]:
+        is_whole = self.request.match is None
+        if table.link is Link.JOB:
+            return self.jobs
+        if table.name in self._ids:
+            return self._ids[table.name]
+        if table.link is Link.GROUP:
+            return self._ids["run_group"] if is_whole else ()
+        if table.link is Link.TENANT:
+            return ((row["id"], row["tenant_id"]) for row in self._scan(table.name)) if is_whole else ()
+        find_owner = {"job_key": self._own_key, "schedule_run": self._own_run, "audit_entry": self._own_entry}
+        scanned = rows.scan(self._gateway, table)
+        return ((row["id"], owner) for row in scanned if (owner := find_owner[table.name](row)))
+
+    def _select_jobs(self) -> list[lookup.ScannedJob]:
+        """Return the internal jobs of all tenants."""
+        match, internal = self.request.match, []
+        keys = {*match.names, FILE_KEY, ENCRYPTED_KEY, VALUE_KEY} if match else None
+        for job in lookup.scan_jobs(self._gateway, self.request.tenant_id, keys):
+            if job.is_internal:
+                internal.append(job)
+            elif self.reader.is_match(f"job {job.id}", job.arguments, job.tenant_id):
+                self._add_job(job.id, job.tenant_id)
+        return internal
+
+    def _select_tenant_rows(self) -> None:
+        # These rows can outlive a job that retention has deleted.
+        for table in ("execution", "job_tag", "job_name", "job_dependency"):
+            for row in self._scan(table, "job_id", "tenant_id"):
+                self._add_job(row["job_id"], row["tenant_id"])
+        for table in ("run_group", "schedule", "signal", "limit_key"):
+            for row in self._scan(table, "id", "tenant_id"):
+                self._ids[table].add(row["id"], row["tenant_id"])
+        for row in self._scan("error_group_member"):
+            self._ids["error_group"].add(row["fingerprint"], row["tenant_id"])
+
+    def _select_workflows(self, match: Match) -> None:
+        """A mention of the value only counts in rows that a matching job uses. Elsewhere, "42" could be anything."""
+        members: Counter[int | None] = Counter()
+        awaited = set()
+        for batch in in_batches(self.jobs):
+            members.update(job.run_group_id for job in lookup.find_jobs(self._gateway, batch).values())
+            for edge in rows.read(self._gateway, TABLES["job_dependency"], batch):
+                members.setdefault(edge["depends_on_group_id"], 0)
+                awaited.add((edge["tenant_id"], edge["signal"]))
+        self._select_groups(match, members)
+        for row in self._scan("signal"):
+            name = (row["tenant_id"], row["name"])
+            texts = [row["name"], row["payload"], row["sent_by"]]
+            if match.is_in(row["payload"]) or (name in awaited and match.is_mentioned(texts)):
+                self._ids["signal"].add(row["id"], row["tenant_id"])
+                self._signal_names.add(name)
+        for row in self._scan("schedule"):
+            for plan in list_planned_jobs(row["definition"]):
+                if self.reader.is_match(f"schedule {row['id']}", plan["arguments"], row["tenant_id"]):
+                    self._ids["schedule"].add(row["id"], row["tenant_id"])
+        # This is a schedule's last entry, so erasure scrubs it after the entries that are found through it.
+        for entry in self._scan("audit_entry"):
+            if entry["action"] == DELETE_SCHEDULE.name and (owner := self._own_former_arguments(entry, match)):
+                self._ids["schedule"].add(entry["target"]["schedule"], owner)
+
+    def _select_groups(self, match: Match, members: Counter[int | None]) -> None:
+        """Select the groups, and their parents, that mention the value or have only selected members."""
+        level, exclusive = set(members), set[int]()
+        while level:
+            parents = set()
+            for ids in batched(filter(None, level), BATCH):
+                with rows.using_indexes(self._gateway):
+                    counts = count_group_members(self._gateway, ids, DELTA_BATCH)
+                for group in rows.read(self._gateway, TABLES["run_group"], counts.keys() - exclusive):
+                    group_id, total = group["id"], counts[group["id"]]
+                    parents.add(group["parent_id"])
+                    if group["sealed_at"] and total.is_exact and 0 < total.members <= members[group_id]:
+                        exclusive.add(group_id)
+                        members[group["parent_id"]] += 1
+                    # The reason of a failed group is generated and contains job IDs.
+                    texts = [group["name"], group["created_by"], None if group["culprit_id"] else group["reason"]]
+                    if group_id in exclusive or match.is_mentioned(texts):
+                        self._ids["run_group"].add(group_id, group["tenant_id"])
+            level = parents
+
+    def _select_internal_jobs(self, internal: list[lookup.ScannedJob]) -> None:
+        """A background action's arguments contain its filter, its reason and the name of its run group."""
+        for job in internal:
+            arguments = as_dict(job.arguments)
+            if self.request.match is None and job.tenant_id == self.request.tenant_id:
+                self._add_job(job.id, job.tenant_id)
+            elif owner := self._own_filter(arguments.get("chosen")) or self._own("run_group", arguments):
+                self._add_job(job.id, owner)
+        left = {job.id: job.tenant_id for job in internal if job.id not in self.jobs}
+        for entry in rows.scan(self._gateway, TABLES["audit_entry"]) if left else ():
+            target = as_dict(entry["target"])
+            if (job_id := target.get("bulk", 0)) in left:
+                # An erased entry means that the job was still running during an earlier erasure.
+                owner = left[job_id] if target.get("erased") else self._own_entry(entry)
+                if owner:
+                    self._add_job(job_id, owner)
+
+    # Each of the following methods returns the ID of the tenant that a row is selected for, or None.
+
+    def _own(self, table: str, referrer: Record) -> int | None:
+        return self._ids[table].get(referrer.get(table) or referrer.get(f"{table}_id"))
+
+    def _own_key(self, key: Record) -> int | None:
+        owner = self.known_jobs.get(key["job_id"]) if self.request.match else self.request.tenant_id
+        return owner if owner == key["tenant_id"] else None
+
+    def _own_run(self, run: Record) -> int | None:
+        return self._own("schedule", run) or self._own("run_group", run) or self.known_jobs.get(run["job_id"])
+
+    def _own_filter(self, job_filter: Any) -> int | None:
+        request, chosen = self.request, as_dict(job_filter)
+        if request.tenant not in {None, chosen.get("tenant")}:
+            return None
+        if request.match and not request.match.is_mentioned(chosen.get("error")):
+            return None
+        return request.tenant_id or UNKNOWN_TENANT
+
+    def _own_entry(self, entry: Record) -> int | None:
+        request, target = self.request, as_dict(entry["target"])
+        if entry["action"] in COMPLIANCE_ACTIONS or (self._for_erasure and scrub_entry(entry, request.match) == entry):
+            return None
+        owners = [*map(self.known_jobs.get, target.get("jobs", ())), self._own("run_group", target)]
+        owners.append(self._own("schedule", target))
+        if (entry["tenant_id"], target.get("signal")) in self._signal_names:
+            owners.append(entry["tenant_id"])
+        if self._for_erasure:
+            owners += [self.known_jobs.get(target.get("bulk")), self._own_filter(target.get("filter"))]
+            if "error" in target:
+                owners.append(self._ids["error_group"].get(read_fingerprint(target["error"])))
+        if owner := next(filter(None, owners), None):
+            return owner
+        if request.match:
+            return self._own_former_arguments(entry, request.match)
+        is_own = entry["tenant_id"] == request.tenant_id or as_dict(entry["after"]).get("tenant") == request.tenant
+        return request.tenant_id if is_own else None
+
+    def _own_former_arguments(self, entry: Record, match: Match) -> int | None:
+        """An entry keeps the arguments of a job or schedule that has since been edited or deleted."""
+        if not any(match.is_in(part["arguments"]) for part in list_recorded_arguments(entry)):
+            return None
+        jobs = lookup.find_jobs(self._gateway, as_dict(entry["target"]).get("jobs", ())).values()
+        owner: int = entry["tenant_id"] or next((job.tenant_id for job in jobs), UNKNOWN_TENANT)
+        return owner if self.request.covers(owner) else None
+
+
+def list_recorded_arguments(entry: Record) -> Iterator[Record]:
+    """Yield the parts of an audit entry that have the key ``arguments``."""
+    for side in map(as_dict, (entry["before"], entry["after"])):
+        yield from [side] if "arguments" in side else list_planned_jobs(side.get("definition"))

@@ -1,0 +1,1 @@
+"""The statements for export, erasure and legal holds."""
