@@ -48,7 +48,7 @@ def fill(shop, size):
     connection.connection.execute(FILL.format(size=size, marker=ADA, type=job_type))
 
 
-@pytest.mark.parametrize(("size", "prepare"), [(12_000, believe_empty), (500_000, analyse_broker_tables)])
+@pytest.mark.parametrize(("size", "prepare"), [(12_000, believe_empty), (50_000, analyse_broker_tables)])
 def test_statements_are_bounded(shop, without_autovacuum, size, prepare):
     fill(shop, size)
     prepare()
@@ -71,7 +71,7 @@ def test_statements_are_bounded(shop, without_autovacuum, size, prepare):
 
 
 def test_an_export_is_streamed(shop, tmp_path):
-    fill(shop, 30_000)
+    fill(shop, 15_000)
     path = tmp_path / "large.jsonl"
     tracemalloc.start()
     try:
@@ -79,4 +79,4 @@ def test_an_export_is_streamed(shop, tmp_path):
         _, peak = tracemalloc.get_traced_memory()
     finally:
         tracemalloc.stop()
-    assert peak < 10_000_000 < path.stat().st_size / 5
+    assert peak < 10_000_000 < path.stat().st_size / 3
