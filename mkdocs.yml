@@ -77,9 +77,7 @@ nav:
           - how-to/monitoring.md
           - how-to/logging.md
           - how-to/retention.md
-          - how-to/database-roles.md
           - how-to/backup.md
-          - how-to/personal-data.md
       - Operate:
           - how-to/admin.md
           - how-to/dashboard.md
@@ -89,8 +87,12 @@ nav:
           - how-to/queues.md
           - how-to/change-limits.md
           - how-to/permissions.md
-          - how-to/sensitive-arguments.md
           - how-to/doctor.md
+      - Protect data:
+          - how-to/tenants.md
+          - how-to/database-roles.md
+          - how-to/sensitive-arguments.md
+          - how-to/personal-data.md
   - Reference:
       - reference/jobs.md
       - reference/settings.md
@@ -105,6 +107,7 @@ nav:
       - explanation/architecture.md
       - explanation/workflows.md
       - explanation/schedules.md
+      - explanation/security.md
       - explanation/performance.md
   - Contribute:
       - contributing.md

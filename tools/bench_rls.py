@@ -26,7 +26,7 @@ from django_pgbroker.domain.dbroles.declaration import RUNTIME_ROLES  # noqa: E4
 from django_pgbroker.operations.database_roles import apply_roles  # noqa: E402
 from django_pgbroker.store.gateway import Gateway  # noqa: E402
 
-PAIRS = 7
+PAIRS = 5
 PREFIX = f"bench_{os.getpid()}"
 JOBS = {"noop": 100_000, "orm": 5_000, "atomic": 3_000}
 ENQUEUES = 3_000
