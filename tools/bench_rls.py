@@ -1,6 +1,6 @@
 """Measure the cost of tenant isolation in alternating runs. Usage: DATABASE_URL=... python -m tools.bench_rls
 
-It needs a superuser, who bypasses the policies in the baseline runs. It drops its temporary database and roles.
+It needs a superuser, and drops its temporary database and roles.
 """
 
 import os
@@ -19,7 +19,7 @@ from django.db import connection  # noqa: E402
 
 from django_pgbroker import enqueue, tenant  # noqa: E402
 from django_pgbroker.bench.drain import drain_by_crew  # noqa: E402
-from django_pgbroker.bench.handlers import make_rows  # noqa: E402
+from django_pgbroker.bench.handlers import make_arguments, make_rows  # noqa: E402
 from django_pgbroker.bench.scratch import JOB_TYPE, scratch_database, settings_for_bench  # noqa: E402
 from django_pgbroker.bench.worker_process import Assignment  # noqa: E402
 from django_pgbroker.domain.dbroles.declaration import RUNTIME_ROLES  # noqa: E402
@@ -28,22 +28,24 @@ from django_pgbroker.store.gateway import Gateway  # noqa: E402
 
 PAIRS = 5
 PREFIX = f"bench_{os.getpid()}"
-JOBS = {"noop": 100_000, "orm": 5_000, "atomic": 3_000}
-ENQUEUES = 3_000
+JOBS = {"noop": 50_000, "orm": 2_000, "atomic": 1_000}
+ENQUEUES = 1_000
 
 
 def drain(gateway: Gateway, handler: str, is_isolated: bool) -> float:
+    apply_roles("default", PREFIX, rls=is_isolated)
     role = f"{PREFIX}_worker" if is_isolated else None
     assignment = Assignment("default", gateway.connection.info.dbname, handler, role=role)
     return drain_by_crew(gateway, assignment, 1, JOBS[handler], lambda _: None)["jobs_per_second"]
 
 
 def enqueue_singly(is_isolated: bool) -> float:
+    apply_roles("default", PREFIX, rls=is_isolated)
     connection.cursor().execute(f"set role {PREFIX}_producer" if is_isolated else "reset role")
     with settings_for_bench(TENANCY=is_isolated), tenant("acme"):
         started = time.perf_counter()
         for _ in range(ENQUEUES):
-            enqueue(JOB_TYPE)
+            enqueue(JOB_TYPE, make_arguments(0))
         seconds = time.perf_counter() - started
     connection.close()
     return ENQUEUES / seconds
