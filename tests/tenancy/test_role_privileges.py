@@ -259,6 +259,20 @@ def test_a_process_that_could_not_work_refuses_to_start(roles, settings, *, comm
         call_command(*command)
 
 
+def test_a_superuser_worker_also_needs_tenancy(roles, settings):
+    settings.PGBROKER = {}
+    with pytest.raises(CommandError, match="TENANCY"):
+        call_command("pgbroker_worker", "--until-empty")
+
+
+def test_parked_jobs_are_found_by_their_index_under_a_policy(roles):
+    with roles.connect("operator") as client:
+        client.execute("set enable_seqscan = off")
+        query = f"explain {statement('find_unknown_types').text}"
+        plan = psycopg.ClientCursor(client).execute(query, {"batch": 10, "lost_after": 3}).fetchall()
+    assert any("Index Cond: (parked_on" in line for (line,) in plan)
+
+
 def test_hidden_jobs_are_not_taken_for_deleted(roles, echo, settings, tmp_path):
     with tenant("acme"):
         echo.enqueue("x" * 70_000)

@@ -28,7 +28,7 @@ pending as materialized (
     group by head.job_type_id
 ),
 unknown as materialized (
-    select id, name
+    select id, name, -id as key
     from pgbroker.job_type
     where exists (select 1 from live)
       and not exists (select 1 from live where job_type.id = any (live.job_type_ids))
@@ -42,7 +42,7 @@ counted as materialized (
         from (
             select 1
             from pgbroker.job
-            where state = {{ job.parked }} and parked_on = -unknown.id
+            where state = {{ job.parked }} and parked_on = unknown.key
             limit %(batch)s::bigint
         ) as row
     ) as parked

@@ -43,19 +43,19 @@ served as materialized (
 parked as materialized (
     select looked_at.id
     from (
-        select distinct job_type_id as id from served where job_type_id = any (%(job_type_ids)s::bigint[])
+        select distinct -job_type_id as key from served where job_type_id = any (%(job_type_ids)s::bigint[])
     ) as job_type
     cross join lateral (
         select claim_order as oldest_at
         from pgbroker.job
-        where state = {{ job.parked }} and parked_on = -job_type.id
+        where state = {{ job.parked }} and parked_on = job_type.key
         order by claim_order, id
         limit 1
     ) as oldest
     cross join lateral (
         select claim_order as newest_at
         from pgbroker.job
-        where state = {{ job.parked }} and parked_on = -job_type.id
+        where state = {{ job.parked }} and parked_on = job_type.key
         order by claim_order desc, id desc
         limit 1
     ) as newest
@@ -63,7 +63,7 @@ parked as materialized (
         (
             select id
             from pgbroker.job
-            where state = {{ job.parked }} and parked_on = -job_type.id
+            where state = {{ job.parked }} and parked_on = job_type.key
             order by claim_order, id
             limit 1 + %(head)s::bigint / greatest(cardinality(%(job_type_ids)s::bigint[]), 1)
         )
@@ -72,7 +72,7 @@ parked as materialized (
             select id
             from pgbroker.job
             where state = {{ job.parked }}
-              and parked_on = -job_type.id
+              and parked_on = job_type.key
               and claim_order >= (select oldest_at + random() * (newest_at - oldest_at))
             order by claim_order, id
             limit 1 + %(head)s::bigint / greatest(cardinality(%(job_type_ids)s::bigint[]), 1)
