@@ -90,7 +90,7 @@ def test_resume(declare, configure, monkeypatch):
     assert list(map(revealed, handles)) == [CARD] * 5
 
 
-def test_running_and_unreadable_jobs_are_reported(declare, configure, start):
+def test_running_and_unreadable_jobs_are_reported(roles, declare, configure, start):
     started, finish = Event(), Event()
     declare(lambda card: started.set() or finish.wait(60)).enqueue(CARD)
     worker = start()
