@@ -99,4 +99,5 @@ def test_no_foreign_row_is_read_or_changed(start, operations):
     assert run_sql(MISMATCHES) == []
     assert set(errors) == {None, "builtins.ValueError"}
     assert writes["own_writes"]
+    assert counts["update"] > 10 * counts["update refused"]
     assert all(counts[name] for name in ("rows read", "enqueue", "act", "depend", "depend refused", "attach refused"))

@@ -27,6 +27,9 @@ WEIGHTS = {"read_rows": 50, "read_without_tenant": 2, "read_handle": 15}
 PRODUCER = {**WEIGHTS, "enqueue": 10, "depend": 2, "group": 1, "signal": 1, "cancel": 3, "update": 8, "attach": 3}
 BY_ROLE = {"producer": PRODUCER, "operator": {**PRODUCER, "act": 8}, "reader": WEIGHTS}
 
+#: A raw update doesn't lock its job, so the policy also refuses it if the job finishes during the statement.
+REFUSALS = {("attach", "42501"), ("update", "42501")}
+
 
 def fetch(text, *params):
     with connection.cursor() as cursor:
@@ -52,7 +55,7 @@ class Client:
                 self.counts[name] += 1
             except (PgbrokerError, DatabaseError) as error:
                 # Only raw SQL may run into a policy. Anything else means that the role lacks a privilege.
-                if isinstance(error, DatabaseError) and (name, find_sqlstate(error)) != ("attach", "42501"):
+                if isinstance(error, DatabaseError) and (name, find_sqlstate(error)) not in REFUSALS:
                     raise
                 result = error
                 self.counts[f"{name} refused"] += 1
