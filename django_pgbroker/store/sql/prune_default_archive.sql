@@ -8,7 +8,7 @@ delete from pgbroker.archived_job_finished_default
 where ctid = any (array(
     select ctid
     from pgbroker.archived_job_finished_default
-    where finished_at < (select pgbroker.clock()) - %(days)s::bigint * interval '24 hours'
+    where finished_at < (select pgbroker.clock() - %(days)s::bigint * interval '24 hours')
       and {{ has_no_legal_hold }}
     limit %(batch)s::bigint
     for update skip locked

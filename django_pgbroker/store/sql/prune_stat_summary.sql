@@ -8,13 +8,16 @@
 delete from pgbroker.stat_summary
 where ctid = any (array(
     select old.ctid
-    from unnest(%(steps)s::integer[]) as step
+    from (
+        select step, {{ last_summarized_minute }} - %(kept)s::integer * step * interval '1 second' as oldest
+        from unnest(%(steps)s::integer[]) as step
+        offset 0
+    ) as kept
     cross join (select id from pgbroker.queue union all select 0) as queue
     cross join lateral (
         select ctid
         from pgbroker.stat_summary
-        where step_seconds = step and queue_id = queue.id
-          and starts_at < {{ last_summarized_minute }} - %(kept)s::integer * step * interval '1 second'
+        where step_seconds = step and queue_id = queue.id and starts_at < oldest
         offset 0
     ) as old
 ))

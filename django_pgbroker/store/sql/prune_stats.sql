@@ -8,7 +8,7 @@ delete from pgbroker.stat_minute
 where ctid = any (array(
     select ctid
     from pgbroker.stat_minute
-    where minute < (select pgbroker.clock()) - interval '7 days'
+    where minute < (select pgbroker.clock() - interval '7 days')
     order by minute
     limit %(batch)s::bigint
     for update skip locked

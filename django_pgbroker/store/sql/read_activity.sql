@@ -10,7 +10,7 @@ with period as materialized (
 recent as materialized (
     select *
     from pgbroker.stat_minute
-    where minute >= greatest((select start from period), {{ last_summarized_minute }} + interval '1 minute')
+    where minute >= (select greatest(start, {{ last_summarized_minute }} + interval '1 minute') from period)
     order by minute desc
     limit %(bound)s::bigint
 )

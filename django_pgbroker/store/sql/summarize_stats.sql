@@ -10,7 +10,7 @@ with due as materialized (
     from (
         select minute
         from pgbroker.stat_minute
-        where minute > {{ last_summarized_minute }} and minute <= (select pgbroker.clock()) - interval '2 minutes'
+        where minute > (select {{ last_summarized_minute }}) and minute <= (select pgbroker.clock() - interval '2 minutes')
         order by minute
         limit %(batch)s::bigint
     ) as head

@@ -37,7 +37,7 @@ where exists (
    or exists (
         select
         from pgbroker.error_group
-        where fingerprint = -key.parked_on
+        where fingerprint = (select -key.parked_on)
           and quarantined_at is null
           and error_class <> 'django_pgbroker.WorkerLost'
     )

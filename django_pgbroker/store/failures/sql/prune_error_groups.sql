@@ -11,7 +11,7 @@ with pruned as (
     where fingerprint = any (array(
         select fingerprint
         from pgbroker.error_group
-        where last_seen_at < (select pgbroker.clock()) - %(days)s::int * interval '1 day'
+        where last_seen_at < (select pgbroker.clock() - %(days)s::int * interval '1 day')
           and dead_count = 0
           and muted_at is null
           and quarantined_at is null
@@ -19,7 +19,7 @@ with pruned as (
           and (
               select parked_on
               from pgbroker.job
-              where state = {{ job.parked }} and parked_on = -fingerprint
+              where state = {{ job.parked }} and parked_on = (select -fingerprint)
               order by parked_on, claim_order, id
               limit 1
           ) is null

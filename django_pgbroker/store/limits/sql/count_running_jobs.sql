@@ -8,6 +8,7 @@ insert into pgbroker.limit_key (id, limit_id, tenant_id, key, job_ids)
 select key_id, limit_id, tenant_id, left(key, 200), array_agg(job_id)
 from (
     {{ job_keys(array(select id from pgbroker.job where state = {{ job.running }})) }}
+    offset 0
 ) as needed
 where (select kind from pgbroker.job_limit where id = limit_id) = {{ limit.concurrency }}
   and job_id <> all (coalesce((select job_ids from pgbroker.limit_key where id = key_id), '{}'))

@@ -20,6 +20,7 @@ select
     case when job_key.limit_id is null then coalesce(nullif(usage.head_id, own.id), nullif(usage.job_ids[1], own.id)) end
 from (
     {{ job_keys(array[%(id)s::bigint]) }}
+    offset 0
 ) as job_key
 cross join lateral (
     select id, parked_on, claim_order from pgbroker.job where id = job_key.job_id offset 0

@@ -9,8 +9,8 @@ select set_config(
     array(
         select id
         from pgbroker.limit_key
-        where id = any (
-            %(key_ids)s::bigint[] || array(
+        where id = any ((
+            select %(key_ids)s::bigint[] || array(
                 select due.id
                 from unnest(%(queue_ids)s::bigint[]) as polled (id)
                 cross join lateral (
@@ -21,7 +21,7 @@ select set_config(
                     limit 1000
                 ) as due
             )
-        )
+        )::bigint[])
         order by id
         for no key update
     )::text,

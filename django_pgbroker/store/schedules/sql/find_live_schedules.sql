@@ -14,7 +14,7 @@ where exists (
             select job_id, run_group_id
             from pgbroker.schedule_run
             where schedule_id = asked.id and state = {{ occurrence.made }} and cause <> {{ cause.backfill }}
-                and scheduled_for <= (select pgbroker.clock()) + interval '1 minute'
+                and scheduled_for <= (select pgbroker.clock() + interval '1 minute')
             order by scheduled_for desc
             limit 20
         )
@@ -23,7 +23,7 @@ where exists (
             select job_id, run_group_id
             from pgbroker.schedule_run
             where schedule_id = asked.id and state = {{ occurrence.made }} and cause <> {{ cause.backfill }}
-                and scheduled_for > (select pgbroker.clock()) + interval '1 minute'
+                and scheduled_for > (select pgbroker.clock() + interval '1 minute')
             order by scheduled_for desc
             limit 20
         )

@@ -9,6 +9,6 @@ select
         select
         from pgbroker.schedule
         where is_enabled and removed_at is null
-            and wake_at > coalesce(%(since)s::timestamptz, '-infinity') and wake_at <= pgbroker.clock()
+            and wake_at > (select coalesce(%(since)s::timestamptz, '-infinity')) and wake_at <= pgbroker.clock()
     ) as is_due,
     pgbroker.clock() as now;

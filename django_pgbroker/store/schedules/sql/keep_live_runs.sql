@@ -12,7 +12,7 @@ with candidate as materialized (
         select id, job_id, run_group_id, is_live
         from pgbroker.schedule_run
         where schedule_id = %(schedule_id)s::bigint and state = {{ occurrence.made }} and cause <> {{ cause.backfill }}
-            and scheduled_for <= (select pgbroker.clock()) + interval '1 minute'
+            and scheduled_for <= (select pgbroker.clock() + interval '1 minute')
         order by scheduled_for desc
         limit 20
     )
@@ -21,7 +21,7 @@ with candidate as materialized (
         select id, job_id, run_group_id, is_live
         from pgbroker.schedule_run
         where schedule_id = %(schedule_id)s::bigint and state = {{ occurrence.made }} and cause <> {{ cause.backfill }}
-            and scheduled_for > (select pgbroker.clock()) + interval '1 minute'
+            and scheduled_for > (select pgbroker.clock() + interval '1 minute')
         order by scheduled_for desc
         limit 20
     )

@@ -6,7 +6,10 @@
 -- locks:
 -- index:   job_name_member, job_name_key, run_group_name_key
 with wanted as materialized (
-    select position, kind, wanted.name, owner.id as tenant_id, group_name
+    select position, kind, wanted.name, owner.id as tenant_id,
+        case when group_name is null then %(group_id)s::bigint else (
+            select id from pgbroker.run_group where run_group.tenant_id = owner.id and run_group.name = group_name
+        ) end as group_id
     from pgbroker.tenant as owner
     cross join unnest(%(kinds)s::smallint[], %(names)s::text[], %(groups)s::text[])
         with ordinality as wanted (kind, name, group_name, position)
@@ -17,15 +20,7 @@ from wanted
 cross join lateral (
     select job_id
     from pgbroker.job_name
-    where job_name.run_group_id = coalesce(
-              (
-                  select id
-                  from pgbroker.run_group
-                  where run_group.tenant_id = wanted.tenant_id and run_group.name = wanted.group_name
-              ),
-              case when group_name is null then %(group_id)s::bigint end
-          )
-      and job_name.name = wanted.name
+    where job_name.run_group_id = wanted.group_id and job_name.name = wanted.name
     offset 0
 ) as found
 where kind = {{ target.member }}

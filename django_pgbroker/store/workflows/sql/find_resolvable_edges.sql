@@ -6,7 +6,7 @@
 -- locks:
 -- index:   job_dependency_wanted, job_name_member, job_name_key, run_group_name_key
 with looked_at as materialized (
-    select id, job_id, tenant_id, wanted
+    select id, job_id, tenant_id, wanted, wanted ->> 'key' as key, wanted ->> 'group' as group_name, wanted ->> 'name' as name
     from pgbroker.job_dependency
     where id > %(after)s::bigint
       and wanted is not null
@@ -34,7 +34,7 @@ cross join lateral (
         where edge.wanted ? 'key'
           and named.tenant_id = edge.tenant_id
           and named.run_group_id is null
-          and named.name = edge.wanted ->> 'key'
+          and named.name = edge.key
     )
     union all
     (
@@ -44,9 +44,9 @@ cross join lateral (
           and named.run_group_id = (
               select run_group.id
               from pgbroker.run_group
-              where run_group.tenant_id = edge.tenant_id and run_group.name = edge.wanted ->> 'group'
+              where run_group.tenant_id = edge.tenant_id and run_group.name = edge.group_name
           )
-          and named.name = edge.wanted ->> 'name'
+          and named.name = edge.name
     )
     union all
     (
@@ -54,7 +54,7 @@ cross join lateral (
         from pgbroker.run_group
         where edge.wanted ->> 'kind' = 'group'
           and run_group.tenant_id = edge.tenant_id
-          and run_group.name = edge.wanted ->> 'name'
+          and run_group.name = edge.name
     )
     offset 0
 ) as found

@@ -8,8 +8,8 @@ select
     id, name, (select tenant.name from pgbroker.tenant where tenant.id = tenant_id) as tenant, state,
     sealed_at is not null
 from pgbroker.run_group
-where id = any (
-    array(select %(id)s::bigint)
+where id = any ((
+    select array(select %(id)s::bigint)
     || array(
         select run_group.id
         from pgbroker.tenant
@@ -21,7 +21,7 @@ where id = any (
             offset 0
         ) as run_group
     )
-)
+)::bigint[])
   and (
       %(tenant)s::text is null
       or tenant_id = (select tenant.id from pgbroker.tenant where tenant.name = %(tenant)s::text)

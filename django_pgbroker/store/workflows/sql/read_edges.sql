@@ -16,8 +16,8 @@ select
         where signal.tenant_id = job_dependency.tenant_id and signal.name = job_dependency.signal
     ) as sent_at
 from pgbroker.job_dependency
-where id = any (
-    array(
+where id = any ((
+    select array(
         select found.id
         from unnest(%(ids)s::bigint[]) as child (id)
         cross join lateral (
@@ -55,5 +55,5 @@ where id = any (
         ) as found
         limit %(total)s::bigint
     )
-)
+)::bigint[])
 order by id
