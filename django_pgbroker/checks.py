@@ -8,7 +8,6 @@ from django.apps import AppConfig, apps
 from django.core.checks import CheckMessage, Error, Tags, register
 from django.core.checks import Warning as Concern
 from django.db import connections, router
-from django.utils.module_loading import import_string
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, PgbrokerError
@@ -17,7 +16,7 @@ from django_pgbroker.domain.sensitive import looks_like_credential
 from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.schedule_sync import list_declared
-from django_pgbroker.plugins import import_middleware
+from django_pgbroker.plugins import import_middleware, load_function
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.discovery import find_undiscovered
 from django_pgbroker.runtime.encryption import import_fernet
@@ -116,12 +115,11 @@ def _find_encryption_fault() -> str | None:
     keys = get_settings().encryption_keys
     try:
         import_fernet()
-        is_usable = callable(import_string(keys)) if isinstance(keys, str) else bool(keys)
-    except EncryptionKeyUnavailable as error:
+        if isinstance(keys, str):
+            load_function("ENCRYPTION_KEYS", keys)
+    except (ConfigurationError, EncryptionKeyUnavailable) as error:
         return str(error)
-    except ImportError as error:
-        return f"PGBROKER['ENCRYPTION_KEYS'] cannot be imported ({error})."
-    return None if is_usable else "Set PGBROKER['ENCRYPTION_KEYS'] to a list of keys or the dotted path of a function."
+    return None if keys else "Set PGBROKER['ENCRYPTION_KEYS'] to a list of keys or the dotted path of a function."
 
 
 def _check_middleware(paths: Sequence[str]) -> list[CheckMessage]:

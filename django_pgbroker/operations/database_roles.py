@@ -66,10 +66,10 @@ def apply_roles(alias: str, prefix: str | None = None, *, rls: bool | None = Non
     gateway = CallerGateway(alias)
     try:
         with gateway.all_or_nothing(read_committed=True):
-            gateway.execute_ddl(_LOCK)
+            gateway.run_sql(_LOCK)
             differences = compare_roles(alias, prefix, rls=rls).list_differences()
             for statement in write_statements(differences):
-                gateway.execute_ddl(statement)
+                gateway.run_sql(statement)
             # Without the privilege for it, GRANT only warns.
             left = compare_roles(alias, prefix, rls=rls).list_differences()
     except DatabaseError as error:

@@ -107,11 +107,16 @@ async def aenqueue(
 
 def bind_dict(job_type: JobType, arguments: object) -> dict[str, object]:
     """Check a dict of arguments against the handler's signature."""
+    return job_type.bind((), require_dict(arguments))
+
+
+def require_dict(arguments: object) -> Mapping[str, object]:
+    """The error names only the type, because the value may be sensitive."""
     if type(arguments) is not dict and not isinstance(arguments, Mapping):
         raise InvalidPayload(
             "arguments", f"Expected a dict of the handler's arguments, got {type(arguments).__name__}."
         )
-    return job_type.bind((), arguments)
+    return arguments
 
 
 def store_job(job_type: JobType, arguments: Mapping[str, object], options: JobOptions, using: str | None) -> JobHandle:

@@ -7,12 +7,12 @@ from django.db import DatabaseError, InterfaceError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.actions import ENQUEUE_JOB
-from django_pgbroker.domain.errors import InvalidOption, InvalidPayload
+from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.names import OWN_JOB_TYPES
 from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_unknown
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.enqueue import store_job
+from django_pgbroker.operations.enqueue import require_dict, store_job
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.permissions import require
 from django_pgbroker.operations.pipeline.prepare import decide
@@ -58,10 +58,7 @@ def enqueue_by_name(
     for name in options:
         if name not in OPTIONS_BY_HAND:
             raise InvalidOption(describe_unknown(name, OPTIONS_BY_HAND))
-    if not isinstance(arguments, Mapping):
-        raise InvalidPayload(
-            "arguments", f"Expected a dict of the handler's arguments, got {type(arguments).__name__}."
-        )
+    require_dict(arguments)
     settings = get_settings()
     # before anything is told about job types
     require(who, ENQUEUE_JOB)

@@ -34,7 +34,7 @@ def has_stored_work(alias: str) -> bool:
         return False
     try:
         with all_tenants(), transaction.atomic(alias):
-            CallerGateway(alias).execute_ddl("set local pgbroker.tenants = '*'")  # In case TENANCY is off.
+            CallerGateway(alias).run_sql("set local pgbroker.tenants = '*'")  # In case TENANCY is off.
             return any(model.objects.using(alias).exists() for model in (Job, DeadLetter, Schedule))
     except DatabaseError:
         return False

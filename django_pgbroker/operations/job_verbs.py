@@ -8,7 +8,6 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import (
     InvalidOption,
-    InvalidPayload,
     show_value,
 )
 from django_pgbroker.domain.job_filter import JobFilter
@@ -17,6 +16,7 @@ from django_pgbroker.domain.options import Duration, read_duration, read_time
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verb_report import VerbReport
+from django_pgbroker.operations.enqueue import require_dict
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.job_changes import Asking, Selection, change_jobs
 from django_pgbroker.operations.named_changes import raise_refusal, read_job_id
@@ -201,7 +201,7 @@ def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Aski
         InvalidPayload: An argument cannot be stored as JSON, or the arguments are too large.
         NotPermitted: The user does not have permission for this action.
     """
-    options = {"arguments": _check_mapping(arguments)}
+    options = {"arguments": require_dict(arguments)}
     return change_jobs(actions.EDIT_JOB, read_job_id(job_id), options, **asking)
 
 
@@ -228,7 +228,7 @@ def clone_job(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    options: dict[str, Any] = {} if arguments is None else {"arguments": _check_mapping(arguments)}
+    options: dict[str, Any] = {} if arguments is None else {"arguments": require_dict(arguments)}
     if queue is not None:
         options["queue"] = check_queue_name(queue)
     if priority is not None:
@@ -236,14 +236,6 @@ def clone_job(
     report = change_jobs(actions.CLONE_JOB, read_job_id(job_id), options, **asking)
     raise_refusal(report)
     return JobHandle(report.created[0], asking.get("using") or get_settings().database)
-
-
-def _check_mapping(arguments: Mapping[str, object]) -> Mapping[str, object]:
-    if not isinstance(arguments, Mapping):
-        raise InvalidPayload(
-            "arguments", f"Expected a dict of the handler's arguments, got {type(arguments).__name__}."
-        )
-    return arguments
 
 
 def _read_pace(per_second: float) -> float:

@@ -6,7 +6,7 @@ from typing import Any
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.names import check_tenant_name
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.database_roles import read_access
 from django_pgbroker.plugins import load_function
 from django_pgbroker.tenancy import ALL_TENANTS, NO_TENANT, Scope, active_scope, is_limited
 
@@ -41,7 +41,7 @@ def _read_names(names: object, path: str) -> Scope:
 
 def require_row_security(alias: str) -> None:
     """Refuse to serve particular tenants from a connection that would return the rows of all of them."""
-    if is_limited() and not open_caller_gateway(alias).fetch("is_row_security_active")[0][0]:
+    if is_limited() and not read_access(alias).obeys_rls:
         raise ConfigurationError(
             f"This request is limited to some tenants, but row-level security is not active on database {alias!r}. "
             "Run `manage.py pgbroker_dbroles apply`, and connect with a role that has neither SUPERUSER nor BYPASSRLS."

@@ -8,7 +8,6 @@ from importlib import import_module
 from types import ModuleType
 from typing import Any
 
-from django.utils.module_loading import import_string
 from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker.conf import get_settings
@@ -17,6 +16,7 @@ from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnava
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.sensitive import StoredArguments, list_sensitive, redact_stored
+from django_pgbroker.plugins import load_function
 from django_pgbroker.registry import registry
 
 
@@ -81,7 +81,7 @@ def _find_keys(tenant: str) -> Keys:
     if not isinstance(setting, str):
         return setting
     try:
-        keys = import_string(setting)(tenant)
+        keys = load_function("ENCRYPTION_KEYS", setting)(tenant)
     except Exception as error:
         raise ConfigurationError(
             f"The key function {setting}({tenant!r}) raised {type(error).__name__}. Call it in a shell for details."

@@ -54,8 +54,8 @@ def inspect_access(gateway: Gateway | CallerGateway) -> SessionAccess:
 
 def read_catalog(gateway: CallerGateway) -> Catalog:
     with transaction.atomic(gateway.alias):
-        gateway.execute_ddl("set local search_path = pg_catalog")
-        gateway.execute_ddl("set local jit = off")
+        gateway.run_sql("set local search_path = pg_catalog")
+        gateway.run_sql("set local jit = off")
         catalog = Catalog(
             inspect_access(gateway).prefix,
             [SchemaObject(*row) for row in gateway.fetch("inspect_privileges")],

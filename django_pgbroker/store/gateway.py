@@ -160,11 +160,6 @@ class CallerGateway:
             cursor.execute(statement(name).text, params or {})
             return int(cursor.rowcount)
 
-    def execute_ddl(self, text: str) -> None:
-        """Run a generated statement that has no parameters."""
-        with self.connection.cursor() as cursor:
-            cursor.execute(text)
-
     def fetch_guarded(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows; when it fails, the caller's transaction stays as it was before.
 
@@ -194,7 +189,7 @@ class CallerGateway:
             cursor.nextset()
             return list(cursor.fetchall())
 
-    def fetch_generated(self, text: str) -> list[Row]:
+    def run_sql(self, text: str) -> list[Row]:
         """Run a generated statement that has no parameters, and return its rows, if any."""
         with self.connection.cursor() as cursor:
             cursor.execute(text)

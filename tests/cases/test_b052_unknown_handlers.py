@@ -101,8 +101,7 @@ def offences(text):
 #: What they load is named by the project's settings or by the running program itself, never by a row of the database.
 NAMED_BY_THE_PROJECT = {
     "plugins.py": {"import_string"},  # middleware and functions in PGBROKER
-    "checks.py": {"import_string"},  # PGBROKER["ENCRYPTION_KEYS"]
-    "runtime/encryption.py": {"import_module", "import_string"},  # cryptography, and PGBROKER["ENCRYPTION_KEYS"]
+    "runtime/encryption.py": {"import_module"},  # cryptography
     "runtime/discovery.py": {"import_module"},  # PGBROKER["JOB_MODULES"]
     "apps.py": {"import_module", "import_string"},  # a backend in TASKS
     "backend/settings.py": {"import_string"},  # a backend in TASKS

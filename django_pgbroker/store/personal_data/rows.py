@@ -91,7 +91,7 @@ def delete(gateway: CallerGateway, table: Table, keys: Iterable[object]) -> int:
 
 
 def run(gateway: CallerGateway, query: sql.Composable) -> list[Row]:
-    return gateway.fetch_generated(query.as_string(gateway.connection.connection))
+    return gateway.run_sql(query.as_string(gateway.connection.connection))
 
 
 def _run_on(gateway: CallerGateway, table: Table, query: LiteralString, **parts: sql.Composable) -> list[Row]:
