@@ -2,8 +2,7 @@
 
 `sender` is the job type, or `None` if it isn't registered in this process. Every receiver gets the keyword arguments
 `job_id`, `job_type` (the name), `queue`, `tenant` (`None` for `job_lost` unless `TENANCY` is on) and `attempt`.
-Signals about an outcome,
-except `job_lost`, also pass `outcome`, `reason`, `error` (or `None`) and `run_seconds`.
+Signals about an outcome, except `job_lost`, also pass `outcome`, `reason`, `error` (or `None`) and `run_seconds`.
 
 Signals about an outcome are sent after it is committed, from a separate thread, and at most once. They can be lost
 if the process dies or receivers are too slow. Query the job history when you can't afford to miss an event.

@@ -38,6 +38,9 @@ _KINDS = {
     "worker": gettext_lazy("worker %(name)s"),
 }
 
+#: The target of an export, an erasure or a legal hold.
+_DATA_KINDS = {"tenant": gettext_lazy("tenant %(name)s"), "argument": gettext_lazy("argument %(name)s")}
+
 
 class AuditChangeList(KeysetChangeList):
     """Reads the names of all error groups on the page with one query."""
@@ -133,7 +136,8 @@ def describe_target(target: Any) -> str:
     if not jobs and "run_group" in target:
         return run_group_label(target["name"])
     if not jobs:
-        return _("jobs matching a filter") if "filter" in target else NOTHING
+        selected = ", ".join(label % {"name": target[kind]} for kind, label in _DATA_KINDS.items() if kind in target)
+        return _("jobs matching a filter") if "filter" in target else selected or NOTHING
     named = ", ".join(str(job) for job in jobs[:_NAMED_JOBS])
     if len(jobs) == 1:
         return job_label(named)

@@ -11,6 +11,7 @@ from django.utils.translation import gettext_lazy
 
 from django_pgbroker.admin.display import is_key
 from django_pgbroker.domain.actions import ACTIONS
+from django_pgbroker.domain.personal_data.audit import COMPLIANCE_ACTIONS
 from django_pgbroker.domain.states import FAILURES, Outcome
 from django_pgbroker.models import AuditEntry, JobType, Queue, RunGroup
 from django_pgbroker.models.querysets import in_group
@@ -190,7 +191,7 @@ class ActFilter(WordFilter):
 
     def lookups(self, request: HttpRequest, model_admin: "ModelAdmin[Any]") -> list[tuple[str, str]]:
         """The actions there are."""
-        return [(action.name, action.name) for action in ACTIONS]
+        return [(name, name) for name in (*(action.name for action in ACTIONS), *COMPLIANCE_ACTIONS)]
 
 
 class ActorFilter(WordFilter):

@@ -201,7 +201,7 @@ class JobChange:
             before={**before, **(outcome.before or {})},
             after={**outcome.after, **reached},
             count=len(changed),
-            tenant=changed[0].tenant,
+            tenant=changed[0].tenant if len({job.tenant for job in changed}) == 1 else None,
         )
 
     def _announce(self, outcome: Outcome) -> None:

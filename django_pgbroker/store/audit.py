@@ -5,6 +5,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.store.gateway import CallerGateway
 
 
@@ -32,7 +33,7 @@ def write_audit(
         before, after: what changed, as strict JSON.
         count: how many were changed.
         tenant_id: whose they are, where it is one tenant.
-        tenant: The tenant's name instead of its ID. Recorded only with ``TENANCY`` on.
+        tenant: The tenant's name instead of its ID. The default tenant is recorded only with ``TENANCY`` on.
 
     Raises:
         django.db.DatabaseError: as the server answered.
@@ -49,6 +50,6 @@ def write_audit(
             "after": None if after is None else json.dumps(after, ensure_ascii=False),
             "count": count,
             "tenant_id": tenant_id,
-            "tenant": tenant if get_settings().tenancy else None,
+            "tenant": tenant if get_settings().tenancy or tenant != DEFAULT_TENANT else None,
         },
     )

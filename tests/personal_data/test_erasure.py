@@ -14,6 +14,7 @@ from django_pgbroker.operations.personal_data import selection
 from django_pgbroker.operations.personal_data.erase import Erasure
 from django_pgbroker.store.personal_data import rows as stored
 from django_pgbroker.testing import run_jobs
+from tests.admin.screens import list_url
 from tests.management.commands import Typed, run
 from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, EVE, LARGE, erase
 
@@ -246,3 +247,33 @@ def test_erasure_needs_confirmation_and_its_own_transactions(shop, monkeypatch):
     assert run("pgbroker_erase", *BY_MATCH).status == 4
     monkeypatch.setattr(sys, "stdin", Typed("y"))
     assert run("pgbroker_erase", *BY_MATCH).rows == [["job", "1"], ["job_payload", "1"]]
+
+
+def test_a_tenants_audit_entries_are_scrubbed_after_retention_has_deleted_their_jobs(shop):
+    for name, email in (("acme", ADA), ("globex", BOB)):
+        handle = shop.echo.using(tenant=name).enqueue(email)
+        broker.edit_job(handle.id, {"email": email, "text": "again"}, actor="ops", reason=email)
+    run_jobs()
+    for table in ("archived_job", "execution"):
+        query(f"delete from pgbroker.{table} returning 1")
+
+    assert erase(*BY_TENANT).status == 0
+    assert shop.find(ADA) == []
+    assert [table for table, _ in shop.find(BOB)] == ["audit_entry"]
+
+
+def test_an_audit_entry_about_several_tenants_belongs_to_none(shop):
+    broker.cancel_jobs([shop.echo.using(tenant=name).enqueue().id for name in ("acme", "globex")], actor="ops")
+
+    assert models.AuditEntry.objects.get(action="job.cancel").tenant is None
+
+
+def test_the_admin_finds_an_erasure_and_names_its_target(shop, admin_client):
+    shop.echo.using(tenant="acme").enqueue(ADA)
+    erase(*BY_TENANT, *BY_MATCH)
+    url = list_url("auditentry")
+
+    assert "action=data.erase" in admin_client.get(url).text
+    page = admin_client.get(url, {"action": "data.erase"})
+    assert len(page.context["cl"].result_list) == 2
+    assert "tenant acme, argument email" in page.text

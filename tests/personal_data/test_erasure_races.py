@@ -1,5 +1,8 @@
 """Erasure while workers, producers and operators use the same rows."""
 
+import os
+import subprocess
+import sys
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import islice
@@ -22,6 +25,7 @@ from django_pgbroker.store.personal_data.rows import scan as scan_rows
 from django_pgbroker.testing import run_jobs
 from django_pgbroker.testing.worker import InlineWorker
 from tests.maintenance.waiting import wait_until
+from tests.management.processes import PROJECT, database_url
 from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, LARGE, erase, hold
 
 pytestmark = pytest.mark.oldest
@@ -195,3 +199,26 @@ def test_two_erasures_and_a_busy_worker(shop, start, monkeypatch):
     assert (models.ArchivedJob.objects.count(), models.DeadLetter.objects.count()) == (80, 40)
     assert sum(models.ErrorGroup.objects.values_list("dead_count", flat=True)) == group.progress().failed == 40
     assert group.progress().is_finished
+
+
+@pytest.mark.slow
+def test_an_erasure_that_is_killed_inside_a_batch_can_be_repeated(shop, rows, rival):
+    with broker.tenant("acme"):
+        broker.enqueue_many([shop.echo.s(ADA)] * (2 * selection.BATCH))
+    run_jobs()
+    command = [sys.executable, "manage.py", "pgbroker_erase", *BY_MATCH, "--yes"]
+    environment = os.environ | {"DATABASE_URL": database_url(), "PGAPPNAME": "erasure"}
+    sessions = "select count(*) from pg_stat_activity where application_name = 'erasure'"
+    with rival.transaction():
+        # The oldest job is in the second batch.
+        rival.connection.execute("select from pgbroker.execution order by job_id limit 1 for update")
+        with subprocess.Popen(command, cwd=PROJECT, env=environment) as process:
+            try:
+                wait_until(lambda: rows.one(f"{sessions} and wait_event = 'transactionid'"), "the erasure waits")
+            finally:
+                process.kill()
+    wait_until(lambda: not rows.one(sessions), "its transaction is rolled back")
+
+    assert models.ArchivedJob.objects.count() == models.Execution.objects.count() == selection.BATCH
+    assert erase(*BY_MATCH).status == 0
+    assert shop.find(ADA) == []
