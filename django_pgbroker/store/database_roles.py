@@ -69,7 +69,7 @@ def read_catalog(gateway: CallerGateway) -> Catalog:
 def require_worker_access(gateway: Gateway | CallerGateway) -> None:
     """Raise ``ConfigurationError`` if row-level security hides jobs, or the login has only another runtime role."""
     access = inspect_access(gateway)
-    # Policies also affect a superuser's atomic jobs, because complete_job() runs as the owner.
+    # Without TENANCY, even a superuser would run handlers outside their tenants.
     affected = access._replace(obeys_rls=access.obeys_rls or not get_settings().tenancy)
     if problem := affected.explain_hidden_rows(tenancy=get_settings().tenancy):
         raise ConfigurationError(" ".join(problem))

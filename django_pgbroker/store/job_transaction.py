@@ -39,7 +39,9 @@ class JobTransaction:
         marks = f"set {_SETTING} = '{self._committed}'; set local {_SETTING} = '{self.marker}'"
         limit = f"; set local {_IDLE} = {int(self._idle_seconds * 1000)}" if self._idle_seconds else ""
         with self._wrapper.wrap_database_errors:
-            cursor = self._raw.execute(f"show transaction_isolation; show {_IDLE}; {marks}{limit}", prepare=False)
+            # The connection's own cursor class would also send the tenant, which these statements don't need.
+            cursor: Any = psycopg.ClientCursor(self._raw)
+            cursor.execute(f"show transaction_isolation; show {_IDLE}; {marks}{limit}")
             [level] = cursor.fetchone()
             cursor.nextset()
             [own_limit] = cursor.fetchone()

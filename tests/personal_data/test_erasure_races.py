@@ -203,15 +203,13 @@ def test_two_erasures_and_a_busy_worker(shop, start, monkeypatch):
 
 @pytest.mark.slow
 def test_an_erasure_that_is_killed_inside_a_batch_can_be_repeated(shop, rows, rival):
-    with broker.tenant("acme"):
-        broker.enqueue_many([shop.echo.s(ADA)] * (2 * selection.BATCH))
-    run_jobs()
+    broker.enqueue_many([shop.echo.using(tags=[ADA]).s(ADA)] * (2 * selection.BATCH))
     command = [sys.executable, "manage.py", "pgbroker_erase", *BY_MATCH, "--yes"]
     environment = os.environ | {"DATABASE_URL": database_url(), "PGAPPNAME": "erasure"}
     sessions = "select count(*) from pg_stat_activity where application_name = 'erasure'"
     with rival.transaction():
         # The oldest job is in the second batch.
-        rival.connection.execute("select from pgbroker.execution order by job_id limit 1 for update")
+        rival.connection.execute("select from pgbroker.job_tag order by job_id limit 1 for update")
         with subprocess.Popen(command, cwd=PROJECT, env=environment) as process:
             try:
                 wait_until(lambda: rows.one(f"{sessions} and wait_event = 'transactionid'"), "the erasure waits")
@@ -219,6 +217,6 @@ def test_an_erasure_that_is_killed_inside_a_batch_can_be_repeated(shop, rows, ri
                 process.kill()
     wait_until(lambda: not rows.one(sessions), "its transaction is rolled back")
 
-    assert models.ArchivedJob.objects.count() == models.Execution.objects.count() == selection.BATCH
+    assert models.ArchivedJob.objects.count() == models.JobTag.objects.count() == selection.BATCH
     assert erase(*BY_MATCH).status == 0
     assert shop.find(ADA) == []

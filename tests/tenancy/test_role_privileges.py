@@ -56,6 +56,33 @@ def run_maintenance():
     assert len(MaintenanceRunner("default", DUTIES, threading.Event(), label="test").run_once()) == len(DUTIES)
 
 
+def test_a_deferred_trigger_of_an_atomic_job_sees_only_its_tenant(roles, declare, run_until_empty):
+    run_sql(
+        """
+        create table seen (tenant text, names text[]);
+        create function look() returns trigger language plpgsql as $$ begin
+            update seen
+            set tenant = current_setting('pgbroker.tenant'), names = array(select name from pgbroker.tenant);
+            return null;
+        end $$;
+        create constraint trigger look after insert on seen initially deferred for each row execute function look()
+        """
+    )
+
+    @declare(atomic=True)
+    def book():
+        with all_tenants():
+            run_sql("insert into seen default values")
+
+    book.using(tenant="acme").enqueue()
+    try:
+        with roles.login("worker"):
+            run_until_empty()
+        assert run_sql("table seen") == [("acme", ["acme"])]
+    finally:
+        run_sql("drop table seen; drop function look")
+
+
 def test_a_worker_runs_everything_that_a_producer_enqueues(roles, echo, declare, run_until_empty):
     @declare(atomic=True)
     def book(*, ctx):

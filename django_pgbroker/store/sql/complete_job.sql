@@ -7,8 +7,9 @@
 -- locks:   the job's row, waited for
 -- index:   job_pkey
 -- The timeout frees the job's row if the process freezes before its commit.
-select pgbroker.complete_job(
+-- The token identifies the job, so policies need not check each row. Deferred triggers see only pgbroker.tenant again.
+select set_config('pgbroker.tenants', '*', true), pgbroker.complete_job(
     %(id)s::bigint, %(token)s::bigint, %(run_microseconds)s::bigint, %(result)s::text::jsonb, %(reason)s::text
-), set_config('pgbroker.atomic_job', '', false),
+), set_config('pgbroker.tenants', '', true), set_config('pgbroker.atomic_job', '', false),
     set_config('idle_in_transaction_session_timeout', (%(idle_milliseconds)s::bigint)::text, true)
 where current_setting('pgbroker.atomic_job', true) = %(marker)s::text
