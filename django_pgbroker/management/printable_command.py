@@ -2,7 +2,7 @@
 
 from typing import Any, NoReturn
 
-from django.core.management.base import BaseCommand, CommandError, CommandParser
+from django.core.management.base import BaseCommand, CommandError, CommandParser, SystemCheckError
 
 from django_pgbroker.domain.errors import shorten_message
 from django_pgbroker.domain.text import make_lines_printable
@@ -22,6 +22,8 @@ class PrintableCommand(BaseCommand):
         try:
             with unless_active(ALL_TENANTS):
                 return super().execute(*args, **options)
+        except SystemCheckError:
+            raise  # Django has formatted it with tabs and colors.
         except CommandError as error:
             error.args = (_clean(str(error)),)
             raise
