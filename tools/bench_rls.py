@@ -26,9 +26,9 @@ from django_pgbroker.domain.dbroles.declaration import RUNTIME_ROLES  # noqa: E4
 from django_pgbroker.operations.database_roles import apply_roles  # noqa: E402
 from django_pgbroker.store.gateway import Gateway  # noqa: E402
 
-PAIRS = 5
+PAIRS = 11
 PREFIX = f"bench_{os.getpid()}"
-JOBS = {"noop": 50_000, "orm": 2_000, "atomic": 1_000}
+JOBS = {"noop": 50_000, "orm": 5_000, "atomic": 5_000}
 ENQUEUES = 1_000
 
 
