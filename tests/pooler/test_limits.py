@@ -4,7 +4,7 @@ import pytest
 
 from tests.maintenance.waiting import wait_until
 from tests.pooler.conftest import POOLED
-from tests.pooler.traces import CLEAN, count_session_locks, read_traces
+from tests.pooler.traces import CLEAN, read_traces
 from tests.scenarios.limited.fixtures import limited, start_limited
 from tests.scenarios.limited.workload import ARGUMENTS, SETTINGS, Workload
 
@@ -24,5 +24,4 @@ def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, story, r
 
     workload.check()
     assert list(read_traces(bouncer).values()) == [CLEAN] * bouncer.pool_size
-    assert count_session_locks(rows.gateway.connection) == 0
     assert [each.output for each in workers if each.says("database_lost") or each.says("maintenance.failed")] == []

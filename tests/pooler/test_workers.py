@@ -9,7 +9,7 @@ import pytest
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution
 from tests.maintenance.waiting import wait_until
-from tests.pooler.traces import CLEAN, count_session_locks, read_traces
+from tests.pooler.traces import CLEAN, read_traces
 from tests.scenarios import jobs
 from tests.scenarios.processes import SHORT_LEASE, ManageProcess
 
@@ -64,7 +64,6 @@ def test_b055_200_jobs_run_once_and_leave_no_trace(bouncer, start, story, rows):
     last = ArchivedJob.objects.order_by("finished_at").last()
     assert rows.one(began_before, list(traces), last.finished_at), "some of them have served the workers"
     assert list(traces.values()) == [CLEAN] * len(traces)
-    assert count_session_locks(rows.gateway.connection) == 0
     assert_none_says(workers, *FAULTS)
     for worker in workers:
         worker.send(signal.SIGTERM)

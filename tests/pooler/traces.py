@@ -16,10 +16,11 @@ class Traces(NamedTuple):
     role: str
     prepared: list[str]
     channels: list[str]
+    advisory_locks: list[int]
 
 
 #: A server connection that nobody has used.
-CLEAN = Traces({}, "none", [], [])
+CLEAN = Traces({}, "none", [], [], [])
 
 
 def read_traces(bouncer: Bouncer) -> dict[int, Traces]:
@@ -43,10 +44,5 @@ def _read(client: Any) -> Traces:
         role=column("select current_setting('role')")[0],
         prepared=column("select statement from pg_prepared_statements"),
         channels=column("select pg_listening_channels()"),
+        advisory_locks=column("select objid from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()"),
     )
-
-
-def count_session_locks(client: Any) -> int:
-    """Advisory locks on the server that outlive transactions: none of the broker's does."""
-    query = "select count(*) from pg_locks as held join pg_stat_activity using (pid) where locktype = 'advisory'"
-    return int(client.execute(f"{query} and state = 'idle'").fetchone()[0])
