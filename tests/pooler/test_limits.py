@@ -13,7 +13,7 @@ __all__ = ["limited", "start_limited"]
 pytestmark = pytest.mark.slow
 
 
-def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, story, rows, tmp_path):  # noqa: PLR0917
+def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, story, tmp_path):
     workload = Workload(limited, story, tmp_path)
     workers = [start_limited(*ARGUMENTS, database=bouncer.database, **POOLED, **SETTINGS) for _ in range(2)]
     for worker in workers:
