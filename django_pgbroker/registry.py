@@ -96,6 +96,7 @@ class JobType:
         unique, debounce: as in ``@job``. They are read into ``deduplication``.
         tags: added to every job of this type.
         sensitive: the names of the arguments that are encrypted and redacted.
+        keep: as in ``@job``.
 
     Raises:
         ConfigurationError: a name or the handler's signature is impossible.
@@ -136,6 +137,7 @@ class JobType:
     upcasters: Mapping[int, Upcaster] = field(default_factory=dict)
     tags: tuple[str, ...] = ()
     sensitive: Collection[str] = ()
+    keep: str = "all"
     types: HandlerTypes = field(init=False)
     deduplication: Deduplication | None = field(init=False, default=None)
     limits: tuple[Limit, ...] = field(init=False)
@@ -170,6 +172,7 @@ class JobType:
         )
         object.__setattr__(self, "session_limits", self._read_session_limits())
         self._check_executor()
+        self._check_keep()
         self._read_failure_options()
         with blaming(f"Job type {self.name!r}"):
             self._read_limits()
@@ -240,6 +243,17 @@ class JobType:
             raise ConfigurationError(
                 f"Job type {self.name!r}: executor='async' requires an async def handler. {self.place} is sync and "
                 "would block the event loop."
+            )
+
+    def _check_keep(self) -> None:
+        if self.keep not in ("all", "failures"):
+            raise ConfigurationError(
+                f"Job type {self.name!r}: keep must be 'all' or 'failures', got {show_value(self.keep)}."
+            )
+        if self.keep == "failures" and self.is_atomic:
+            raise ConfigurationError(
+                f"Job type {self.name!r}: keep='failures' cannot be used with atomic=True, because the history is the "
+                "record that the transaction committed. Use a short period in PGBROKER['RETENTION'] instead."
             )
 
     def _check_chunk(self) -> None:

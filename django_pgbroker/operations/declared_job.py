@@ -31,6 +31,7 @@ DECLARED_OPTIONS = (
     "max_interruptions", "max_snoozes", "retry", "retry_on", "no_retry_on", "on_failure", "on_dead", "on_lost",
     "version", "store_result", "aliases", "executor", "atomic", "chunk", "arguments", "breaker", "quarantine_after",
     "schedule", "concurrency", "rate_limit", "sequence_key", "unique", "debounce", "upcasters", "tags", "sensitive",
+    "keep",
 )  # fmt: skip
 
 

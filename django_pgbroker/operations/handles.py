@@ -221,8 +221,8 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
         found = self._query(find_job)
         if found is None:
             raise JobNotFound(
-                f"Job {self.id} does not exist in database {self.using!r}. It was never committed or has been deleted "
-                "by retention."
+                f"Job {self.id} does not exist in database {self.using!r}. It was never committed, has been deleted "
+                "by retention, or has succeeded with keep='failures'."
             )
         return found
 

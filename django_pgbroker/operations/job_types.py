@@ -3,7 +3,7 @@
 import functools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Never, cast
+from typing import Any, Literal, Never, cast
 
 from django_pgbroker.conf import (
     LONGEST_ATOMIC_SECONDS,
@@ -94,6 +94,7 @@ def job(
     version: int = 1,
     upcasters: Mapping[int, Upcaster] | None = None,
     store_result: bool = True,
+    keep: Literal["all", "failures"] = "all",
     aliases: tuple[str, ...] | list[str] = (),
     executor: ExecutorKind | str | None = None,
     atomic: bool = False,
@@ -145,6 +146,8 @@ def job(
         upcasters: A dict that maps an older version to a function that takes a dict of its arguments and returns
             the arguments of the next version.
         store_result: Whether to store the handler's return value.
+        keep: `"failures"` deletes a job that succeeds on its first attempt, with its result, instead of keeping it in
+            the history.
         aliases: Previous names of the job type, so that jobs stored under those names still run.
         executor: Where the handler runs, one of `"thread"`, `"async"` (the event loop, only for `async def`) and
             `"process"` (a child process). Defaults to the queue's setting, then to `"async"` for `async def` and
@@ -231,6 +234,7 @@ def job(
             version=version,
             upcasters=upcasters or {},
             store_result=store_result,
+            keep=keep,
             executor=executor_kind,
             is_atomic=_read_atomic(name, atomic, timeout_seconds),
             chunk=chunk,

@@ -8,6 +8,7 @@ from typing import Any
 import psycopg
 
 from django_pgbroker.domain.records import AckReport, ErrorRecord, Verdict
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, array_of_texts
 from django_pgbroker.store.encoding import storable_verdicts
 from django_pgbroker.store.gateway import Gateway
@@ -28,15 +29,29 @@ def send_acknowledge_jobs(
             "tokens": array_of_integers(tokens),
             "outcomes": array_of_integers(outcomes),
             "next_states": array_of_integers(next_states),
-            "delays": array_of_numbers(delays),
+            "delays": array_of_numbers(delays if min(next_states) < JobState.COMPLETED else ()),
             "run_microseconds": array_of_integers(run_microseconds),
-            "results": array_of_texts(results),
-            "errors": array_of_texts([error and _encode_error(error) for error in errors]),
-            "reasons": array_of_texts(reasons),
+            "results": array_of_texts(_unless_null(results)),
+            "errors": array_of_texts([error and _encode_error(error) for error in _unless_null(errors)]),
+            "reasons": array_of_texts(_unless_null(reasons)),
             "lapsed": lapsed,
             "spared": array_of_integers(spared),
         },
     )
+
+
+def _unless_null[T](values: Sequence[T | None]) -> Sequence[T | None]:
+    """Leave out a column without values. In SQL, every element of an empty array is NULL."""
+    return () if values.count(None) == len(values) else values
+
+
+def send_omit_history(gateway: Gateway, verdicts: Sequence[Verdict], job_type_ids: Collection[int]) -> None:
+    """Make this transaction's acknowledge write no history for the successes of these types, unless it is needed."""
+    claims = sorted((each.job_id, each.lease_token) for each in verdicts if each.next_state is JobState.COMPLETED)
+    if claims:
+        ids, tokens = map(array_of_integers, zip(*claims, strict=True))
+        gateway.send("lock_successes", {"ids": ids, "tokens": tokens, "job_type_ids": array_of_integers(job_type_ids)})
+        gateway.send("omit_history")
 
 
 def read_ack_report(cursor: psycopg.Cursor[Any]) -> AckReport:

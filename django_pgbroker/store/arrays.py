@@ -11,7 +11,7 @@ def array_of_numbers(values: Iterable[object]) -> str:
 
 def array_of_integers(values: Iterable[int]) -> str:
     """``{1,2,3}`` for integers, members of an IntEnum included."""
-    return "{" + ",".join([int.__repr__(value) for value in values]) + "}"
+    return "{" + ",".join(map(int.__repr__, values)) + "}"
 
 
 def array_of_booleans(values: Iterable[bool]) -> str:

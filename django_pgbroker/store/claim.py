@@ -15,6 +15,9 @@ NO_FLOOR = float("-inf")
 #: The highest value of ``job.suspicion``.
 ANY_SUSPICION = 32_767
 
+#: How many large claims of the same jobs can run at once. Each has to step over the rows that the others have locked.
+CLAIM_PERMITS = 2
+
 
 class FairTurn(NamedTuple):
     """Where a claim from a fair queue starts. See ``claim_fair_jobs.sql``."""
@@ -25,6 +28,11 @@ class FairTurn(NamedTuple):
 
 def _in_starting_order(claim: ClaimedJob) -> tuple[bool, float, int]:
     return not claim.has_begun, claim.claim_order, claim.id
+
+
+def send_try_claim_permit(gateway: Gateway, queue_id: int, job_type_ids: str, versions: str) -> psycopg.Cursor[Any]:
+    """Ask for a permit for the next claim of this transaction. The row says whether it was granted."""
+    return gateway.send("try_claim_permit", {"group": f"{queue_id}{job_type_ids}{versions}", "permits": CLAIM_PERMITS})
 
 
 def send_claim_jobs(
@@ -42,6 +50,7 @@ def send_claim_jobs(
     most_suspicion: int = ANY_SUSPICION,
     scan: int = 0,
     fair_turn: FairTurn | None = None,
+    needs_permit: bool = False,
 ) -> psycopg.Cursor[Any]:
     """Send the claim; in a pipeline its answer arrives with the transaction's end. See ``claim_jobs``."""
     params = {
@@ -57,7 +66,7 @@ def send_claim_jobs(
         "most_suspicion": most_suspicion,
     }
     if fair_turn is None:
-        return gateway.send("claim_jobs", {**params, "floor": floor})
+        return gateway.send("claim_jobs", {**params, "floor": floor, "needs_permit": needs_permit})
     return gateway.send("claim_fair_jobs", {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
 
 

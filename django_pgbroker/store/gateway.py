@@ -24,6 +24,9 @@ type Row = tuple[Any, ...]
 _SAVEPOINT = "pgbroker_guard"
 _TIMESTAMPTZ = psycopg.postgres.types["timestamptz"].oid
 
+#: Statements that return many numbers, which are cheaper to send and to read in binary format.
+_BINARY_RESULTS = frozenset({"claim_jobs", "claim_fair_jobs", "admit_jobs"})
+
 
 class UTCLoader(Loader):
     """Load ``timestamptz`` in UTC. Python compares and subtracts two times of one local zone by their wall clocks."""
@@ -66,7 +69,12 @@ class Gateway:
         Raises:
             psycopg.Error: as the server answered.
         """
-        return self.connection.execute(statement(name).text, params or {})
+        given = params or {}
+        if self.connection.cursor_factory is not psycopg.Cursor:  # Django's connection, during migrate.
+            return self.connection.execute(statement(name).text, given)
+        text, names = statement(name).numbered
+        cursor = psycopg.RawCursor(self.connection)
+        return cursor.execute(text, [given[each] for each in names], binary=name in _BINARY_RESULTS)
 
     def fetch(self, name: str, params: Params | None = None) -> list[Row]:
         """Run a statement and return its rows."""

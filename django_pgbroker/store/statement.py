@@ -8,6 +8,7 @@
 import re
 from dataclasses import dataclass
 from enum import IntEnum
+from functools import cached_property
 from pathlib import Path
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
@@ -45,6 +46,7 @@ _NUMBERS = {f"{prefix}.{member.name.lower()}": str(member.value) for prefix, enu
 # Matches only a placeholder with no other inside it, so arguments are expanded before their fragment.
 _PLACEHOLDER = re.compile(r"\{\{\s*(?P<name>[\w.]+)(?:\((?P<arguments>(?:(?!\{\{).)*?)\))?\s*\}\}", re.DOTALL)
 _ARGUMENT = re.compile(r"\$(\d+)")
+_PARAMETER = re.compile(r"%\((\w+)\)s")
 _FIELD = re.compile(r"^-- (?P<name>purpose|params|returns|moves|locks|index):\s*(?P<text>.*)$")
 _CONTINUED = re.compile(r"^--\s{2,}(?P<text>\S.*)$")
 
@@ -56,6 +58,12 @@ class Statement:
     name: str
     text: str
     header: dict[str, str]
+
+    @cached_property
+    def numbered(self) -> tuple[bytes, list[str]]:
+        """The text with ``$1``-style parameters, and their names. psycopg would convert a long text on every call."""
+        names = list(dict.fromkeys(_PARAMETER.findall(self.text)))
+        return (self.text % {name: f"${number}" for number, name in enumerate(names, 1)}).encode(), names
 
     @property
     def moves(self) -> list[tuple[str, str]]:

@@ -10,8 +10,8 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.progress import ProgressReport
 from django_pgbroker.domain.records import AckReport, ClaimedJob, PollStatus, Promotion, Verdict
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.store.acknowledge import read_ack_report, send_acknowledge_jobs
-from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs
+from django_pgbroker.store.acknowledge import read_ack_report, send_acknowledge_jobs, send_omit_history
+from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs, send_try_claim_permit
 from django_pgbroker.store.complete import send_count_completed_jobs
 from django_pgbroker.store.job_identity import find_job_identity
 from django_pgbroker.store.limits.admission import (
@@ -41,6 +41,9 @@ class PollResult:
             self._promotion = send_promote_jobs(
                 gateway, poller.queue_id, poll.batch, poll.promote_floor, poller.retry_share
             )
+        self._permit = None
+        if poll.needs_permit:
+            self._permit = send_try_claim_permit(gateway, poller.queue_id, poll.job_type_ids, poller.versions)
         claim = send_claim_jobs(
             gateway,
             queue_id=poller.queue_id,
@@ -55,6 +58,7 @@ class PollResult:
             most_suspicion=poll.most_suspicion,
             scan=poll.scan,
             fair_turn=poll.fair_turn,
+            needs_permit=poll.needs_permit,
         )
         self._admission = send_admit_jobs(gateway, session.worker_id, lease_seconds) if poll.admits else None
         self._claims = [claim, self._admission.claims] if self._admission else [claim]
@@ -66,6 +70,11 @@ class PollResult:
     @cached_property
     def claims(self) -> list[ClaimedJob]:
         return read_claimed_jobs(*self._claims)
+
+    @cached_property
+    def is_refused(self) -> bool:
+        """Whether other workers had all the claim permits."""
+        return self._permit is not None and self._permit.fetchall() == [(False,)]
 
     @cached_property
     def promotion(self) -> Promotion | None:
@@ -124,6 +133,8 @@ def run_cycle(  # noqa: PLR0917
     with gateway.pipelined_transaction(meanwhile):
         if reports:
             progressed = send_record_progress(gateway, reports)
+        if type_ids := session.directory.keeping_only_failures:
+            send_omit_history(gateway, verdicts, type_ids)
         if verdicts:
             acknowledged = send_acknowledge_jobs(gateway, verdicts)
         if recorded:

@@ -10,6 +10,7 @@ from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.connections import describe_error
+from django_pgbroker.store.held_jobs import find_existing
 from django_pgbroker.store.reclaim import find_claims_of_worker, find_recorded_claims
 from django_pgbroker.worker.cycle import run_cycle
 from django_pgbroker.worker.session import Session
@@ -59,7 +60,8 @@ def recover_commit(session: Session, claims: Sequence[ClaimedJob], verdicts: Seq
     Jobs that the database assigns to this worker but that are not in ``claims`` are released. They never started, so no
     attempt is counted.
     """
-    recorded = find_recorded_claims(session.gateway, [(each.job_id, each.lease_token) for each in verdicts])
+    found = find_recorded_claims(session.gateway, [(each.job_id, each.lease_token) for each in verdicts])
+    recorded = {job_id for job_id, _ in found} | _find_deleted_successes(session, claims, verdicts)
     released = _release_orphans(session, claims)
     if recorded or released:
         telemetry.info(
@@ -68,7 +70,15 @@ def recover_commit(session: Session, claims: Sequence[ClaimedJob], verdicts: Seq
             recorded=len(recorded),
             released=released,
         )
-    return {job_id for job_id, _ in recorded}
+    return recorded
+
+
+def _find_deleted_successes(session: Session, claims: Sequence[ClaimedJob], verdicts: Sequence[Verdict]) -> set[int]:
+    """Return the jobs that completed without history. A job whose lease was lost would have been kept."""
+    type_ids = session.directory.keeping_only_failures
+    ids = {claim.id for claim in claims if claim.job_type_id in type_ids}
+    ids &= {verdict.job_id for verdict in verdicts if verdict.next_state is JobState.COMPLETED}
+    return ids.difference(find_existing(session.gateway, ids)) if ids else ids
 
 
 class LateCommitRecovery:

@@ -379,7 +379,10 @@ class Worker:
         now = time.monotonic()
         waiting, self._found = self._found, []
         for found in waiting:
-            found.poll.poller.learn(found.poll, found.claims, found.promotion, now, found.status)
+            if found.is_refused:
+                found.poll.poller.back_off(found.poll, found.promotion, now)
+            else:
+                found.poll.poller.learn(found.poll, found.claims, found.promotion, now, found.status)
             self.claim_stats.add(found.poll.poller.name, found.claims, now)
             self._state.in_flight.add(found.claims)
             self._dispatcher.give(self._suspects.hold(found.claims))

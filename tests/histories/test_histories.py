@@ -56,7 +56,7 @@ MUTANTS = [
     ("claim_jobs", "and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)", ""),
     ("promote_jobs", "and available_at <= pgbroker.clock()", ""),
     ("acknowledge_jobs", "else array[0, 4, 7]", "else array[4, 7]"),
-    ("acknowledge_jobs", "where outcome > 0\n)", "where outcome > 0 and next_state >= 10\n)"),
+    ("acknowledge_jobs", "and outcome > 0\n)", "and outcome > 0 and next_state >= 10\n)"),
     ("acknowledge_jobs", "secs => (priority) *", "secs => 0 *"),
     ("claim_jobs", "and expires_at > pgbroker.clock()", ""),
     ("claim_jobs", "(lapses = 0 or rank <=", "(lapses >= 0 or rank <="),

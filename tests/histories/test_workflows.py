@@ -282,7 +282,7 @@ def test_random_workflows_come_to_what_the_model_says_for_as_long_as_one_likes(b
 
 #: Statements with one fault each: its name, what is cut out, and what stands there instead.
 MUTANTS = [
-    ("acknowledge_jobs", "select id from locked where next_state > 10\n)", "select id from locked where false\n)"),
+    ("acknowledge_jobs", "select id from unusual where next_state > 10\n)", "select id from locked where false\n)"),
     ("cancel_jobs", "job_id)\n    select id from target", "job_id)\n    select id from target where false"),
     ("cancel_jobs", "count(*) filter (where 11 = 11)", "0"),
     ("redrive_jobs", "-count(*) filter (where former_state = 13)", "0"),

@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 HOT_PATH = [
     "insert_job", "insert_jobs", "claim_jobs", "renew_leases", "acknowledge_jobs", "release_dependants",
     "promote_jobs", "expire_jobs", "find_lapsed_jobs", "find_overdue_jobs", "find_recorded_claims", "find_job",
-    "record_progress", "record_step", "find_steps",
+    "record_progress", "record_step", "find_steps", "lock_successes",
 ]  # fmt: skip
 
 JOBS = 50_000
@@ -58,3 +58,12 @@ def test_a_missing_index_exceeds_the_limit(scene, name, index):
         plan = scene.explain(scene.insured, name, "generic")
 
     assert sum(plan.rows.values()) > 10 * MAX_ROWS, plan.text
+
+
+@pytest.mark.parametrize("mode", ["custom", "generic"])
+def test_omitting_history_is_bounded_by_the_batch(scene, mode):
+    with scene.insured.connection.transaction(force_rollback=True):
+        scene.insured.send("lock_successes", scene.work.params["lock_successes"])
+        plan = scene.explain(scene.insured, "omit_history", mode)
+
+    assert sum(plan.rows.values()) <= MAX_ROWS, plan.text

@@ -164,6 +164,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "queue_id": fields.shop.queue, "job_type_ids": array_of_integers([fields.shop.job_type]),
             "floor": float("-inf"), "batch": BATCH, "begin": BATCH // 2, "lease_seconds": 60.0, "worker_id": 1,
             "registration": None, "versions": "{2}", "most_suspicion": 1, "scan": BATCH,
+            "needs_permit": False,
         },
         "acknowledge_jobs": {
             "ids": ids, "tokens": tokens, "outcomes": array_of_integers(2 if n % 4 == 3 else 1 for n in each),
@@ -173,6 +174,8 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "results": array_of_texts(None for _ in each), "errors": array_of_texts(None for _ in each),
             "reasons": array_of_texts(None for _ in each), "lapsed": False, "spared": "{}",
         },
+        "lock_successes": {"ids": ids, "tokens": tokens, "job_type_ids": array_of_integers([fields.shop.job_type])},
+        "omit_history": {},
         "release_dependants": {"ids": array_of_integers(sorted(claim.id for claim in done)), "most": 2_000},
         "renew_leases": {
             "ids": ids, "tokens": tokens, "begun": array_of_booleans(True for _ in each), "lease_seconds": 60.0,

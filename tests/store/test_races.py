@@ -272,3 +272,13 @@ def test_a_child_whose_time_has_not_come_is_scheduled_when_its_parent_completes(
     acknowledge_jobs(gateway, [completed(parent)])
     assert release(gateway, parent.id) == []
     assert shop.rows.state_of(child) is JobState.SCHEDULED
+
+
+def test_a_job_that_changes_after_the_snapshot_of_its_acknowledge_leaves_the_live_table(gateway, shop, gate):
+    shop.fill(2)
+    claims = shop.claim(gateway)
+    shop.lapse(*claims)  # so that the statement reads the clock, where it can be held
+    with gate.held(gateway, lambda: acknowledge_jobs(gateway, [*map(completed, claims)], lapsed=True)) as answer:
+        shop.lapse(claims[0])
+    assert not any(answer.result())
+    assert [(shop.live(each.id), shop.archived(each.id)["state"]) for each in claims] == [({}, JobState.COMPLETED)] * 2

@@ -239,3 +239,18 @@ def test_a_slow_poll_counts_as_a_stall_only_for_jobs_that_were_already_waiting(m
     pool.backlog_size += 1
     feeder.measure([], Mock())
     assert pool.take_back.call_count == already_waiting
+
+
+@pytest.mark.parametrize(("concurrency", "prefetch_limit", "batch"), [(10, 1000, 505), (900, 100, 900)])
+def test_a_claim_takes_half_the_target_but_fills_every_free_slot(concurrency, prefetch_limit, batch):
+    made = fetcher(concurrency=concurrency, prefetch_limit=prefetch_limit)
+    made.measure(100, 0.001)
+    assert batches(made) == {"default": batch}
+
+
+@pytest.mark.parametrize("is_strict", [False, True])
+def test_strict_order_never_waits_for_a_permit(is_strict):
+    made = fetcher(concurrency=100, is_strict=is_strict)
+    [first] = made.plan(0, 0.0)
+    first.poller.learn(first, [make_claim()] * 100, None, 0.0)
+    assert [poll.needs_permit for poll in made.plan(0, 0.0)] == [not is_strict]

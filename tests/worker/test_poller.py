@@ -278,3 +278,22 @@ def test_a_promotion_starts_a_little_below_the_last_one_and_at_the_beginning_eve
     assert poll(poller, 100.5, promotion=Promotion(2, 0.5, 7001.0)).promote_floor == 6999.0
     assert poll(poller, 109.9, promotion=Promotion(0, None)).promote_floor == 7000.0
     assert poller.poll(10, 110.9).promote_floor == NO_FLOOR
+
+
+def test_only_a_large_claim_from_a_backlog_needs_a_permit(poller):
+    assert not poll(poller, 100.0, found=500, batch=500).needs_permit
+    assert not poll(poller, 100.0, found=10, batch=10).needs_permit
+    assert poll(poller, 100.0, found=3, batch=500).needs_permit
+    assert not poll(poller, 100.0, batch=500).needs_permit
+
+
+def test_a_refused_poller_waits_at_most_a_second_and_does_not_take_the_queue_for_empty(poller):
+    poll(poller, 100.0, found=10)
+    for _ in range(10):
+        poller.back_off(poller.poll(500, 100.0), None, 100.0)
+        poller.wake(100.0)
+        assert 100.0 < poller.next_poll_at <= 101.0
+        assert not poller.is_empty
+    poll(poller, 101.0, found=3, promotion=Promotion(0, None))
+    poller.wake(101.0)
+    assert poller.next_poll_at == 101.0

@@ -4,14 +4,14 @@
 select
     id, lease_token, job_type_id, tenant_id, queue_id, attempt, max_attempts, priority, timeout_seconds, interruptions,
     snoozes, deaths, run_group_id,
-    extract(epoch from claim_order)::float8 as claim_order,
-    extract(epoch from deadline_at)::float8 as deadline_at,
+    date_part('epoch', claim_order) as claim_order,
+    date_part('epoch', deadline_at) as deadline_at,
     started_at is not null as has_begun,
     payload.version,
     payload.arguments,
     payload.headers,
     payload.correlation_id,
-    extract(epoch from clock_timestamp() - pgbroker.clock())::float8 as claim_seconds,
+    date_part('epoch', clock_timestamp() - pgbroker.clock()) as claim_seconds,
     $1 as left_behind,
     case when created_at > coalesce((select plain_keys_until from pgbroker.installation where id = 1), '-infinity') then
         (date_part('epoch', created_at) * 1000000)::bigint

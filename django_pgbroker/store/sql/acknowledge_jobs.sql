@@ -14,7 +14,8 @@
 -- Progress moves to the archive (a completed job is at its total); a dead letter keeps its steps, so that a redrive goes on.
 with locked as materialized (
     select
-        {{ kept_job_columns }}, worker_id, lease_token, leased_at,
+        ctid as row_version, {{ kept_job_columns }}, worker_id, lease_token, leased_at,
+        id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }})) as has_history,
         (started_at is not null or not %(lapsed)s::boolean) and id <> all (%(spared)s::bigint[]) as is_charged,
         case when cancel_requested_at is not null then
             concat_ws(': ', concat('cancelled', ' by ' || cancel_requested_by), cancel_reason)
@@ -28,12 +29,14 @@ with locked as materialized (
         (%(run_microseconds)s::bigint[])[width_bucket(id, %(ids)s::bigint[])] as run_microseconds,
         (%(errors)s::text[])[width_bucket(id, %(ids)s::bigint[])]::jsonb as error
     from pgbroker.job
-    where id = any (%(ids)s::bigint[])
-      and state = {{ job.running }}
-      and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]
+    where {{ is_claim_held }}
       and (not %(lapsed)s::boolean or lease_expires_at < pgbroker.clock())
     order by id
     for update skip locked
+),
+-- Most batches have none of these, so the parts that handle them read no rows.
+unusual as materialized (
+    select * from locked where next_state <> {{ job.completed }} or run_group_id is not null or is_tracked or error is not null
 ),
 history as (
     insert into pgbroker.execution (
@@ -45,7 +48,7 @@ history as (
         (error ->> 'fingerprint')::bigint, attempt, outcome, (%(reasons)s::text[])[position],
         error ->> 'class', error ->> 'message', error ->> 'traceback'
     from locked
-    where outcome > {{ outcome.released }}
+    where has_history and outcome > {{ outcome.released }}
 ),
 sighted as (
     insert into pgbroker.error_delta (
@@ -55,7 +58,7 @@ sighted as (
         (error ->> 'fingerprint')::bigint, tenant_id, queue_id, job_type_id, count(*),
         count(*) filter (where next_state = {{ job.dead }}), pgbroker.clock(), max(id),
         (array_agg(lease_token order by id desc))[1]
-    from locked
+    from unusual
     where error is not null
     group by 1, 2, 3, 4
 ),
@@ -65,25 +68,33 @@ grouped as (
         run_group_id, count(*) filter (where next_state = {{ job.completed }}),
         count(*) filter (where next_state = {{ job.dead }}),
         count(*) filter (where next_state = {{ job.cancelled }}), min(id) filter (where next_state > {{ job.completed }})
-    from locked
+    from unusual
     where run_group_id is not null and next_state >= {{ job.completed }}
     group by run_group_id
 ),
 tallied as (
     insert into pgbroker.stat_delta (queue_id, job_type_id, state, jobs)
     select queue_id, job_type_id, greatest(next_state, {{ job.scheduled }}), count(*)
-    from locked
+    from unusual
     where next_state > {{ job.completed }}
        or next_state <= {{ job.scheduled }} and outcome in ({{ outcome.failed }}, {{ outcome.timed_out }}, {{ outcome.lost }})
     group by 1, 2, 3
 ),
 told as (
     insert into pgbroker.parent_ending (job_id)
-    select id from locked where next_state > {{ job.completed }}
+    select id from unusual where next_state > {{ job.completed }}
 ),
 finished as (
     delete from pgbroker.job
-    where id = any (array(select id from locked where next_state >= {{ job.completed }}))
+    where ctid = any (array(select row_version from locked where next_state >= {{ job.completed }}))
+    returning id
+),
+-- A row that changed between the snapshot and the lock, as by a lease renewal, is not visible under its new ctid.
+finished_by_id as (
+    delete from pgbroker.job
+    where id = any (array(
+        select id from locked where next_state >= {{ job.completed }} and id not in (select finished.id from finished)
+    ))
 ),
 payload as (
     delete from pgbroker.job_payload
@@ -92,12 +103,12 @@ payload as (
 ),
 progress as (
     delete from pgbroker.job_progress
-    where job_id = any (array(select id from locked where is_tracked and next_state >= {{ job.completed }}))
+    where job_id = any (array(select id from unusual where is_tracked and next_state >= {{ job.completed }}))
     returning job_id, done, total, stage
 ),
 steps as (
     delete from pgbroker.job_step
-    where job_id = any (array(select id from locked where is_tracked and next_state in ({{ job.completed }}, {{ job.cancelled }})))
+    where job_id = any (array(select id from unusual where is_tracked and next_state in ({{ job.completed }}, {{ job.cancelled }})))
 ),
 archive as (
     {{ archive_rows }}
@@ -117,7 +128,7 @@ archive as (
         from locked
         left join payload on payload.job_id = locked.id
         left join progress on progress.job_id = locked.id
-        where next_state >= {{ job.completed }}
+        where has_history and next_state >= {{ job.completed }}
     ) as ended
 ),
 returned as (
@@ -172,12 +183,12 @@ returned as (
         lease_expires_at = null,
         started_at = null,
         worker_id = null
-    where id = any (array(select id from locked where next_state < {{ job.completed }}))
+    where id = any (array(select id from unusual where next_state < {{ job.completed }}))
 ),
 measured as not materialized (
     select
         worker_id, queue_id, job_type_id, outcome, coalesce(run_microseconds, 0) as ran,
-        (extract(epoch from leased_at - available_at) * 1000000)::bigint as waited
+        (date_part('epoch', leased_at - available_at) * 1000000)::bigint as waited
     from locked
     where outcome > {{ outcome.released }}
 ),

@@ -3,7 +3,8 @@
 --          to look at), batch bigint, scan bigint (how many to look at; more than batch while jobs are being parked),
 --          begin bigint (how many begin at once; a job whose lease has expired before is taken only as one of these),
 --          lease_seconds float8, worker_id bigint, registration text, versions bigint[] (see is_known_version),
---          most_suspicion bigint (one suspect up to it is taken; the worker records its start later)
+--          most_suspicion bigint (one suspect up to it is taken; the worker records its start later),
+--          needs_permit boolean (look at no jobs unless try_claim_permit succeeded)
 -- returns: a ClaimedJob a row, in no order
 -- moves:   pending -> running
 -- locks:   job rows in claim order, skipping rows that others hold; nothing is waited for
@@ -14,6 +15,7 @@ candidate as materialized (
     select {{ candidate_columns }}, 0 as turn
     from pgbroker.job
     where claim_order >= to_timestamp(%(floor)s::float8)
+      and (not %(needs_permit)s::boolean or ({{ passed('pgbroker.claim_permit', boolean[]) }})[1])
       and {{ is_claimable }}
     order by claim_order, id
     limit %(scan)s::bigint

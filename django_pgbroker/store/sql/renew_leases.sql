@@ -9,9 +9,7 @@
 with held as materialized (
     select id, cancel_requested_at, started_at, lease_expires_at
     from pgbroker.job
-    where id = any (%(ids)s::bigint[])
-      and state = {{ job.running }}
-      and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]
+    where {{ is_claim_held }}
     order by id
     for no key update skip locked
 ),

@@ -17,6 +17,9 @@ from django_pgbroker.worker.session import Session
 #: Prefetch this much handler time: hundreds of fast jobs, and no slow ones.
 _PREFETCH_SECONDS = 0.1
 
+#: A batch up to this size is not split, because the commit is most of its cost.
+_SMALL_BATCH = 200
+
 #: Under a limit or in a fair queue, the prefetch, patience and stall times shrink by this factor. A job is then
 #: prefetched only if it can start about as soon as a new poll could return it.
 _SHORT_FACTOR = 0.1
@@ -112,9 +115,13 @@ class Fetcher:
         if not self.has_room(held):
             self._position = 0
             return []
-        room, free = self.target - held, max(self._concurrency - held, 0)
+        free = max(self._concurrency - held, 0)
+        # With two equal batches, the pool runs one while the server acknowledges and replaces the other.
+        room = min(self.target - held, max(math.ceil(self.target / 2), free, _SMALL_BATCH))
         if self._is_strict:
-            return [poller.poll(room, now, begin=min(room, free)) for poller in self._next_in_order(now)]
+            # Waiting for a permit would let a later queue go first.
+            polls = [poller.poll(room, now, begin=min(room, free)) for poller in self._next_in_order(now)]
+            return [poll._replace(needs_permit=False) for poll in polls]
         return self._share(room, free, now)
 
     def _next_in_order(self, now: float) -> list[QueuePoller]:

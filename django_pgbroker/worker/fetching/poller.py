@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.records import ClaimedJob, PollStatus, Promotion
+from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.claim import ANY_SUSPICION, NO_FLOOR, FairTurn
 from django_pgbroker.store.promote import NO_BUDGET
@@ -45,6 +46,11 @@ _MANY_A_SECOND = 4
 #: are below the floor, and wait for a poll of the head.
 _MARGIN_SECONDS = 0.25
 
+#: Claiming this many jobs from a backlog needs a permit. After each refusal, the delay doubles within this range.
+_LARGE_BATCH = 100
+_FIRST_REFUSED_SECONDS = 0.05
+_LONGEST_REFUSED_SECONDS = 1.0
+
 
 class Poll(NamedTuple):
     """One claim statement: claim ``batch`` jobs, of which ``begin`` start at once.
@@ -65,6 +71,7 @@ class Poll(NamedTuple):
     fair_turn: FairTurn | None = None
     reads_status: bool = False
     skipped_type_ids: frozenset[int] = frozenset()
+    needs_permit: bool = False
 
     @property
     def job_type_ids(self) -> str:
@@ -125,6 +132,8 @@ class QueuePoller:
         self._is_woken = False
         self._has_news = False
         self._spread = 0.0
+        self._refusals = BackoffTimer(_FIRST_REFUSED_SECONDS, _LONGEST_REFUSED_SECONDS)
+        self._is_refused = False
         self._next_due_at = 0.0
         #: The earliest due time announced since the last poll began. That poll's result may not include it.
         self._expected_at = math.inf
@@ -135,7 +144,7 @@ class QueuePoller:
     def wake(self, now: float) -> None:
         """Poll soon: at once, or after a random delay if other workers keep claiming the jobs first."""
         # Draw once. The minimum of a draw per wake would be close to zero.
-        if not self._is_woken or not self._spread:
+        if not self._is_refused and (not self._is_woken or not self._spread):
             self.next_poll_at = min(self.next_poll_at, now + self._spread * random.random())  # noqa: S311 - no secret
         self._next_due_at = 0.0
         self._pause = self._poll_min
@@ -176,6 +185,7 @@ class QueuePoller:
             skipped_type_ids=skipped,
             # A poll that fills its batch has left no job to an admission.
             reads_status=bool(admits or fair_turn or self._was_short or is_promotion_due),
+            needs_permit=batch >= _LARGE_BATCH and not (admits or fair_turn or self._was_short),
         )
 
     def _choose_promote_floor(self, now: float) -> float:
@@ -193,6 +203,8 @@ class QueuePoller:
         status: PollStatus | None = None,
     ) -> None:
         """Schedule the next poll from the result of this one, and from the requests that arrived since it began."""
+        self._is_refused = False
+        self._refusals.reset()
         found_nothing = not claims
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
@@ -212,6 +224,13 @@ class QueuePoller:
         if self._is_woken:
             self._is_woken = False  # wake() schedules a poll only for the first wake.
             self.wake(now)
+
+    def back_off(self, poll: Poll, promotion: Promotion | None, now: float) -> None:
+        """Wait after a poll that got no permit. Wakes don't shorten the wait, because other workers are claiming."""
+        if promotion is not None:
+            self._learn_promotion(poll, promotion, now)
+        self._is_refused = True
+        self.next_poll_at = now + self._refusals.next_seconds()
 
     def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> None:
         token_at = self.limits.learn(status, claims, now, has_skipped=bool(poll.skipped_type_ids))

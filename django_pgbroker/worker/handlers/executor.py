@@ -358,6 +358,8 @@ def _describe_open(aliases: Sequence[str]) -> str:
 
 def take_value(value: Any) -> Any:
     """Return a handler's result. A returned directive is raised, and a lazy value raises ``NothingRan``."""
+    if value is None:
+        return None
     if isinstance(value, Directive):
         raise value
     # A JobHandle is awaitable, but its job runs whether or not it is awaited.

@@ -126,6 +126,11 @@ class Directory:
             claim.id, name, queue, claim.tenant_name, claim.attempt, self.worker_id, claim.correlation_id
         )
 
+    @property
+    def keeping_only_failures(self) -> list[int]:
+        """The IDs of the job types with ``keep="failures"``."""
+        return [type_id for type_id, job_type in self.job_types.items() if job_type.keep == "failures"]
+
     @cached_property
     def chunks(self) -> dict[int, int]:
         """The chunk size of each chunked job type, by ID."""
