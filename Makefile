@@ -10,7 +10,7 @@ export PYTHON
 unexport PYTHONDONTWRITEBYTECODE
 export PYTHONPYCACHEPREFIX := $(CURDIR)/.tools/pycache
 
-.PHONY: help demo test test-slow lint docs drill stop clean environment
+.PHONY: help demo test test-slow lint docs drill bench soak stop clean environment
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile
@@ -29,6 +29,13 @@ test-slow: environment ## Run the tests that start processes or use large data s
 
 drill: environment ## Run the long stress tests and all query plan tests (for longer random runs: DRILL_SECONDS=3600)
 	@$(RUN) -m pytest -n auto -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)
+
+bench: ## Compare speed with other job queues, in about 10 minutes (options: ARGS=--help)
+	@$(BOOT) --venv .tools/bench/venv --requirements requirements/bench.txt
+	@.tools/bench/venv/bin/python -m tools.bench_peers $(ARGS)
+
+soak: environment ## Run a long mixed workload with worker crashes (options: ARGS=--help)
+	@$(RUN) -m tools.soak $(ARGS)
 
 lint: environment ## Check style, types and migrations
 	@$(RUN) -m ruff check .

@@ -1,0 +1,1 @@
+"""One program per job queue. protocol.py describes how the benchmark runs them."""

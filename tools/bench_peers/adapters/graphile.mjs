@@ -1,0 +1,59 @@
+// graphile-worker with the settings from the performance page of its documentation. See protocol.py for the commands.
+import { createRequire } from "node:module";
+import { setTimeout as sleep } from "node:timers/promises";
+
+const config = JSON.parse(process.env.BENCH_CONFIG);
+const { Logger, makeWorkerUtils, run, runMigrations } = createRequire(`${config.home}/`)("graphile-worker");
+const options = {
+  logger: new Logger(() => (level, message) => level === "error" && console.error(message)),
+  preset: {
+    worker: {
+      connectionString: config.url,
+      concurrentJobs: config.kind === "wait" ? config.concurrency : 24,
+      maxPoolSize: 25,
+      localQueue: { size: 500 },
+      completeJobBatchDelay: 0,
+      failJobBatchDelay: 0,
+    },
+  },
+};
+const startTimes = new Map();
+const emit = (event, value) => console.log(JSON.stringify({ event, value }));
+const microseconds = () => Number(process.hrtime.bigint() / 1000n);
+
+async function bench({ value }) {
+  startTimes.set(value, microseconds());
+  if (startTimes.size === 1) emit("started", Date.now() / 1000);
+  if (startTimes.size === config.count) {
+    emit("ran", config.kind === "pickup" ? Array.from(startTimes, ([sent, start]) => start - sent) : []);
+  }
+  if (config.kind === "wait") await sleep(config.wait_seconds * 1000);
+}
+
+async function produce(jobsPerCall, enqueue) {
+  const utils = await makeWorkerUtils(options);
+  await enqueue(utils, 0);
+  const start = performance.now();
+  for (let value = jobsPerCall; value < config.count; value += jobsPerCall) await enqueue(utils, value);
+  emit("enqueued", ((config.count - jobsPerCall) * 1000) / (performance.now() - start));
+  await utils.release();
+}
+
+function enqueueBatch(utils, first) {
+  const length = Math.min(config.batch_size, config.count - first);
+  return utils.addJobs(Array.from({ length }, (_, i) => ({ identifier: "bench", payload: { value: first + i } })));
+}
+
+async function enqueueAndPause(utils) {
+  const [shortest, longest] = config.gap_seconds;
+  await utils.addJob("bench", { value: microseconds() });
+  await sleep(1000 * (shortest + Math.random() * (longest - shortest)));
+}
+
+await {
+  install: () => runMigrations(options),
+  single: () => produce(1, (utils, value) => utils.addJob("bench", { value })),
+  bulk: () => produce(config.batch_size, enqueueBatch),
+  paced: () => produce(1, enqueueAndPause),
+  work: () => run({ ...options, taskList: { bench } }),
+}[config.command]();

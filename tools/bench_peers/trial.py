@@ -1,0 +1,120 @@
+"""The measurements. Every system is timed by this code, with one worker process and a fresh database."""
+
+import json
+import statistics
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass
+
+from redis import Redis
+
+from tools.bench_peers.process import BenchmarkError, Process
+from tools.bench_peers.servers import Database, wait_until
+from tools.bench_peers.systems import HOME, System
+
+# Awa documents at most one notification per 50 ms, so shorter gaps would add to its latency.
+WORKLOAD = {"threads": 10, "concurrency": 100, "wait_seconds": 0.02, "gap_seconds": (0.05, 0.06)}
+BATCH_SIZE = 1000
+SINGLE_JOBS = 1000
+PICKUP_JOBS = 40
+# Drivers prepare a statement after five calls, and PostgreSQL caches its plan after five more.
+PICKUP_WARMUP_JOBS = 12
+
+type Sample = dict[str, float | list[float]]
+
+
+@dataclass
+class Trial:
+    system: System
+    database: Database
+    redis_socket: str | None = None
+    scale: float = 1
+
+    def measure(self, kind: str) -> Sample:
+        if kind == "single":
+            return {"single": self.enqueue("single", "noop", self.scaled(SINGLE_JOBS))}
+        if kind == "pickup":
+            return self.pickup(self.scaled(PICKUP_JOBS))
+        return self.drain(kind, self.scaled(self.system.jobs[kind])) if kind in self.system.jobs else {}
+
+    def scaled(self, count: int) -> int:
+        return max(10, round(count * self.scale))
+
+    def start(self, command: str, kind: str, count: int) -> Process:
+        config = {
+            **WORKLOAD,
+            "command": command,
+            "kind": kind,
+            "count": count,
+            "batch_size": min(BATCH_SIZE, count // 2),
+            "url": self.database.url,
+            "redis_socket": self.redis_socket,
+            "home": str(HOME),
+            "settings": self.system.settings,
+            "job_options": self.system.job_options,
+        }
+        return Process(*self.system.command, BENCH_CONFIG=json.dumps(config))
+
+    def install(self) -> None:
+        self.database.connection.execute("CREATE TABLE bench_account (id bigint PRIMARY KEY, balance integer NOT NULL)")
+        with self.start("install", "noop", 0) as process:
+            if process.expect("exited"):
+                raise process.exit_error()
+
+    def enqueue(self, command: str, kind: str, count: int) -> float:
+        with self.start(command, kind, count) as producer:
+            rate = producer.expect("enqueued")
+            producer.expect("exited")
+        return rate
+
+    def is_drained(self, count: int) -> bool:
+        if self.system.unfinished is None:
+            with Redis(unix_socket_path=self.redis_socket) as redis:
+                return not redis.exists("celery", "unacked")
+        return self.database.value(f"SELECT NOT EXISTS ({self.system.unfinished.format(count=count)})")
+
+    def drain(self, kind: str, count: int) -> Sample:
+        """Time a backlog from the start of the first handler until the last completion is stored."""
+        database = self.database
+        if kind == "orm":
+            database.connection.execute("INSERT INTO bench_account SELECT generate_series(0, %s::int - 1), 0", [count])
+        bulk_rate = self.enqueue("bulk", kind, count)
+        database.connection.execute("ANALYZE")
+        if self.is_drained(count):
+            raise BenchmarkError("The enqueued jobs were not found.")
+        database.connection.execute("CHECKPOINT")
+        lsn = database.value("SELECT pg_current_wal_insert_lsn()")
+        with self.start("work", kind, count) as worker:
+            start = worker.expect("started")
+            # Polling begins after the last handler has started, so that it doesn't slow down the drain.
+            worker.expect("ran")
+            last_handler = time.time()
+            end = wait_until(lambda: self.is_drained(count), "The completions were not stored")
+            wal_bytes = database.value("SELECT (pg_current_wal_insert_lsn() - %s)::bigint", lsn)
+        if wrong := database.value("SELECT count(*) FROM bench_account WHERE balance <> 1"):
+            raise BenchmarkError(f"{wrong} rows were not updated exactly once.")
+        sample: Sample = {
+            kind: count / (end - start),
+            f"{kind}_jobs": count,
+            f"{kind}_tail_seconds": end - last_handler,
+        }
+        if kind == "noop":
+            sample["bulk"] = bulk_rate
+            if not self.redis_socket:
+                sample["wal"] = wal_bytes / count
+        return sample
+
+    @contextmanager
+    def ready_worker(self, further_jobs: int = 0) -> Iterator[Process]:
+        """Start a worker, and run one job to confirm that it has finished starting."""
+        with self.start("work", "pickup", 1 + further_jobs) as worker:
+            self.enqueue("single", "pickup", 1)
+            worker.expect("started")
+            yield worker
+
+    def pickup(self, count: int) -> Sample:
+        with self.ready_worker(PICKUP_WARMUP_JOBS + count) as worker:
+            self.enqueue("paced", "pickup", PICKUP_WARMUP_JOBS + count)
+            latencies = [microseconds / 1000 for microseconds in worker.expect("ran")[-count:]]
+        return {"pickup": statistics.median(latencies), "pickup_samples": latencies}
