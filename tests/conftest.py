@@ -11,6 +11,7 @@ pytest_plugins = [
     "tests.fixtures.database",
     "tests.fixtures.schedules",
     "tests.fixtures.statistics",
+    "tests.fixtures.hidden_work",
 ]
 
 # No limits of time and no luck; `--hypothesis-profile default` looks for new examples.

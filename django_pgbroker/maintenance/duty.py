@@ -7,6 +7,7 @@ from functools import cached_property
 
 from django_pgbroker.maintenance.grace_period import GracePeriod
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.maintenance_work import Work
 
 
 @dataclass(frozen=True)
@@ -47,11 +48,17 @@ class Duty(ABC):
     is_routine: bool = False
     #: False for a duty that commits in steps of its own and minds other processes by itself: no transaction, no lock.
     in_transaction: bool = True
+    #: How long after a run the task can be skipped for lack of work. See ``GatedDuty``.
+    max_skip_seconds: float = 0
 
     @cached_property
     def grace(self) -> GracePeriod:
         """While it lasts, jobs stay with workers that may be alive. The runner replaces it with its own."""
         return GracePeriod()
+
+    def can_skip(self, work: Work) -> bool:
+        """Return whether the result of the shared check leaves this task nothing to do."""
+        return self.name not in work.tasks
 
     @abstractmethod
     def tick(self, gateway: Gateway, batch: int) -> Swept:
@@ -60,3 +67,13 @@ class Duty(ABC):
         Raises:
             psycopg.Error: the runner rolls back, logs, and comes again later.
         """
+
+
+class GatedDuty(Duty):
+    """A frequent task that is skipped while the system is idle.
+
+    If it can have work when no job is active, it needs a condition in ``find_maintenance_work.sql``. Cleanup that can
+    wait for ``max_skip_seconds`` needs none.
+    """
+
+    max_skip_seconds: float = 600

@@ -38,6 +38,14 @@ class Pace:
         self.due_at = time.monotonic() + _draw(0, min(duty.interval_seconds, _STAGGER_SECONDS))
         self._backoff = BackoffTimer(first_seconds=1.0, cap_seconds=_FAILURE_CAP_SECONDS)
         self._told_at = float("-inf")
+        self._succeeded_at = float("-inf")
+        self._has_more = False
+
+    @property
+    def must_run(self) -> bool:
+        """Whether the task runs without a check for work: it is new, failed, unfinished, or was skipped for long."""
+        is_overdue = time.monotonic() - self._succeeded_at >= self.duty.max_skip_seconds
+        return is_overdue or self._has_more or self.failures > 0
 
     @property
     def wait_seconds(self) -> float:
@@ -46,12 +54,14 @@ class Pace:
 
     def come_again(self, has_more: bool) -> None:
         """Set the next tick after one that was run or left to another process."""
+        self._has_more = has_more
         seconds = self.duty.interval_seconds
         self._wait(min(_BREATH_SECONDS, seconds) if has_more else seconds * _draw(0.9, 1.1))
 
     def record_success(self) -> bool:
         """Take a tick that went well into account; whether it ended a row of failures."""
         has_recovered = self.failures > 0
+        self._succeeded_at = time.monotonic()
         self.failures = 0
         self.is_failing = False
         self._backoff.reset()

@@ -15,6 +15,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.maintenance.duty import Duty, Swept
 from django_pgbroker.maintenance.grace_period import GracePeriod
 from django_pgbroker.maintenance.pace import Pace
+from django_pgbroker.maintenance.work_check import WorkCheck
 from django_pgbroker.runtime.announcer import announce
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 from django_pgbroker.runtime.connections import open_gateway, require_primary
@@ -79,6 +80,7 @@ class MaintenanceRunner:
         self._grace = GracePeriod()
         for pace in self._paces:
             pace.duty.grace = self._grace
+        self._work_check = WorkCheck()
         self._stopping = stopping
         self._role = f"maintenance {label}".strip()
         self._gateway: Gateway | None = None
@@ -185,7 +187,12 @@ class MaintenanceRunner:
             self._wait_for_database(error)
             return
         try:
-            pace.come_again(has_more=self._sweep_in_rounds(gateway, pace))
+            if not pace.must_run and self._work_check.can_skip(gateway, pace.duty):
+                # Waiting for the task's own interval would add the age of the check to its latency.
+                pace.due_at = self._work_check.expires_at
+                self._note_database_is_there()
+            else:
+                pace.come_again(has_more=self._sweep_in_rounds(gateway, pace))
         except Exception as error:  # whatever a duty raises, the others go on
             if self._stopping.is_set():
                 return
@@ -254,6 +261,7 @@ class MaintenanceRunner:
         if self._gateway is None or self._gateway.connection.closed:
             self._gateway = open_gateway(self._alias, self._role, lock_timeout=_LOCK_TIMEOUT)
             require_primary(self._gateway.connection)
+            self._work_check = WorkCheck()
             away_seconds = time.monotonic() - self._succeeded_at
             self._grace.restart(is_after_outage=self._is_away and away_seconds > self._grace.seconds)
         return self._gateway

@@ -8,13 +8,14 @@ from functools import partial
 from django.db import DatabaseError, connections
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import Duty, Swept
+from django_pgbroker.maintenance.duty import GatedDuty, Swept
 from django_pgbroker.maintenance.replanning import Replanning
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences, retry_failed_schedules
 from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences, ScheduleTick
 from django_pgbroker.runtime.django_connections import discard_connection
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.maintenance_work import Work
 from django_pgbroker.store.schedules.failed_schedules import find_failed_schedules
 from django_pgbroker.store.schedules.occurrences import has_due_schedules
 from django_pgbroker.store.schedules.schedule_plans import rewind_schedules
@@ -26,7 +27,7 @@ _LOOK_BACK_SECONDS = 10.0
 _STEP_BACK = timedelta(minutes=1)
 
 
-class Scheduler(Duty):
+class Scheduler(GatedDuty):
     """Occurrences of schedules. Where nothing is due, a tick is one query.
 
     The jobs are stored as those of any caller are, on Django's connection of this thread, in a transaction that holds
@@ -52,6 +53,16 @@ class Scheduler(Duty):
             return _run_tick(gateway.alias, partial(make_due_occurrences, gateway.alias, batch))
         return Swept(0)
 
+    def can_skip(self, work: Work) -> bool:
+        """Keep watching the database's clock while the task is skipped."""
+        if not self._replanning.is_done or self._has_clock_gone_back(work.now):
+            return False
+        self._seen = work.now
+        return super().can_skip(work)
+
+    def _has_clock_gone_back(self, now: datetime) -> bool:
+        return self._seen is not None and now < self._seen - _STEP_BACK
+
     def _begin(self, gateway: Gateway, batch: int) -> Swept:
         """Work out a page of the schedules anew; with the last one, set back what counts from a time to come."""
         swept = self._replanning.take_page(gateway, batch)
@@ -67,7 +78,7 @@ class Scheduler(Duty):
         """
         is_whole = self._quiet_since is None or time.monotonic() >= self._look_back_at
         is_due, now = has_due_schedules(gateway, None if is_whole else self._quiet_since)
-        if self._seen is not None and now < self._seen - _STEP_BACK:
+        if self._has_clock_gone_back(now):
             is_due = self._rewind(gateway) or is_due
         if is_whole:
             self._look_back_at = time.monotonic() + _LOOK_BACK_SECONDS
@@ -89,7 +100,7 @@ class Scheduler(Duty):
         return bool(rewound)
 
 
-class ScheduleRetrier(Duty):
+class ScheduleRetrier(GatedDuty):
     """Try each failed run once in this process. During a deploy, the process that failed may have had older code."""
 
     name = "schedule_retrier"

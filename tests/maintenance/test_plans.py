@@ -2,6 +2,7 @@
 
 import pytest
 
+from django_pgbroker.store.statement import statement
 from tests.fixtures.statistics import forget_statistics
 from tests.maintenance import plans
 
@@ -30,3 +31,18 @@ def test_a_statement_without_its_index_is_found_out(gateway, rows):
         gateway.connection.execute("rollback")
     assert "job_expiring" not in plan.indexes
     assert plan.rows_read["job"] > 400
+
+
+@pytest.mark.parametrize("seeded", plans.STATES, indirect=True, ids=lambda state: state.__name__)
+def test_the_check_for_work_reads_one_job_at_most(gateway, rows, seeded):
+    def check(readable):
+        for cache_mode in ("force_custom_plan", "force_generic_plan"):
+            plan = plans.plan_of(gateway, "find_maintenance_work", {"seconds": 3.0}, cache_mode)
+            assert set(statement("find_maintenance_work").header["index"].split(", ")) <= plan.indexes, plan
+            assert plan.scanned <= {"queue"}, plan
+            assert plan.rows_read["job"] == readable, plan
+
+    check(1)
+    rows.run("delete from pgbroker.job where state <> 2")
+    rows.run("update pgbroker.job set available_at = now() + interval '1 day', expires_at = now() + interval '2 days'")
+    check(0)

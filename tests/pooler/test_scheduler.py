@@ -7,6 +7,7 @@ import pytest
 from django_pgbroker import create_schedule
 from django_pgbroker.models import Job, Schedule, ScheduleRun
 from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.store.maintenance_work import find_work
 from tests.fixtures.schedules import JOB, NOON, begin_scheduler
 from tests.pooler.traces import CLEAN, read_traces
 
@@ -35,6 +36,7 @@ def test_occurrences_are_made_once_and_nothing_is_left_on_the_server(schedules, 
     create_schedule("group", {**GROUP, "cron": "* * * * *", "tz": "UTC"}, actor="olga")
     scheduler = begin_scheduler(gateway)
     assert scheduler.tick(gateway, 100).moved == 0
+    assert "scheduler" in find_work(gateway, 60).tasks
 
     for minute in (1, 2):
         schedules.set_clock(NOON + timedelta(minutes=minute))

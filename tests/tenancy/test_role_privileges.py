@@ -13,12 +13,15 @@ from django.utils import timezone
 import django_pgbroker as broker
 from django_pgbroker import JobState, all_tenants, tenant
 from django_pgbroker.maintenance.duties import DUTIES
+from django_pgbroker.maintenance.expirer import Expirer
 from django_pgbroker.maintenance.payload_files import PayloadFilePruner
 from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.work_check import WorkCheck
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models import AuditEntry, Job
 from django_pgbroker.operations.doctor.examination import examine
 from django_pgbroker.operations.installation import has_stored_work
+from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.statement import statement, statement_names
 from django_pgbroker.tenancy import Scope, Scoped
@@ -324,3 +327,16 @@ def test_the_doctor_and_the_status_work(roles, role):
 
 def test_the_doctor_reports_a_login_that_bypasses_the_policies(roles):
     assert examine().findings["isolation"].level == "alarm"
+
+
+def test_the_check_for_maintenance_work_sees_every_tenant(roles, echo):
+    def is_idle():
+        with roles.login("worker"):
+            gateway = open_gateway("default", "test")
+            with gateway.connection:
+                return WorkCheck().can_skip(gateway, Expirer())
+
+    assert is_idle()
+    with tenant("acme"):
+        echo.enqueue()
+    assert not is_idle()

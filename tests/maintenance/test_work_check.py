@@ -1,0 +1,139 @@
+"""Idle maintenance shares one check for work. ``tests/fixtures/hidden_work.py`` checks it in the tests of each task."""
+
+import threading
+from datetime import timedelta
+from types import SimpleNamespace
+
+import pytest
+
+from django_pgbroker.domain.states import JobState
+from django_pgbroker.maintenance import pace, work_check
+from django_pgbroker.maintenance.duties import DUTIES
+from django_pgbroker.maintenance.expirer import Expirer
+from django_pgbroker.maintenance.runner import MaintenanceRunner
+from django_pgbroker.maintenance.sampler import Sampler
+from django_pgbroker.operations.queue_status import SAMPLE_LIFETIME
+from django_pgbroker.runtime.connections import open_gateway
+from django_pgbroker.store import frozen_sessions
+from django_pgbroker.store.maintenance_work import find_work
+from tests.fixtures.schedules import NOON, begin_scheduler
+
+GATED = [duty for duty in DUTIES if duty.max_skip_seconds]
+
+
+@pytest.fixture
+def loop(broker_database, monkeypatch):
+    """A runner on a simulated clock, after the first run of each task. ``advance()`` returns the tasks that ran."""
+    loop = SimpleNamespace(now=0.0, checks=0)
+
+    def counted_find_work(*arguments):
+        loop.checks += 1
+        return find_work(*arguments)
+
+    def advance(seconds):
+        end, before = loop.now + seconds, {name: totals.runs for name, totals in runner.totals.items()}
+        while (due := min(runner._paces, key=lambda each: each.due_at)).due_at <= end:
+            loop.now = max(loop.now, due.due_at)
+            runner._take_turn(due)
+        loop.now = end
+        return {name for name, totals in runner.totals.items() if totals.runs > before[name]}
+
+    for module in (pace, work_check):
+        monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=lambda: loop.now))
+    monkeypatch.setattr(work_check, "find_work", counted_find_work)
+    loop.runner = runner = MaintenanceRunner("default", GATED, threading.Event())
+    loop.advance = advance
+    assert advance(20) == set(runner.totals)
+    loop.checks = 0
+    yield loop
+    runner._disconnect()
+
+
+def test_an_idle_runner_only_checks_and_samples(loop, rows, schedules):
+    schedules.add(cron="* * * * *", since=schedules.now + timedelta(days=1))
+    rows.job(rows.queue(), JobState.SCHEDULED, due_in=3600, expires_in=7200)
+    assert loop.advance(30) == {"sampler"}
+    assert loop.checks == 10
+    assert loop.runner.readiness_failure() is None
+
+
+def test_every_task_runs_at_the_first_check_after_a_job_arrives(loop, rows):
+    rows.job(rows.queue())
+    assert loop.advance(3) == set(loop.runner.totals)
+
+
+def test_skipped_tasks_still_run_occasionally(loop):
+    assert "blocked_sweeper" in loop.advance(60)
+    assert loop.advance(540) == set(loop.runner.totals)
+
+
+def test_every_task_runs_if_the_check_fails(loop, monkeypatch):
+    monkeypatch.setattr(work_check, "find_work", lambda gateway, _: gateway.connection.execute("select 1 / 0"))
+    assert loop.advance(3) == set(loop.runner.totals)
+    assert loop.runner.readiness_failure() is None
+
+
+def test_a_single_run_skips_nothing(loop):
+    assert None not in [report.moved for report in loop.runner.run_once()]
+    assert loop.checks == 0
+
+
+def test_a_failed_or_unfinished_task_is_not_skipped():
+    task = pace.Pace(Expirer())
+    task.record_success()
+    task.come_again(has_more=True)
+    assert task.must_run
+    task.come_again(has_more=False)
+    assert not task.must_run
+    task.record_failure(is_timeout=False)
+    assert task.must_run
+
+
+@pytest.mark.slow
+def test_a_check_that_times_out_leaves_the_connection_usable(gateway, rival):
+    with rival.transaction():
+        rival.connection.execute("lock pgbroker.error_delta")
+        assert not work_check.WorkCheck().can_skip(gateway, Expirer())
+    assert work_check.WorkCheck().can_skip(gateway, Expirer())
+
+
+@pytest.mark.parametrize("state", [JobState.PENDING, JobState.RUNNING, JobState.SCHEDULED, JobState.BLOCKED])
+def test_an_active_job_reports_every_task(gateway, rows, state):
+    rows.job(rows.queue(), state)
+    assert find_work(gateway, 0) is None
+
+
+def test_a_read_only_server_reports_every_task(gateway):
+    gateway.connection.execute("set default_transaction_read_only = on")
+    assert find_work(gateway, 0) is None
+
+
+def test_a_schedule_is_reported_before_it_is_due(gateway, schedules):
+    schedules.set_clock(NOON - timedelta(seconds=2))
+    schedules.add(cron="* * * * *")
+    assert ["scheduler" in find_work(gateway, seconds).tasks for seconds in (1, 3)] == [False, True]
+
+
+def test_a_skipped_scheduler_notices_that_the_clock_went_back(gateway, schedules):
+    scheduler = begin_scheduler(gateway)
+    schedules.set_clock(NOON)
+    assert scheduler.can_skip(find_work(gateway, 3))
+    schedules.set_clock(NOON - timedelta(minutes=2))
+    assert not scheduler.can_skip(find_work(gateway, 3))
+
+
+@pytest.mark.parametrize(("age", "running"), [(SAMPLE_LIFETIME - timedelta(seconds=3), 0), (timedelta(0), 1)])
+def test_an_old_or_outdated_sample_is_reported(gateway, rows, schedules, age, running):
+    schedules.set_clock(NOON)
+    rows.queue()
+    Sampler().tick(gateway, 10)
+    assert not find_work(gateway, 3).tasks
+    rows.run("update pgbroker.queue set sampled_at = %s, running_count = %s", NOON - age, running)
+    assert find_work(gateway, 3).tasks == {"sampler"}
+
+
+def test_a_frozen_session_is_reported(gateway, monkeypatch):
+    assert "frozen_sessions" not in find_work(gateway, 3).tasks
+    monkeypatch.setattr(frozen_sessions, "FROZEN_SECONDS", 0.0)
+    with open_gateway("default", "worker").connection as frozen, frozen.transaction():
+        assert "frozen_sessions" in find_work(gateway, 3).tasks
