@@ -137,3 +137,33 @@ def test_a_frozen_session_is_reported(gateway, monkeypatch):
     monkeypatch.setattr(frozen_sessions, "FROZEN_SECONDS", 0.0)
     with open_gateway("default", "worker").connection as frozen, frozen.transaction():
         assert "frozen_sessions" in find_work(gateway, 3).tasks
+
+
+@pytest.mark.parametrize(
+    ("row", "tasks"),
+    [
+        ("parent_ending (job_id) values (1)", None),
+        ("run_group_delta (run_group_id) values (1)", None),
+        ("error_delta values (default, 1, 1, 1, 1, 1, 1, now(), 1)", {"error_grouper"}),
+        ("job_dependency (job_id, tenant_id, signal) values (2, 1, 'paid')", {"signals"}),
+        (
+            "job_dependency (job_id, tenant_id, wanted, is_deferred, deadline_at) values (2, 1, '{}', true, now())",
+            {"deferred", "settler"},
+        ),
+    ],
+)
+def test_work_that_outlives_its_job_is_reported(gateway, rows, row, tasks):
+    rows.run(f"insert into pgbroker.{row}")
+    work = find_work(gateway, 0)
+    assert (work and work.tasks - {"sampler"}) == tasks
+
+
+def test_a_delayed_job_that_expires_is_reported(gateway, rows):
+    rows.job(rows.queue(), JobState.SCHEDULED, due_in=3600, expires_in=-1)
+    assert find_work(gateway, 0) is None
+
+
+def test_a_failing_schedule_is_reported(gateway, rows, schedules):
+    schedules.add(cron="* * * * *")
+    rows.run("update pgbroker.schedule set failures = 1")
+    assert "schedule_retrier" in find_work(gateway, 0).tasks
