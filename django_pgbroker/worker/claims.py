@@ -202,8 +202,10 @@ class InFlightJobs:
 
         Nothing is logged without ``is_certain``: an atomic job may just have completed itself.
         """
+        # Read in this order: the main thread drops an acknowledged claim before it clears the tokens.
+        is_in_cycle = lease_token in self._in_cycle_tokens
         claim = self._claims.get(job_id)
-        is_current = claim is not None and claim.lease_token == lease_token and lease_token not in self._in_cycle_tokens
+        is_current = claim is not None and claim.lease_token == lease_token and not is_in_cycle
         if is_current and lease_token not in self._lost:
             self._lost.add(lease_token)
             if is_certain:

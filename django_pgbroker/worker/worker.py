@@ -47,6 +47,9 @@ _CHECK_SECONDS = 1.0
 #: Finished atomic jobs are counted within this time.
 _COUNT_SECONDS = 0.05
 
+#: While its backlog lasts at least twice this long, a worker collects successes for this long before it commits them.
+_COLLECT_SECONDS = 0.02
+
 _CONNECTION_ERRORS = (
     psycopg.OperationalError,
     psycopg.InterfaceError,
@@ -234,6 +237,10 @@ class Worker:
     def _work_once(self, session: Session) -> None:
         self.health.note_iteration()
         verdicts, wakes = self._read_inbox(self._wait_seconds())
+        if seconds := self._collect_seconds(verdicts):
+            time.sleep(seconds)
+            more_verdicts, more_wakes = self._read_inbox(0)
+            verdicts, wakes = verdicts + more_verdicts, wakes + more_wakes
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
         self._controller.apply_commands()
         for wake in wakes:
@@ -263,6 +270,14 @@ class Worker:
         verdicts = self._state.breakers.divert(verdicts, self._state.in_flight.identify)
         self._state.in_flight.accept(verdicts)
         return verdicts, wakes
+
+    def _collect_seconds(self, verdicts: Sequence[Verdict]) -> float:
+        """Return how long to wait for more outcomes. A poll cycle for each would cost as much as a short job."""
+        seconds = self._cycled_at + _COLLECT_SECONDS - time.monotonic()
+        if seconds <= 0 or not verdicts:
+            return 0.0
+        is_busy = self._dispatcher.is_busy_for(2 * _COLLECT_SECONDS)
+        return seconds if is_busy and all(each.outcome is Outcome.COMPLETED for each in verdicts) else 0.0
 
     def _wait_seconds(self) -> float:
         if self._found or self._state.breakers.has_news:

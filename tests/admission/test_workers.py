@@ -77,7 +77,7 @@ def test_a_failing_job_keeps_its_place_in_its_sequence(declare, start):
     assert order == [0, 0, 1, 2, 3, 3, 4, 5, 6, 6]
 
 
-@pytest.mark.parametrize(("handler_seconds", "plain", "limited"), [(0.125, 9, 5), (0.0009765625, 517, 56)])
+@pytest.mark.parametrize(("handler_seconds", "plain", "limited"), [(0.125, 9, 5), (0.0009765625, 259, 56)])
 def test_only_very_short_jobs_are_prefetched_under_a_limit(handler_seconds, plain, limited):
     poller = QueuePoller("default", 1, 1, 0.01, 5.0)
     fetcher = Fetcher([poller], 5, 1000)

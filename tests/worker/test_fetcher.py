@@ -254,3 +254,20 @@ def test_strict_order_never_waits_for_a_permit(is_strict):
     [first] = made.plan(0, 0.0)
     first.poller.learn(first, [make_claim()] * 100, None, 0.0)
     assert [poll.needs_permit for poll in made.plan(0, 0.0)] == [not is_strict]
+
+
+def test_one_slow_job_after_a_fast_batch_keeps_the_prefetch_and_a_second_one_ends_it():
+    made = fetcher()
+    made.measure(500, 0.01)
+    made.measure(1, 0.5)
+    assert made.target == 104
+    made.measure(1, 0.5)
+    assert made.target < 10
+
+
+@pytest.mark.parametrize(("handler_seconds", "backlog", "lasts"), [(0.01, 17, True), (0.01, 15, False), (60, 3, False)])
+def test_successes_are_only_collected_while_every_slot_has_work(handler_seconds, backlog, lasts):
+    made = fetcher()
+    assert not made.lasts(backlog, 0.04)
+    made.measure(1, handler_seconds)
+    assert made.lasts(backlog, 0.04) is lasts

@@ -79,3 +79,21 @@ def test_one_whose_turn_failed_and_one_that_comes_late_are_handed_out(in_flight,
     in_flight.add([second._replace(lease_token=second.lease_token + 1)])
     in_flight.accept([completed(second)])
     assert [claim.lease_token for _, claim in in_flight.take_refused()] == [first.lease_token, second.lease_token]
+
+
+def test_a_cycle_that_ends_while_a_renewal_reports_its_job_loses_no_lease(first):
+    made = InFlightJobs()
+    made.add([first])
+    made.accept([completed(first)])
+    made.begin_cycle(10)
+
+    class EndsCycle(dict):
+        def get(self, job_id):
+            made._claims = dict(self)
+            made.end_cycle(AckReport(NOTHING, NOTHING))
+            return super().get(job_id)
+
+    made._claims = EndsCycle(made._claims)
+    made.note_lost(first.id, first.lease_token)
+    assert made.is_empty
+    assert not made.is_lost(first.lease_token)

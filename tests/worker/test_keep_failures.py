@@ -2,7 +2,7 @@
 
 import pytest
 
-from django_pgbroker import ConfigurationError, JobNotFound, JobState, Snooze, chain, redrive_jobs
+from django_pgbroker import ConfigurationError, JobNotFound, JobState, Snooze, group, redrive_jobs
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, JobTag, StatMinute
 from django_pgbroker.testing import run_jobs
 
@@ -49,7 +49,7 @@ def test_a_retried_snoozed_or_redriven_job_keeps_every_attempt(declare, db, erro
 def test_workflows_keep_their_jobs(work, run_until_empty):
     work.using(depends_on=work.enqueue()).enqueue()
     work.using(key="import").enqueue()
-    chain(work.s()).enqueue()
+    group(work.s(), work.s()).enqueue()
     expected = set(Job.objects.values_list("id", flat=True))
     work.enqueue()
     run_until_empty()

@@ -93,7 +93,9 @@ finished as (
 finished_by_id as (
     delete from pgbroker.job
     where id = any (array(
-        select id from locked where next_state >= {{ job.completed }} and id not in (select finished.id from finished)
+        select id from locked
+        where (select count(*) from finished) < cardinality(%(ids)s::bigint[])
+          and next_state >= {{ job.completed }} and id not in (select finished.id from finished)
     ))
 ),
 payload as (
@@ -126,8 +128,7 @@ archive as (
             error ->> 'message' as error_message,
             null::bigint as culprit_id
         from locked
-        left join payload on payload.job_id = locked.id
-        left join progress on progress.job_id = locked.id
+        left join (payload full join progress using (job_id)) on job_id = locked.id
         where has_history and next_state >= {{ job.completed }}
     ) as ended
 ),

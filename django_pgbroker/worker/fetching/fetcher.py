@@ -53,6 +53,7 @@ class Fetcher:
         self._is_strict = is_strict
         self._position = 0
         self._handler_seconds: float | None = None
+        self._last_sample = (0.0, 0.0)
         self._time_factor = 1.0
 
     @property
@@ -83,6 +84,11 @@ class Fetcher:
 
     def measure(self, calls: float, run_seconds: float) -> None:
         """Update the mean handler time from ``calls`` calls that took ``run_seconds`` in total."""
+        last_calls, last_seconds = self._last_sample
+        self._last_sample = calls, run_seconds
+        if calls <= self._concurrency and last_calls >= max(_RELIABLE_CALLS, 2 * self._concurrency):
+            # The slowest jobs of a batch finish last. On their own, they would misrepresent it.
+            calls, run_seconds = calls + last_calls, run_seconds + last_seconds
         newest = max(run_seconds / calls, _SHORTEST_SECONDS)
         known = newest if self._handler_seconds is None else self._handler_seconds
         self._handler_seconds = known + max(_SMOOTHING, min(calls / _RELIABLE_CALLS, 1)) * (newest - known)
@@ -91,9 +97,13 @@ class Fetcher:
         """Return whether the last job of the backlog would start too late."""
         return backlog_size > max(self._concurrency, self._jobs_per_second * _PATIENCE_SECONDS * self._time_factor)
 
+    def lasts(self, backlog_size: int, seconds: float) -> bool:
+        """Return whether a backlog is known to keep every slot busy for this long."""
+        return bool(self._jobs_per_second) and backlog_size >= max(self._concurrency, self._jobs_per_second * seconds)
+
     def forget_rate(self) -> None:
         """Stop prefetching until handler time has been measured again."""
-        self._handler_seconds = None
+        self._handler_seconds, self._last_sample = None, (0.0, 0.0)
 
     def has_room(self, held: int) -> bool:
         """Return whether a claim is worth a statement: a slot is free, or a quarter of the target.
@@ -232,6 +242,11 @@ class Dispatcher:
 
     def has_room(self, found: Sequence[PollResult]) -> bool:
         return any(feeder.fetcher.has_room(held) for feeder, held in self._count_held(found))
+
+    def is_busy_for(self, seconds: float) -> bool:
+        """Return whether some pools have jobs, and each of them can go this long without new ones."""
+        active = [feeder for feeder, held in self._count_held(()) if held]
+        return bool(active) and all(each.fetcher.lasts(each.pool.backlog_size, seconds) for each in active)
 
     def seconds_to_next_poll(self, now: float) -> float:
         return min(feeder.fetcher.seconds_to_next_poll(now) for feeder in self._feeders.values())
