@@ -60,6 +60,7 @@ class PollStatus(NamedTuple):
     without_slot: int = 0
     busy_keys: int = 0
     parked_type_ids: frozenset[int] = frozenset()
+    claim_seconds: float = 0.0
 
 
 class ErrorRecord(NamedTuple):

@@ -16,11 +16,17 @@ NO_BUDGET = 1.0
 
 
 def send_promote_jobs(
-    gateway: Gateway, queue_id: int, batch: int, floor: float = NO_FLOOR, retry_share: float = NO_BUDGET
+    gateway: Gateway,
+    queue_id: int,
+    batch: int,
+    floor: float = NO_FLOOR,
+    retry_share: float = NO_BUDGET,
+    *,
+    claim_floor: float = NO_FLOOR,
 ) -> psycopg.Cursor[Any]:
     """Send the promotion; in a pipeline its answer arrives with the transaction's end. See ``promote_jobs``."""
     params = {"queue_id": queue_id, "batch": batch, "floor": floor, "retry_share": retry_share}
-    return gateway.send("promote_jobs", params)
+    return gateway.send("promote_jobs", {**params, "claim_floor": claim_floor})
 
 
 def read_promotion(cursor: psycopg.Cursor[Any]) -> Promotion:

@@ -36,10 +36,11 @@ class PollResult:
     def __init__(self, session: Session, poll: Poll) -> None:
         gateway, poller, lease_seconds = session.gateway, poll.poller, session.options.settings.lease_seconds
         self.poll = poll
+        self._pollers = session.pollers
         self._promotion = None
         if poll.promote_floor is not None:
             self._promotion = send_promote_jobs(
-                gateway, poller.queue_id, poll.batch, poll.promote_floor, poller.retry_share
+                gateway, poller.queue_id, poll.batch, poll.promote_floor, poller.retry_share, claim_floor=poll.floor
             )
         self._permit = None
         if poll.needs_permit:
@@ -66,6 +67,16 @@ class PollResult:
 
     def __len__(self) -> int:
         return sum(cursor.rowcount for cursor in self._claims)
+
+    def update_poller(self, now: float) -> None:
+        """Schedule the queue's next poll from this result."""
+        poller = self.poll.poller
+        if self.is_refused:
+            poller.back_off(self.poll, self.promotion, now)
+            return
+        poller.learn(self.poll, self.claims, self.promotion, now, self.status)
+        if self.status and not self.status.limited:
+            poller.yield_to_backlog(self._pollers, self.status.claim_seconds, now)
 
     @cached_property
     def claims(self) -> list[ClaimedJob]:

@@ -394,10 +394,7 @@ class Worker:
         now = time.monotonic()
         waiting, self._found = self._found, []
         for found in waiting:
-            if found.is_refused:
-                found.poll.poller.back_off(found.poll, found.promotion, now)
-            else:
-                found.poll.poller.learn(found.poll, found.claims, found.promotion, now, found.status)
+            found.update_poller(now)
             self.claim_stats.add(found.poll.poller.name, found.claims, now)
             self._state.in_flight.add(found.claims)
             self._dispatcher.give(self._suspects.hold(found.claims))

@@ -7,9 +7,11 @@ from contextlib import contextmanager
 
 import pytest
 
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.claim import NO_FLOOR, send_claim_jobs
 from django_pgbroker.store.gateway import Gateway
+from django_pgbroker.store.promote import send_promote_jobs
 from django_pgbroker.store.statement import statement
 from tests.store.jobs import completed
 
@@ -58,3 +60,20 @@ def test_b054_a_claim_that_begins_where_the_last_one_ended_touches_no_more_than_
 
     assert from_the_head > first + 50, "the dead rows are there"
     assert last <= first + 10
+
+
+def test_the_retry_budget_skips_the_dead_rows_too(gateway, rival, shop):
+    def count(claim_floor):
+        with gateway.connection.transaction(force_rollback=True):
+            sent = send_promote_jobs(
+                Explainer(gateway.connection), shop.queue, 1, NO_FLOOR, 0.0, claim_floor=claim_floor
+            )
+            [[[plan]]] = sent.fetchall()
+        return plan["Plan"]["Shared Hit Blocks"] + plan["Plan"]["Shared Read Blocks"]
+
+    shop.fill(1, JobState.SCHEDULED)
+    shop.rows.run("update pgbroker.job set attempt = 1")
+    shop.fill(6_000)
+    with old_snapshot(rival):
+        floor = shop.claim(gateway, 5_000)[-1].claim_order
+        assert count(floor) + 50 < count(NO_FLOOR)

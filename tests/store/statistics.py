@@ -189,6 +189,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
         "find_steps": {"id": held[0].id},
         "promote_jobs": {
             "queue_id": fields.shop.queue, "batch": BATCH, "floor": float("-inf"), "retry_share": 0.25,
+            "claim_floor": float("-inf"),
         },
         "find_lapsed_jobs": {"batch": BATCH, "grace": 20.0},
         "find_overdue_jobs": {"batch": BATCH, "margin": 0.0},

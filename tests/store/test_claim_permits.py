@@ -41,3 +41,9 @@ def test_a_frozen_worker_loses_its_permit(session, shop, holders, move_clock):
 def test_workers_that_can_run_other_jobs_have_their_own_permits(session, shop, holders):
     assert poll(session, shop, True, job_type_ids=f"{{{shop.job_type},0}}") == [(False, 3)]
     assert poll(session, shop, True, versions="{2}") == [(False, 3)]
+
+
+def test_an_empty_poll_reports_its_duration(session, shop, move_clock):
+    move_clock("-1 minute")
+    [found] = run_cycle(session, (), [QueuePoller("default", 1, shop.queue, 0.05, 5.0).poll(3, 0.0)]).found
+    assert found.status.claim_seconds >= 60

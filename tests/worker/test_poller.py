@@ -297,3 +297,25 @@ def test_a_refused_poller_waits_at_most_a_second_and_does_not_take_the_queue_for
     poll(poller, 101.0, found=3, promotion=Promotion(0, None))
     poller.wake(101.0)
     assert poller.next_poll_at == 101.0
+
+
+@pytest.mark.parametrize(
+    ("other_queue_id", "other_found", "found", "claim_seconds", "wait"),
+    [
+        (1, 10, 0, 0.3, 3),
+        (1, 10, 0, 2, POLL_MAX),
+        (1, 10, 0, 0.01, 0),
+        (1, 10, 1, 0.3, 0),
+        (1, 9, 0, 0.3, 0),
+        (2, 10, 0, 0.3, 0),
+    ],
+)
+def test_a_slow_search_through_another_pools_backlog_is_not_repeated_for_every_wake(
+    poller, *, other_queue_id, other_found, found, claim_seconds, wait
+):
+    other = QueuePoller("default", 1, other_queue_id, POLL_MIN, POLL_MAX)
+    poll(other, 100.0, found=other_found)
+    poll(poller, 100.0, found=found, promotion=Promotion(0, None))
+    poller.yield_to_backlog([poller, other], claim_seconds, 100.0)
+    poller.wake(100.0)
+    assert poller.next_poll_at == pytest.approx(100.0 + wait)

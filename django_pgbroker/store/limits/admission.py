@@ -54,9 +54,11 @@ def send_read_poll_status(gateway: Gateway, queue_id: int) -> psycopg.Cursor[Any
 
 def read_poll_status(cursor: psycopg.Cursor[Any], admission: Admission | None) -> PollStatus:
     """Return the answer of ``send_read_poll_status``."""
-    [(is_fair, limited, token_seconds, not_admitted)] = cursor.fetchall()
+    [(is_fair, limited, token_seconds, not_admitted, claim_seconds)] = cursor.fetchall()
     if admission is None:
-        return PollStatus(bool(is_fair), limited or 0, token_seconds)
+        return PollStatus(bool(is_fair), limited or 0, token_seconds, claim_seconds=claim_seconds)
     [(busy_keys,)] = admission.busy_keys.fetchall()
     parked, without_slot, *parked_types = not_admitted
-    return PollStatus(bool(is_fair), limited, token_seconds, parked, without_slot, busy_keys, frozenset(parked_types))
+    return PollStatus(
+        bool(is_fair), limited, token_seconds, parked, without_slot, busy_keys, frozenset(parked_types), claim_seconds
+    )

@@ -1,7 +1,8 @@
 -- purpose: make the scheduled jobs of one queue pending when they are due, few retries at a time while fresh jobs wait, and
 --          tell when the next one will be due
 -- params:  queue_id bigint, batch bigint, floor float8 (epoch of the lowest available_at to look at), retry_share float8
---          (0 to 1: so much of the batch may be retries while as many fresh jobs wait; 1: all of it)
+--          (0 to 1: so much of the batch may be retries while as many fresh jobs wait; 1: all of it),
+--          claim_floor float8 (epoch of the lowest claim_order at which to look for fresh jobs)
 -- returns: how many moved, the seconds until the next scheduled job is due (null: none waits), the epoch of the latest time
 --          among those that moved (null: none did), and how many retries were put off
 -- moves:   scheduled -> pending
@@ -31,6 +32,7 @@ budget as materialized (
                     select attempt
                     from pgbroker.job
                     where queue_id = %(queue_id)s::bigint and state = {{ job.pending }}
+                      and claim_order >= to_timestamp(%(claim_floor)s::float8)
                     order by claim_order, id
                     limit 2 * %(batch)s::bigint + 20
                 ) as head

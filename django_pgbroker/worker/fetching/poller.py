@@ -3,6 +3,7 @@
 import math
 import random
 from collections import deque
+from collections.abc import Iterable
 from typing import NamedTuple
 
 from django_pgbroker.domain.executor_kinds import ExecutorKind
@@ -50,6 +51,10 @@ _MARGIN_SECONDS = 0.25
 _LARGE_BATCH = 100
 _FIRST_REFUSED_SECONDS = 0.05
 _LONGEST_REFUSED_SECONDS = 1.0
+
+#: A poll that takes this long to read through another pool's backlog gets at most this share of the time.
+_SLOW_SEARCH_SECONDS = 0.02
+_SEARCH_SHARE = 0.1
 
 
 class Poll(NamedTuple):
@@ -133,7 +138,7 @@ class QueuePoller:
         self._has_news = False
         self._spread = 0.0
         self._refusals = BackoffTimer(_FIRST_REFUSED_SECONDS, _LONGEST_REFUSED_SECONDS)
-        self._is_refused = False
+        self._ignores_wakes = False
         self._next_due_at = 0.0
         #: The earliest due time announced since the last poll began. That poll's result may not include it.
         self._expected_at = math.inf
@@ -144,7 +149,7 @@ class QueuePoller:
     def wake(self, now: float) -> None:
         """Poll soon: at once, or after a random delay if other workers keep claiming the jobs first."""
         # Draw once. The minimum of a draw per wake would be close to zero.
-        if not self._is_refused and (not self._is_woken or not self._spread):
+        if not self._ignores_wakes and (not self._is_woken or not self._spread):
             self.next_poll_at = min(self.next_poll_at, now + self._spread * random.random())  # noqa: S311 - no secret
         self._next_due_at = 0.0
         self._pause = self._poll_min
@@ -159,7 +164,8 @@ class QueuePoller:
         """Poll at ``due_at``, when a job becomes due."""
         self._expected_at = min(self._expected_at, due_at)
         self._next_due_at = min(self._next_due_at, due_at)
-        self.next_poll_at = min(self.next_poll_at, due_at)
+        if not self._ignores_wakes:
+            self.next_poll_at = min(self.next_poll_at, due_at)
 
     def poll(self, room: int, now: float, begin: int | None = None) -> Poll:
         """Return a poll for ``room`` handler calls, of which ``begin`` (by default all) have a free slot."""
@@ -203,7 +209,7 @@ class QueuePoller:
         status: PollStatus | None = None,
     ) -> None:
         """Schedule the next poll from the result of this one, and from the requests that arrived since it began."""
-        self._is_refused = False
+        self._ignores_wakes = False
         self._refusals.reset()
         found_nothing = not claims
         if promotion is not None:
@@ -229,8 +235,15 @@ class QueuePoller:
         """Wait after a poll that got no permit. Wakes don't shorten the wait, because other workers are claiming."""
         if promotion is not None:
             self._learn_promotion(poll, promotion, now)
-        self._is_refused = True
+        self._ignores_wakes = True
         self.next_poll_at = now + self._refusals.next_seconds()
+
+    def yield_to_backlog(self, pollers: Iterable["QueuePoller"], claim_seconds: float, now: float) -> None:
+        """Wait after a slow poll that found nothing, if the queue is full of jobs for another of the ``pollers``."""
+        is_wasted = self.is_empty and claim_seconds > _SLOW_SEARCH_SECONDS
+        if is_wasted and any(other.queue_id == self.queue_id and not other._was_short for other in pollers):
+            self._ignores_wakes = True
+            self.next_poll_at = now + min(claim_seconds / _SEARCH_SHARE, self._poll_max)
 
     def _learn_status(self, poll: Poll, claims: list[ClaimedJob], status: PollStatus, now: float) -> None:
         token_at = self.limits.learn(status, claims, now, has_skipped=bool(poll.skipped_type_ids))

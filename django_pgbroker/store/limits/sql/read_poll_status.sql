@@ -2,7 +2,7 @@
 -- params:  queue_id bigint
 -- returns: whether the queue is fair, how many jobs the claim handed over, the seconds until a token is due for one of the
 --          queue's jobs (or null), and an array from admit_jobs: how many jobs were parked, how many need a free slot,
---          and the job types of the parked ones
+--          and the job types of the parked ones; the seconds that the claim took
 -- moves:
 -- locks:   none
 -- index:   limit_key_due
@@ -16,4 +16,5 @@ select
         order by wake_at
         limit 1
     ),
-    {{ passed('pgbroker.not_admitted', bigint[]) }}
+    {{ passed('pgbroker.not_admitted', bigint[]) }},
+    coalesce(({{ passed('pgbroker.claim_seconds', float8[]) }})[1], 0)
