@@ -62,7 +62,7 @@ def test_b054_a_claim_that_begins_where_the_last_one_ended_touches_no_more_than_
     assert last <= first + 10
 
 
-def test_the_retry_budget_skips_the_dead_rows_too(gateway, rival, shop):
+def test_b054_the_retry_budget_skips_the_dead_rows_too(gateway, rival, shop):
     def count(claim_floor):
         with gateway.connection.transaction(force_rollback=True):
             sent = send_promote_jobs(
