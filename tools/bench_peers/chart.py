@@ -5,8 +5,8 @@ from html import escape
 
 from tools.bench_peers.report import COLUMNS, LOWER_IS_BETTER, SUBJECTS, Results, medians, number
 
-PANEL_WIDTH = 460
-LABEL_WIDTH = 225
+PANEL_WIDTH = 475
+LABEL_WIDTH = 240
 BAR_WIDTH = 170
 LINE_HEIGHT = 20
 
