@@ -1,13 +1,13 @@
 """Look over blocked jobs and open groups: a safety net for what older code or a lost write has left behind."""
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.blocked import find_stalled_groups, look_over_blocked_jobs
 from django_pgbroker.store.workflows.group_fold import fold_groups
 
 
-class BlockedSweeper(GatedDuty):
+class BlockedSweeper(OnDemandTask):
     """A window of blocked jobs and one of groups each tick, round and round.
 
     What it mends should not have happened, so it says so. It only notes endings and decides groups: the settler, which

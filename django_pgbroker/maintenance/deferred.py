@@ -1,7 +1,7 @@
 """Find what deferred dependencies name, when it has been enqueued, and have them wait for that."""
 
 from django_pgbroker.domain.workflows.dependencies import Target, TargetKind
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.deferred_edges import (
     ResolvableEdge,
@@ -18,7 +18,7 @@ from django_pgbroker.store.workflows.signals import satisfy_edges
 _RESOLVED_AT_ONCE = 100
 
 
-class DeferredResolver(GatedDuty):
+class DeferredResolver(OnDemandTask):
     """References to edges. What is busy is seen again on a later round; rounds go over all references in turn."""
 
     name = "deferred"

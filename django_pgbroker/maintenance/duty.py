@@ -48,7 +48,7 @@ class Duty(ABC):
     is_routine: bool = False
     #: False for a duty that commits in steps of its own and minds other processes by itself: no transaction, no lock.
     in_transaction: bool = True
-    #: How long after a run the task can be skipped for lack of work. See ``GatedDuty``.
+    #: How long after a run the task can be skipped for lack of work. See ``OnDemandTask``.
     max_skip_seconds: float = 0
 
     @cached_property
@@ -69,7 +69,7 @@ class Duty(ABC):
         """
 
 
-class GatedDuty(Duty):
+class OnDemandTask(Duty):
     """A frequent task that is skipped while the system is idle.
 
     If it can have work when no job is active, it needs a condition in ``find_maintenance_work.sql``. Cleanup that can

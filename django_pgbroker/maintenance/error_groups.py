@@ -1,12 +1,12 @@
 """Keep the groups of errors: count what acknowledges and verbs appended, forget what nobody has seen for long."""
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.maintenance.duty import Duty, GatedDuty, Swept
+from django_pgbroker.maintenance.duty import Duty, OnDemandTask, Swept
 from django_pgbroker.store.failures.error_groups import fold_error_deltas, prune_error_groups
 from django_pgbroker.store.gateway import Gateway
 
 
-class ErrorGrouper(GatedDuty):
+class ErrorGrouper(OnDemandTask):
     """Counting here keeps acknowledges from meeting on the row of a group."""
 
     name = "error_grouper"

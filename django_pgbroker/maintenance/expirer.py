@@ -1,11 +1,11 @@
 """End the jobs whose latest start has passed, in paused queues too."""
 
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.expire import expire_jobs
 from django_pgbroker.store.gateway import Gateway
 
 
-class Expirer(GatedDuty):
+class Expirer(OnDemandTask):
     """Overdue jobs to the archive. A claim refuses them by itself; this only says so in the history."""
 
     name = "expirer"

@@ -3,12 +3,12 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.frozen_sessions import end_frozen_sessions
 from django_pgbroker.store.gateway import Gateway
 
 
-class FrozenSessions(GatedDuty):
+class FrozenSessions(OnDemandTask):
     """PostgreSQL's idle timeout misses a session that is in a pipeline or whose client has stopped reading.
 
     This task takes no lock, because the frozen process could be the one that holds it.

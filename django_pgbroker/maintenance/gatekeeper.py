@@ -7,7 +7,7 @@ from functools import partial
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.plurals import counted
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.runtime.declared_breakers import list_declared_breakers
 from django_pgbroker.store.failures.barred_jobs import find_open_keys, park_barred_jobs, wake_barred_jobs
 from django_pgbroker.store.failures.breakers import (
@@ -33,7 +33,7 @@ _BREAKERS = 10
 _PLENTY = 0.1
 
 
-class Gatekeeper(GatedDuty):
+class Gatekeeper(OnDemandTask):
     """Breakers and quarantine. Claims pass barred jobs over by themselves; this keeps them from wading through them."""
 
     name = "gatekeeper"

@@ -1,6 +1,6 @@
 """Count what ended in run groups where no worker does: members that expired, were cancelled, or whose worker died."""
 
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.runtime.waiting_log import report_held
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.group_fold import find_uncounted_groups, fold_groups
@@ -10,7 +10,7 @@ from django_pgbroker.store.workflows.settle import settle_through
 _ROUNDS = 3
 
 
-class GroupFolder(GatedDuty):
+class GroupFolder(OnDemandTask):
     """Groups that have deltas; those whose row somebody holds come at the next tick."""
 
     name = "group_folder"

@@ -5,7 +5,7 @@ from functools import partial
 
 from django_pgbroker import telemetry
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.group_reads import find_nested_groups
 from django_pgbroker.store.workflows.run_groups import (
@@ -23,7 +23,7 @@ _GROUPS = 20
 _MOST_NESTED = 10_000
 
 
-class GroupSealer(GatedDuty):
+class GroupSealer(OnDemandTask):
     """Groups past ``seal_by``. One that is to be cancelled is sealed when none of its members waits any more."""
 
     name = "group_sealer"

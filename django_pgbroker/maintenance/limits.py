@@ -2,14 +2,14 @@
 
 from collections import Counter
 
-from django_pgbroker.maintenance.duty import Duty, GatedDuty, Swept
+from django_pgbroker.maintenance.duty import Duty, OnDemandTask, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.limits.admission import read_woken, send_wake_parked_jobs
 from django_pgbroker.store.limits.fair_queues import index_fair_heads
 from django_pgbroker.store.limits.keys import find_awaited_keys, prune_limit_keys, wake_misplaced_jobs
 
 
-class LimitSweeper(GatedDuty):
+class LimitSweeper(OnDemandTask):
     """Wake parked jobs whose key got room in another way than an acknowledgement.
 
     For example, the job ahead of them was reclaimed, cancelled or expired, or an operator raised or replaced the limit.
@@ -54,7 +54,7 @@ class LimitKeyPruner(Duty):
         return Swept(deleted, has_more=self._after > 0)
 
 
-class FairIndexer(GatedDuty):
+class FairIndexer(OnDemandTask):
     """Make jobs visible to fair claims if their transaction was open while their queue became fair."""
 
     name = "fair_indexer"

@@ -5,7 +5,7 @@ from functools import partial
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.records import OverdueJob, Verdict
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.maintenance.taken_back import TakenBack, identify, report_taken_back
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.overdue import find_overdue_jobs, take_back_overdue_jobs
@@ -14,7 +14,7 @@ from django_pgbroker.store.overdue import find_overdue_jobs, take_back_overdue_j
 _MARGIN_SECONDS = 30.0
 
 
-class Overdue(GatedDuty):
+class Overdue(OnDemandTask):
     """Jobs whose worker keeps the lease and does not stop the handler: taken back, or only told, by setting."""
 
     name = "overdue"

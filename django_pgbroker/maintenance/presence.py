@@ -3,12 +3,12 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.presence import mark_lost_workers, prune_workers
 
 
-class Presence(GatedDuty):
+class Presence(OnDemandTask):
     """The list of workers as people see it. What a lost worker held comes back by its lease, not by this."""
 
     name = "presence"

@@ -1,12 +1,12 @@
 """Make scheduled jobs pending when their time has come, for queues that no worker looks after at the moment."""
 
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.due_queues import find_due_queues
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.promote import promote_jobs
 
 
-class Promoter(GatedDuty):
+class Promoter(OnDemandTask):
     """Scheduled to pending. Workers promote in their own queues too; both may, at once.
 
     Retries that would stand beside fresh jobs are left to the workers, who know how many they claim.

@@ -8,7 +8,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import LapsedJob, ReclaimedJob
 from django_pgbroker.domain.states import JobState, Outcome
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.maintenance.taken_back import TakenBack, identify, report_taken_back
 from django_pgbroker.runtime.quarantine_rule import deaths_before_quarantine
 from django_pgbroker.store.extended_leases import expire_extended_leases
@@ -17,7 +17,7 @@ from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.reclaim import reclaim_jobs
 
 
-class Reclaimer(GatedDuty):
+class Reclaimer(OnDemandTask):
     """Running jobs whose lease has lapsed: back to their queue, or dead when their attempts are spent."""
 
     name = "reclaimer"

@@ -1,11 +1,11 @@
 """Reorder a queue while its reorder job is held up by a pause."""
 
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.queue_order import find_paused_reorders, reorder_jobs
 
 
-class Reorderer(GatedDuty):
+class Reorderer(OnDemandTask):
     """Makes one pass, so that the queue resumes in the new order. The job then catches any rows that were missed."""
 
     name = "reorderer"

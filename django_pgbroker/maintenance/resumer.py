@@ -3,12 +3,12 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.pause import resume_due_queues
 
 
-class Resumer(GatedDuty):
+class Resumer(OnDemandTask):
     """Without any process that runs it a queue stays paused: too long is better than too short."""
 
     name = "resumer"

@@ -6,7 +6,7 @@ import time
 import psycopg
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.sampling import sample_queues
@@ -15,7 +15,7 @@ from django_pgbroker.store.sampling import sample_queues
 _LAST_SECONDS = 2.0
 
 
-class Sampler(GatedDuty):
+class Sampler(OnDemandTask):
     """Bounded counts by state and the oldest pending time, written into the queue rows."""
 
     name = "sampler"

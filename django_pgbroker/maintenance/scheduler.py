@@ -8,7 +8,7 @@ from functools import partial
 from django.db import DatabaseError, connections
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.maintenance.replanning import Replanning
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences, retry_failed_schedules
 from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences, ScheduleTick
@@ -27,7 +27,7 @@ _LOOK_BACK_SECONDS = 10.0
 _STEP_BACK = timedelta(minutes=1)
 
 
-class Scheduler(GatedDuty):
+class Scheduler(OnDemandTask):
     """Occurrences of schedules. Where nothing is due, a tick is one query.
 
     The jobs are stored as those of any caller are, on Django's connection of this thread, in a transaction that holds
@@ -100,7 +100,7 @@ class Scheduler(GatedDuty):
         return bool(rewound)
 
 
-class ScheduleRetrier(GatedDuty):
+class ScheduleRetrier(OnDemandTask):
     """Try each failed run once in this process. During a deploy, the process that failed may have had older code."""
 
     name = "schedule_retrier"

@@ -1,12 +1,12 @@
 """Tell those who wait what has ended, where the worker that ended it has not, and end the waits that took too long."""
 
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.runtime.waiting_log import report_held
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.settle import join, settle_endings, settle_late_edges
 
 
-class Settler(GatedDuty):
+class Settler(OnDemandTask):
     """Notices of endings, in order, and deadlines. What others hold at the moment is told at the next tick."""
 
     name = "settler"

@@ -1,6 +1,6 @@
 """Satisfy dependencies on signals that were sent while their rows were busy, or there were too many."""
 
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.workflows.signals import find_missed_signals, satisfy_edges
 
@@ -10,7 +10,7 @@ _FIRST = (0, "")
 _NAMES = 1_000
 
 
-class SignalSweeper(GatedDuty):
+class SignalSweeper(OnDemandTask):
     """Sending a signal satisfies what it can without waiting; this does the rest, name by name in turn."""
 
     name = "signals"

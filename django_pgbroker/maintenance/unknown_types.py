@@ -3,13 +3,13 @@
 from functools import partial
 
 from django_pgbroker import telemetry
-from django_pgbroker.maintenance.duty import GatedDuty, Swept
+from django_pgbroker.maintenance.duty import OnDemandTask, Swept
 from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.unknown_types import Moved, park_unknown_jobs, wake_known_jobs
 
 
-class UnknownTypes(GatedDuty):
+class UnknownTypes(OnDemandTask):
     """Claims pass over types they do not know; a queue whose head is full of them would make every claim dear."""
 
     name = "unknown_types"
