@@ -14,8 +14,8 @@ COLUMNS = {
     "wal": "WAL bytes/job",
 }
 LOWER_IS_BETTER = ("pickup", "idle", "wal")
-SUBJECTS = ("pgbroker", "pgbroker-failures")
-BASELINES = ("graphile", "pgqueuer")
+SUBJECTS = ("pgbroker", "pgbroker-failures", "pgbroker-large")
+BASELINES = ("graphile", "graphile-large", "pgqueuer")
 
 
 class Row(TypedDict):

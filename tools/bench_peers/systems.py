@@ -68,16 +68,25 @@ PGBROKER = System(
     unfinished="SELECT FROM pgbroker.job",
     settings={"INSTALLED_APPS": ["django.contrib.contenttypes", "django.contrib.auth", "django_pgbroker"]},
 )
+GRAPHILE = System(
+    label="graphile-worker",
+    package="graphile-worker",
+    command=["node", str(Path(__file__).parent / "adapters" / "graphile.mjs")],
+    jobs={"noop": 100_000, "wait": 8000},
+    unfinished="SELECT FROM graphile_worker._private_jobs",
+    programs=("node", "npm"),
+)
 SYSTEMS = {
     "pgbroker": PGBROKER,
     "pgbroker-failures": replace(PGBROKER, label='django_pgbroker, keep="failures"', job_options={"keep": "failures"}),
-    "graphile": System(
-        label="graphile-worker",
-        package="graphile-worker",
-        command=["node", str(Path(__file__).parent / "adapters" / "graphile.mjs")],
-        jobs={"noop": 100_000, "wait": 8000},
-        unfinished="SELECT FROM graphile_worker._private_jobs",
-        programs=("node", "npm"),
+    "pgbroker-large": replace(
+        PGBROKER,
+        label="django_pgbroker, batches of 2,000",
+        settings={**PGBROKER.settings, "PGBROKER": {"PREFETCH_LIMIT": 3990}},
+    ),
+    "graphile": GRAPHILE,
+    "graphile-large": replace(
+        GRAPHILE, label="graphile-worker, batches of 2,000", settings={"localQueue": {"size": 2000}}
     ),
     "pgqueuer": System(
         label="PgQueuer",

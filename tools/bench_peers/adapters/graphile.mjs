@@ -14,6 +14,7 @@ const options = {
       localQueue: { size: 500 },
       completeJobBatchDelay: 0,
       failJobBatchDelay: 0,
+      ...config.settings,
     },
   },
 };
