@@ -40,6 +40,24 @@ def send_acknowledge_jobs(
     )
 
 
+def send_acknowledge_successes(gateway: Gateway, verdicts: Sequence[Verdict]) -> psycopg.Cursor[Any]:
+    """Acknowledge completed jobs at less cost. Retry those reported as busy with ``send_acknowledge_jobs``."""
+    verdicts = storable_verdicts(gateway.connection, verdicts)
+    ids, tokens, _, _, _, run_microseconds, results, _, reasons, _ = zip(
+        *sorted(verdicts, key=itemgetter(0)), strict=True
+    )
+    return gateway.send(
+        "acknowledge_successes",
+        {
+            "ids": array_of_integers(ids),
+            "tokens": array_of_integers(tokens),
+            "run_microseconds": array_of_integers(run_microseconds),
+            "results": array_of_texts(_unless_null(results)),
+            "reasons": array_of_texts(_unless_null(reasons)),
+        },
+    )
+
+
 def _unless_null[T](values: Sequence[T | None]) -> Sequence[T | None]:
     """Leave out a column without values. In SQL, every element of an empty array is NULL."""
     return () if values.count(None) == len(values) else values
@@ -54,9 +72,9 @@ def send_omit_history(gateway: Gateway, verdicts: Sequence[Verdict], job_type_id
         gateway.send("omit_history")
 
 
-def read_ack_report(cursor: psycopg.Cursor[Any]) -> AckReport:
+def read_ack_report(*cursors: psycopg.Cursor[Any]) -> AckReport:
     """The answer of an acknowledge."""
-    rows = cursor.fetchall()
+    rows = [row for cursor in cursors for row in cursor.fetchall()]
     return AckReport(
         busy=frozenset(job_id for job_id, answer in rows if answer == "busy"),
         stale=frozenset(job_id for job_id, answer in rows if answer == "stale"),

@@ -51,6 +51,7 @@ def send_claim_jobs(
     scan: int = 0,
     fair_turn: FairTurn | None = None,
     needs_permit: bool = False,
+    is_prefetch: bool = False,
 ) -> psycopg.Cursor[Any]:
     """Send the claim; in a pipeline its answer arrives with the transaction's end. See ``claim_jobs``."""
     params = {
@@ -66,7 +67,8 @@ def send_claim_jobs(
         "most_suspicion": most_suspicion,
     }
     if fair_turn is None:
-        return gateway.send("claim_jobs", {**params, "floor": floor, "needs_permit": needs_permit})
+        name = "prefetch_jobs" if is_prefetch else "claim_jobs"
+        return gateway.send(name, {**params, "floor": floor, "needs_permit": needs_permit})
     return gateway.send("claim_fair_jobs", {**params, **fair_turn._asdict(), "default_weight": DEFAULT_WEIGHT})
 
 

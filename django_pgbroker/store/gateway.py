@@ -25,7 +25,7 @@ _SAVEPOINT = "pgbroker_guard"
 _TIMESTAMPTZ = psycopg.postgres.types["timestamptz"].oid
 
 #: Statements that return many numbers, which are cheaper to send and to read in binary format.
-_BINARY_RESULTS = frozenset({"claim_jobs", "claim_fair_jobs", "admit_jobs"})
+_BINARY_RESULTS = frozenset({"claim_jobs", "prefetch_jobs", "claim_fair_jobs", "admit_jobs"})
 
 
 class UTCLoader(Loader):

@@ -171,9 +171,9 @@ class BreakerMonitor:
         self._deaths_due_at = 0.0
         self._renew_at = time.monotonic() + _RENEWAL_SECONDS
 
-    def note_ended(self, ended: Iterable[tuple[Verdict, ClaimedJob]], stale: frozenset[int]) -> None:
+    def note_ended(self, ended: Sequence[tuple[Verdict, ClaimedJob]], stale: frozenset[int]) -> None:
         """Count the outcomes of a poll cycle, except those of the ``stale`` jobs, which were refused."""
-        accepted = [(verdict, claim) for verdict, claim in ended if verdict.job_id not in stale]
+        accepted = [(verdict, claim) for verdict, claim in ended if verdict.job_id not in stale] if stale else ended
         self._counts.count(accepted)
         if self._settings.quarantine_type_after_deaths is not None:
             types = self._session.directory.job_types

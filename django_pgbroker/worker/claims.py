@@ -29,6 +29,7 @@ class InFlightJobs:
         self._recorded: list[tuple[Verdict, ClaimedJob]] = []
         self._lost: set[int] = set()
         self._has_interruptions = False
+        self._has_held_keys = False
         #: Replaced claims whose handlers are still running.
         self._given_up: dict[int, ClaimedJob] = {}
         #: Outcomes that were dropped without a poll cycle, kept for ``on_lost`` hooks.
@@ -57,6 +58,8 @@ class InFlightJobs:
 
     def key_holders(self, verdicts: Iterable[Verdict]) -> list[ClaimedJob]:
         """Return the claims with keys among those of ``verdicts`` and of the atomic jobs that are not counted yet."""
+        if not self._has_held_keys:
+            return []
         ended = [*(self._claims.get(verdict.job_id) for verdict in verdicts), *(claim for _, claim in self._recorded)]
         return [claim for claim in ended if claim and claim.key_ids]
 
@@ -96,6 +99,8 @@ class InFlightJobs:
             if lost := self._claims.get(claim.id):
                 self._give_up(lost)
             self._claims[claim.id] = claim
+            if claim.key_ids:
+                self._has_held_keys = True
 
     def _give_up(self, lost: ClaimedJob) -> None:
         self._replaced += lost.lease_token in self._in_cycle_tokens
@@ -154,10 +159,13 @@ class InFlightJobs:
         return self._in_cycle
 
     def abandon_cycle(self) -> None:
-        current = [verdict for verdict in self._in_cycle if self._is_current(verdict)]
-        self._refuse([verdict for verdict in self._in_cycle if not self._is_current(verdict)])
-        self._waiting = [*current, *self._waiting]
+        self._retry(self._in_cycle)
         self._clear_cycle()
+
+    def _retry(self, verdicts: Collection[Verdict]) -> None:
+        """Put outcomes first in line for the next poll cycle. Refuse those whose claims were replaced."""
+        self._refuse([verdict for verdict in verdicts if not self._is_current(verdict)])
+        self._waiting = [*filter(self._is_current, verdicts), *self._waiting]
 
     def _clear_cycle(self) -> None:
         self._in_cycle, self._in_cycle_tokens, self._replaced = [], frozenset(), 0
@@ -170,8 +178,8 @@ class InFlightJobs:
         """Drop and return the claims that were acknowledged or refused. Keep those whose rows were locked."""
         busy, stale = report
         done = [verdict for verdict in self._in_cycle if verdict.job_id not in busy] if busy else self._in_cycle
-        kept = [verdict for verdict in self._in_cycle if verdict.job_id in busy and self._is_current(verdict)]
-        self._waiting = kept + self._waiting
+        if busy:
+            self._retry([verdict for verdict in self._in_cycle if verdict.job_id in busy])
         if stale:
             self._refuse([verdict for verdict in done if verdict.job_id in stale])
         ended = [(verdict, self._claims.pop(verdict.job_id)) for verdict in done if self._is_current(verdict)]

@@ -10,7 +10,12 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.progress import ProgressReport
 from django_pgbroker.domain.records import AckReport, ClaimedJob, PollStatus, Promotion, Verdict
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.store.acknowledge import read_ack_report, send_acknowledge_jobs, send_omit_history
+from django_pgbroker.store.acknowledge import (
+    read_ack_report,
+    send_acknowledge_jobs,
+    send_acknowledge_successes,
+    send_omit_history,
+)
 from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs, send_try_claim_permit
 from django_pgbroker.store.complete import send_count_completed_jobs
 from django_pgbroker.store.job_identity import find_job_identity
@@ -28,6 +33,9 @@ from django_pgbroker.worker.fetching.poller import Poll
 from django_pgbroker.worker.session import Session
 
 _NOTHING = AckReport(frozenset(), frozenset())
+
+#: With fewer successes, a second statement for the other outcomes would cost more than the cheaper one saves.
+_MANY_SUCCESSES = 150
 
 
 class PollResult:
@@ -60,6 +68,7 @@ class PollResult:
             scan=poll.scan,
             fair_turn=poll.fair_turn,
             needs_permit=poll.needs_permit,
+            is_prefetch=poll.is_prefetch,
         )
         self._admission = send_admit_jobs(gateway, session.worker_id, lease_seconds) if poll.admits else None
         self._claims = [claim, self._admission.claims] if self._admission else [claim]
@@ -123,6 +132,7 @@ def run_cycle(  # noqa: PLR0917
     reports: Sequence[ProgressReport] = (),
     recorded: Sequence[Verdict] = (),
     freed_keys: Collection[int] = (),
+    is_optimistic: bool = False,
 ) -> CycleReport:
     """Acknowledge ``verdicts`` and run ``polls`` in one pipelined transaction.
 
@@ -134,20 +144,26 @@ def run_cycle(  # noqa: PLR0917
         reports: Progress updates. Written first, so that a finished job keeps its last update.
         recorded: Outcomes of atomic jobs, which only need to be counted and have their dependants released.
         freed_keys: The keys that the jobs of ``verdicts`` and ``recorded`` held. Maintenance finds any others.
+        is_optimistic: Use a cheaper statement if there are many successes. It also reports stale and cancelled jobs
+            as busy, so the cycle that retries busy jobs must not be optimistic.
 
     Raises:
         psycopg.OperationalError: The connection was lost. The transaction may have committed.
         psycopg.DataError: An outcome cannot be stored. Nothing was committed.
     """
     gateway = session.gateway
-    progressed = acknowledged = released = woken = None
+    progressed = released = woken = None
+    acknowledged = []
+    successes, others = _split_successes(verdicts) if is_optimistic else ((), verdicts)
     with gateway.pipelined_transaction(meanwhile):
         if reports:
             progressed = send_record_progress(gateway, reports)
         if type_ids := session.directory.keeping_only_failures:
             send_omit_history(gateway, verdicts, type_ids)
-        if verdicts:
-            acknowledged = send_acknowledge_jobs(gateway, verdicts)
+        if successes:
+            acknowledged.append(send_acknowledge_successes(gateway, successes))
+        if others:
+            acknowledged.append(send_acknowledge_jobs(gateway, others))
         if recorded:
             send_count_completed_jobs(gateway, recorded)
         completed = [each.job_id for each in (*verdicts, *recorded) if each.next_state is JobState.COMPLETED]
@@ -159,12 +175,21 @@ def run_cycle(  # noqa: PLR0917
         found = [PollResult(session, poll) for poll in polls]
     told = read_released(released) if released else Released([], [])
     return CycleReport(
-        acknowledged=read_ack_report(acknowledged) if acknowledged else _NOTHING,
+        acknowledged=read_ack_report(*acknowledged),
         found=found,
         woken_queues=[*told.queues, *(read_woken(woken) if woken else ())],
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
         untold=tuple(told.untold),
     )
+
+
+def _split_successes(verdicts: Sequence[Verdict]) -> tuple[Sequence[Verdict], Sequence[Verdict]]:
+    """Return the outcomes for ``acknowledge_successes``, and those for ``acknowledge_jobs``."""
+    completed = JobState.COMPLETED
+    others = [each for each in verdicts if each.next_state is not completed]
+    if len(verdicts) - len(others) < _MANY_SUCCESSES:
+        return (), verdicts
+    return [each for each in verdicts if each.next_state is completed] if others else verdicts, others
 
 
 def run_cycle_safely(  # noqa: PLR0917
@@ -175,10 +200,11 @@ def run_cycle_safely(  # noqa: PLR0917
     reports: Sequence[ProgressReport] = (),
     recorded: Sequence[Verdict] = (),
     freed_keys: Collection[int] = (),
+    is_optimistic: bool = False,
 ) -> CycleReport:
     """Call ``run_cycle``. If an outcome cannot be stored, skip the polls and acknowledge separately."""
     try:
-        return run_cycle(session, verdicts, polls, meanwhile, reports, recorded, freed_keys)
+        return run_cycle(session, verdicts, polls, meanwhile, reports, recorded, freed_keys, is_optimistic)
     except psycopg.DataError:
         first = run_cycle(session, (), (), reports=reports, recorded=recorded)
         return _join(first, acknowledge_separately(session, verdicts))

@@ -310,6 +310,7 @@ class Worker:
             if not (verdicts or polls or reports or holders or self._is_count_due()):
                 return
             recorded = self._state.in_flight.take_recorded()
+            is_optimistic = not (self._busy_backoff.is_busy or self.stopping.drain.is_set())
             report = run_cycle_safely(
                 session,
                 verdicts,
@@ -318,6 +319,7 @@ class Worker:
                 reports,
                 [verdict for verdict, _ in recorded],
                 {key_id for claim in holders for key_id in claim.key_ids or ()},
+                is_optimistic,
             )
         except BaseException:
             self._state.in_flight.abandon_cycle()
@@ -365,12 +367,15 @@ class Worker:
         woken = set(report.woken_queues)
         ended = [*self._state.in_flight.end_cycle(report.acknowledged), *recorded]
         self._breaker_monitor.note_ended(ended, report.acknowledged.stale)
-        self._run_groups.note(ended, report.untold)
-        self._recycler.note_ended(sum(verdict.outcome is not Outcome.RELEASED for verdict, _ in ended))
+        # The server is idle until the next cycle, so most of the steps below skip plain successes.
+        completed = Outcome.COMPLETED
+        unusual = [(each, claim) for each, claim in ended if each.outcome is not completed or claim.run_group_id]
+        self._run_groups.note(unusual, report.untold)
+        self._recycler.note_ended(len(ended) - sum(verdict.outcome is Outcome.RELEASED for verdict, _ in unusual))
         send_outcome_signals(ended, session.directory, refused=report.acknowledged.stale, stops=self._state.stops)
         call_lost_hooks(self._state.in_flight.take_refused(), session.directory)
-        for verdict, claim in ended:
-            self._state.stops.forget(claim.lease_token)
+        self._state.stops.forget_all(claim.lease_token for _, claim in ended)
+        for verdict, claim in unusual:
             if verdict.next_state < JobState.COMPLETED:
                 session.expect(claim.queue_id, now + verdict.delay_seconds)
             if verdict.next_state is JobState.PENDING:

@@ -75,13 +75,14 @@ class TrappedGateway(Gateway):
         self._is_sweep = False
 
     def send(self, name: str, params: Any = None) -> Any:
-        if name == "acknowledge_jobs" and not params["lapsed"]:
+        is_acknowledge = name in ("acknowledge_jobs", "acknowledge_successes")
+        if is_acknowledge and not params.get("lapsed"):
             reach(JUDGED)
         cursor = super().send(name, params)
-        if name == "acknowledge_jobs":
+        if is_acknowledge:
             self._acknowledges.append(cursor)
-            self._is_sweep = params["lapsed"]
-        if name == "claim_jobs":
+            self._is_sweep = params.get("lapsed", False)
+        if name in ("claim_jobs", "prefetch_jobs"):
             self._claims.append(cursor)
         return cursor
 

@@ -159,7 +159,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
     ordered = sorted(held)
     ids, tokens = (array_of_integers(claim[field] for claim in ordered) for field in (0, 1))
     each = range(len(ordered))
-    return {
+    params = {
         "claim_jobs": {
             "queue_id": fields.shop.queue, "job_type_ids": array_of_integers([fields.shop.job_type]),
             "floor": float("-inf"), "batch": BATCH, "begin": BATCH // 2, "lease_seconds": 60.0, "worker_id": 1,
@@ -222,6 +222,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
             "headers": "[null,null]",
         },
     }  # fmt: skip
+    return {**params, "prefetch_jobs": params["claim_jobs"], "acknowledge_successes": params["acknowledge_jobs"]}
 
 
 SPEC = json.dumps({
@@ -236,7 +237,7 @@ NAMES = [
     "insert_job", "insert_jobs", "expire_jobs", "find_job", "find_recorded_claims", "find_overdue_jobs",
     "cancel_jobs", "request_cancels", "record_progress", "record_step", "find_steps", "lock_jobs", "lock_archived_jobs",
     "lock_matching_jobs", "find_job_window", "run_jobs_now", "release_jobs", "set_job_priorities", "move_jobs",
-    "redrive_jobs",
+    "redrive_jobs", "prefetch_jobs", "acknowledge_successes",
 ]  # fmt: skip
 
 

@@ -97,3 +97,8 @@ def test_a_cycle_that_ends_while_a_renewal_reports_its_job_loses_no_lease(first)
     made.note_lost(first.id, first.lease_token)
     assert made.is_empty
     assert not made.is_lost(first.lease_token)
+
+
+def test_a_busy_outcome_of_a_replaced_claim_is_refused(in_flight, first):
+    in_flight.end_cycle(AckReport(busy=frozenset({7}), stale=NOTHING))
+    assert in_flight.take_refused() == [(completed(first), first)]

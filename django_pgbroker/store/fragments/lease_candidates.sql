@@ -29,7 +29,7 @@ probe as materialized (
             )
       ) = 0
       and suspicion <= %(most_suspicion)s::bigint
-      and {{ is_known_version }}
+      and {{ is_known_version({{ payload_version }}) }}
     for no key update skip locked
 ),
 ranked as materialized (

@@ -2,7 +2,7 @@
 (
     select fair_tenant_id
     from pgbroker.job
-    where fair_tenant_id > $1 and {{ is_claimable }}
+    where fair_tenant_id > $1 and {{ is_claimable({{ payload_version }}) }}
     order by fair_tenant_id, claim_order, id
     limit 1
 )

@@ -15,7 +15,7 @@
 with locked as materialized (
     select
         ctid as row_version, {{ kept_job_columns }}, worker_id, lease_token, leased_at,
-        id not in (select unnest({{ passed('pgbroker.without_history', bigint[]) }})) as has_history,
+        {{ has_history }} as has_history,
         (started_at is not null or not %(lapsed)s::boolean) and id <> all (%(spared)s::bigint[]) as is_charged,
         case when cancel_requested_at is not null then
             concat_ws(': ', concat('cancelled', ' by ' || cancel_requested_by), cancel_reason)

@@ -15,8 +15,8 @@ candidate as materialized (
     select {{ candidate_columns }}, 0 as turn
     from pgbroker.job
     where claim_order >= to_timestamp(%(floor)s::float8)
-      and (not %(needs_permit)s::boolean or ({{ passed('pgbroker.claim_permit', boolean[]) }})[1])
-      and {{ is_claimable }}
+      and {{ has_claim_permit }}
+      and {{ is_claimable({{ payload_version }}) }}
     order by claim_order, id
     limit %(scan)s::bigint
     for no key update skip locked

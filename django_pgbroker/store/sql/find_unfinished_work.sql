@@ -9,13 +9,13 @@ select
     exists (
         select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.pending }} and job_type_id = any (%(job_type_ids)s::bigint[])
-          and {{ is_known_version }}
+          and {{ is_known_version({{ payload_version }}) }}
           and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)
     )
     or exists (
         select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.scheduled }} and job_type_id = any (%(job_type_ids)s::bigint[])
-          and {{ is_known_version }}
+          and {{ is_known_version({{ payload_version }}) }}
     )
     or exists (
         select from pgbroker.job
@@ -26,5 +26,5 @@ select
     or exists (
         select from pgbroker.job
         where queue_id = %(queue_id)s::bigint and state = {{ job.running }} and job_type_id = any (%(job_type_ids)s::bigint[])
-          and {{ is_known_version }}
+          and {{ is_known_version({{ payload_version }}) }}
     )

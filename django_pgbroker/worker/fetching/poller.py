@@ -30,6 +30,7 @@ _SLOW_SECONDS = 0.003
 
 #: The cost of locking one job. Subtracted, so that a large batch does not count as slow.
 _SECONDS_PER_JOB = 0.00002
+_SECONDS_PER_PREFETCHED_JOB = 0.000006
 
 #: This many polls of the head in a row must be slow. A single one may just have waited for a CPU.
 _SAMPLES = 3
@@ -52,6 +53,9 @@ _LARGE_BATCH = 100
 _FIRST_REFUSED_SECONDS = 0.05
 _LONGEST_REFUSED_SECONDS = 1.0
 
+#: A backlog gets a general claim this often, and only general claims for this long after a short prefetch.
+_GENERAL_CLAIM_SECONDS = 1.0
+
 #: A poll that takes this long to read through another pool's backlog gets at most this share of the time.
 _SLOW_SEARCH_SECONDS = 0.02
 _SEARCH_SHARE = 0.1
@@ -62,6 +66,7 @@ class Poll(NamedTuple):
 
     ``floor`` and ``promote_floor`` are the lower bounds of the claim and the promotion, in epoch seconds. Nothing is
     promoted if ``promote_floor`` is ``None``. Jobs that are subject to a limit are claimed only if the poll ``admits``.
+    With ``is_prefetch``, the poll uses the cheaper ``prefetch_jobs``, which claims only ordinary jobs.
     """
 
     poller: "QueuePoller"
@@ -77,6 +82,7 @@ class Poll(NamedTuple):
     reads_status: bool = False
     skipped_type_ids: frozenset[int] = frozenset()
     needs_permit: bool = False
+    is_prefetch: bool = False
 
     @property
     def job_type_ids(self) -> str:
@@ -129,6 +135,7 @@ class QueuePoller:
         self.next_poll_at = 0.0
         self.limits = LimitMode(is_fair=is_fair)
         self._was_short = True
+        self._prefetch_from = self._prefetch_until = -math.inf
         self._poll_min = poll_min_seconds
         self._poll_max = poll_max_seconds
         self._pause = poll_min_seconds
@@ -177,6 +184,10 @@ class QueuePoller:
         is_promotion_due = now >= min(self._next_due_at, self._promoted_at + _PROMOTE_SECONDS)
         promote_floor = self._choose_promote_floor(now) if is_promotion_due else None
         admits, fair_turn, skipped = self.limits.admits(now), self.limits.next_turn(), self.limits.take_skipped_types()
+        is_backlog = batch >= _LARGE_BATCH and not (admits or fair_turn or self._was_short)
+        is_prefetch = is_backlog and begin == 0 and self._prefetch_from <= now < self._prefetch_until
+        # A poll that fills its batch has left no job to an admission.
+        needs_status = bool(admits or fair_turn or self._was_short or is_promotion_due or is_backlog)
         return Poll(
             self,
             batch,
@@ -189,9 +200,9 @@ class QueuePoller:
             scan=batch if skipped else self.limits.scan(batch),
             fair_turn=fair_turn,
             skipped_type_ids=skipped,
-            # A poll that fills its batch has left no job to an admission.
-            reads_status=bool(admits or fair_turn or self._was_short or is_promotion_due),
-            needs_permit=batch >= _LARGE_BATCH and not (admits or fair_turn or self._was_short),
+            reads_status=needs_status and not is_prefetch,
+            needs_permit=is_backlog,
+            is_prefetch=is_prefetch,
         )
 
     def _choose_promote_floor(self, now: float) -> float:
@@ -216,7 +227,7 @@ class QueuePoller:
             self._learn_promotion(poll, promotion, now)
             found_nothing = found_nothing and not promotion.moved
         if claims:
-            self._claim_floor.learn(poll.floor, claims)
+            self._claim_floor.learn(poll, claims)
             self.needs_free_slot = claims[0].left_behind > 0
         if poll.is_woken and self._is_idle:
             self._spread = self._next_spread(found_nothing=found_nothing)
@@ -224,7 +235,10 @@ class QueuePoller:
         self.is_empty = not claims and poll.floor == NO_FLOOR
         self._plan_next_poll(poll, len(claims), now)
         self._was_short = len(claims) < poll.batch
+        if poll.is_prefetch and self._was_short:
+            self.is_empty, self.next_poll_at, self._prefetch_from = False, now, now + _GENERAL_CLAIM_SECONDS
         if status is not None:
+            self._prefetch_until = now + _GENERAL_CLAIM_SECONDS
             self._learn_status(poll, claims, status, now)
         self.expect(self._expected_at)
         if self._is_woken:
@@ -324,11 +338,12 @@ class ClaimFloor:
         is_rarely_claimed = self._polls_since_head < _MANY_A_SECOND * passed
         return is_rarely_claimed or self._polls_since_head >= _POLLS_PER_HEAD_POLL or passed >= _LONGEST_HEAD_SECONDS
 
-    def learn(self, floor: float, claims: list[ClaimedJob]) -> None:
-        """Record a poll from ``floor`` that claimed at least one job."""
-        if floor != NO_FLOOR:
+    def learn(self, poll: Poll, claims: list[ClaimedJob]) -> None:
+        """Record a poll that claimed at least one job."""
+        if poll.floor != NO_FLOOR:
             self._claimed_to = max(self._claimed_to, claims[-1].claim_order)
             return
         # The floor can also move down: after a batch of urgent jobs, the next poll continues from them.
         self._claimed_to = claims[-1].claim_order
-        self._costs.append(min(claim.claim_seconds for claim in claims) - len(claims) * _SECONDS_PER_JOB)
+        per_job = _SECONDS_PER_PREFETCHED_JOB if poll.is_prefetch else _SECONDS_PER_JOB
+        self._costs.append(min(claim.claim_seconds for claim in claims) - len(claims) * per_job)

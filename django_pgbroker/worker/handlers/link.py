@@ -1,7 +1,7 @@
 """The interface between a running job and its worker: names, stop requests, heartbeats and progress."""
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
@@ -59,6 +59,11 @@ class StopRequests:
 
     def forget(self, lease_token: int) -> None:
         self._stops.pop(lease_token, None)
+
+    def forget_all(self, lease_tokens: Iterable[int]) -> None:
+        if self._stops:
+            for token in lease_tokens:
+                self.forget(token)
 
 
 class _Watch(NamedTuple):

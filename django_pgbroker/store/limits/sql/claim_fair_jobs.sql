@@ -46,7 +46,7 @@ candidate as materialized (
         select {{ candidate_columns }}
         from pgbroker.job
         -- With "=", the planner could choose job_claim and read every other tenant's jobs.
-        where fair_tenant_id between shares.tenant_id and shares.tenant_id and {{ is_claimable }}
+        where fair_tenant_id between shares.tenant_id and shares.tenant_id and {{ is_claimable({{ payload_version }}) }}
         order by fair_tenant_id, claim_order, id
         limit shares.jobs
         for no key update skip locked
