@@ -30,7 +30,7 @@ test-slow: environment ## Run the tests that start processes or use large data s
 drill: environment ## Run the long stress tests and all query plan tests (for longer random runs: DRILL_SECONDS=3600)
 	@$(RUN) -m pytest -n auto -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)
 
-bench: ## Compare speed with other job queues, in about 10 minutes (options: ARGS=--help)
+bench: ## Compare speed with other job queues, in about 15 minutes (options: ARGS=--help)
 	@$(BOOT) --venv .tools/bench/venv --requirements requirements/bench.txt
 	@.tools/bench/venv/bin/python -m tools.bench_peers $(ARGS)
 
