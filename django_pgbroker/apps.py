@@ -13,6 +13,7 @@ from django.utils.translation import gettext_lazy as _
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.names import OUTBOX_QUEUE
 from django_pgbroker.runtime import tenant_settings
 from django_pgbroker.runtime.discovery import discover
 
@@ -62,9 +63,10 @@ class PgbrokerConfig(AppConfig):
 
 
 def default_worker_queues() -> list[str]:
-    """Return ``default`` and the queues of Django's tasks."""
+    """Return ``default``, the queues of Django's tasks, and the outbox queue if it is used."""
     tasks = _import_task_registration()
-    return ["default", *sorted(tasks.list_task_queues() - {"default"} if tasks else ())]
+    outbox = [OUTBOX_QUEUE] if get_settings().uses_outbox else []
+    return list(dict.fromkeys(["default", *sorted(tasks.list_task_queues() if tasks else ()), *outbox]))
 
 
 def _import_task_registration() -> ModuleType | None:

@@ -1,7 +1,8 @@
 """``settings.PGBROKER`` as one frozen value, for everything above floor 0; unknown or impossible keys are errors."""
 
 from collections.abc import Iterable, Mapping
-from dataclasses import Field, dataclass, field, fields
+from contextvars import ContextVar
+from dataclasses import Field, dataclass, field, fields, replace
 from functools import cache, cached_property
 from types import MappingProxyType
 from typing import Any
@@ -14,9 +15,10 @@ from django_pgbroker.domain.errors import ConfigurationError, InvalidName, Inval
 from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
 from django_pgbroker.domain.failures.error_classes import ErrorName, read_error_names
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings, read_tenants
-from django_pgbroker.domain.names import check_queue_name, suggest
+from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, find_route, suggest
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.priorities import resolve_priority
+from django_pgbroker.domain.queue_databases import check_database_aliases, id_range_of, read_queue_databases
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings, read_queues
 from django_pgbroker.domain.retention import LONGEST_DAYS, RetentionPolicy, read_retention
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule, read_schedules_setting
@@ -60,6 +62,11 @@ class Settings:
         "default",
         "The alias in `DATABASES` of the database that stores jobs. A job commits together with your own writes "
         "only if they use this alias.",
+    )
+    queue_databases: Mapping[str, str] = _setting(
+        {},
+        "A dict that maps queues, or patterns with `*`, to the aliases of the databases that store their jobs. Other "
+        "queues are in `DATABASE`. An exact name is used first, then the first matching pattern.",
     )
     read_database: str | None = _setting(
         None,
@@ -272,7 +279,8 @@ class Settings:
         True, "Whether to wake workers with `LISTEN`/`NOTIFY` when jobs are enqueued. Workers also poll in either case."
     )
     transaction_pooler: bool = _setting(
-        False, "Whether `DATABASE` connects through a pooler in transaction mode, such as PgBouncer."
+        False,
+        "Whether `DATABASE` and `QUEUE_DATABASES` connect through a pooler in transaction mode, such as PgBouncer.",
     )
     listen_database: str | None = _setting(
         None,
@@ -307,9 +315,38 @@ class Settings:
         """Return a tenant's own options, and those of ``"*"`` where it has none."""
         return self._merged_tenants.get(name) or self._merged_tenants[EVERY_TENANT]
 
+    @cached_property
+    def databases(self) -> tuple[str, ...]:
+        """The aliases of all databases that store jobs, ``DATABASE`` first."""
+        return tuple(dict.fromkeys((self.database, *self.queue_databases.values())))
+
+    @cached_property
+    def has_several_databases(self) -> bool:
+        return len(self.databases) > 1
+
+    @property
+    def uses_outbox(self) -> bool:
+        """Whether the outbox queue needs a worker."""
+        return self.has_several_databases
+
+    def database_of(self, queue: str, source: str | None = None) -> str:
+        """Return the alias of the database that stores a job that is enqueued on the connection ``source``.
+
+        The outbox queue is in every database, and an alias that the settings don't mention keeps its unmapped queues.
+        """
+        source = source or self.database
+        if queue == OUTBOX_QUEUE:
+            return source
+        return find_route(queue, self.queue_databases) or (self.database if source in self.databases else source)
+
+    def database_of_id(self, row_id: object) -> str:
+        """Return the alias of the database that issued a job ID or run group ID."""
+        others = self.databases[1:] if isinstance(row_id, int) else ()
+        return next((alias for alias in others if plain(row_id) in id_range_of(alias)), self.database)
+
     def is_pooled(self, alias: str) -> bool:
         """Whether a pooler in transaction mode stands before the database ``alias``."""
-        return self.transaction_pooler and alias == self.database
+        return self.transaction_pooler and alias in self.databases
 
     def retry_share_of(self, queue: str) -> float:
         """The share of retries in this queue while fresh jobs wait."""
@@ -331,6 +368,16 @@ def get_settings() -> Settings:
         ConfigurationError: a key is unknown, a value impossible, or two values contradict each other.
     """
     return read_settings(getattr(django_settings, "PGBROKER", {}), django_settings.DATABASES)
+
+
+#: The database that the current admin request shows.
+selected_database: ContextVar[str | None] = ContextVar("pgbroker_selected_database", default=None)
+
+
+def current_database() -> str:
+    """Return the alias for code that names no database, queue or ID: the selected one, or the default queue's."""
+    settings = get_settings()
+    return selected_database.get() or settings.database_of(settings.default_queue)
 
 
 def read_settings(given: Any, databases: Iterable[str]) -> Settings:
@@ -357,6 +404,8 @@ def read_settings(given: Any, databases: Iterable[str]) -> Settings:
     heartbeat = checked.get("heartbeat_seconds", Settings.heartbeat_seconds)
     checked.setdefault("lease_seconds", max(Settings.lease_seconds, 2 * heartbeat))
     result = Settings(**checked)
+    if result.uses_outbox and result.queues is not None and OUTBOX_QUEUE not in result.queues:
+        result = replace(result, queues=MappingProxyType({**result.queues, OUTBOX_QUEUE: QueueSettings(ageing)}))
     _check_together(result, databases)
     return result
 
@@ -440,8 +489,12 @@ def _queue(key: str, name: object) -> str:
 
 
 def _check_aliases(chosen: Settings, databases: Iterable[str]) -> None:
-    for key in ("DATABASE", "LISTEN_DATABASE", "READ_DATABASE"):
-        alias = getattr(chosen, key.lower())
+    if chosen.has_several_databases:
+        check_database_aliases(chosen.databases)
+    for key, alias in [
+        *((key, getattr(chosen, key.lower())) for key in ("DATABASE", "LISTEN_DATABASE", "READ_DATABASE")),
+        *(("QUEUE_DATABASES", alias) for alias in chosen.queue_databases.values()),
+    ]:
         if alias is not None and alias not in databases:
             raise ConfigurationError(
                 f"PGBROKER[{key!r}] refers to {alias!r}, which is not defined in DATABASES. "
@@ -498,6 +551,7 @@ def _check_together(chosen: Settings, databases: Iterable[str]) -> None:
             ("DEFAULT_QUEUE", chosen.default_queue),
             *([("BULK_QUEUE", chosen.bulk_queue)] if chosen.bulk_queue else []),
             *(("ROUTES", queue) for queue in chosen.routes.values()),
+            *(("QUEUE_DATABASES", queue) for queue in chosen.queue_databases if "*" not in queue),
             *(("TENANTS", tenant.queue) for tenant in chosen.tenants.values() if tenant.queue),
             *(("RETENTION", queue) for queue in chosen.retention_policy.list_names("queue")),
         ]:
@@ -525,6 +579,7 @@ def _forget_settings(*, setting: str, **_: object) -> None:
 
 _READERS = {
     "QUEUES": read_queues,
+    "QUEUE_DATABASES": lambda value, _: read_queue_databases(value),
     "TENANTS": lambda value, _: read_tenants(value),
     "ENCRYPTION_KEYS": lambda value, _: read_keys_setting(value),
     "RETENTION": lambda value, _: read_retention(value),

@@ -9,7 +9,7 @@ from django.utils.crypto import constant_time_compare
 from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_safe
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.worker.health import Response
 
@@ -21,7 +21,7 @@ def _make_view(respond: Callable[[Exporter, str], Response]) -> Callable[[HttpRe
         if not _has_token(request):
             reason = "Set PGBROKER['METRICS_TOKEN'] and send it in the header 'Authorization: Bearer <token>'."
             return JsonResponse({"status": "forbidden", "reason": reason}, status=HTTPStatus.FORBIDDEN)
-        response = respond(Exporter(get_settings().database), request.GET.urlencode())
+        response = respond(Exporter(current_database()), request.GET.urlencode())
         return HttpResponse(response.body, content_type=response.content_type, status=response.status)
 
     # For LoginRequiredMiddleware.

@@ -11,7 +11,7 @@ from django.http import HttpRequest
 from django.template.response import SimpleTemplateResponse
 
 from django_pgbroker import models
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.operations.staff_tenants import require_row_security, scope_of_user
 from django_pgbroker.tenancy import NO_TENANT, Scope, Scoped
 
@@ -48,7 +48,7 @@ def in_user_tenants[R](site: AdminSite, view: Callable[..., R]) -> Callable[...,
         if scope == NO_TENANT:
             raise PermissionDenied
         with Scoped(scope):
-            require_row_security(get_settings().database)
+            require_row_security(current_database())
             response = view(request, *args, **kwargs)
         if isinstance(response, SimpleTemplateResponse):
             vars(response)["render"] = _scoped(response.render, scope)

@@ -1,8 +1,9 @@
 """Which names queues, job types and tenants may have. Used wherever a name enters the broker."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from difflib import get_close_matches
+from fnmatch import fnmatchcase
 
 from django_pgbroker.domain.errors import InvalidName, show_value
 from django_pgbroker.domain.plain import plain
@@ -20,6 +21,13 @@ RELEASE_JOB_TYPE = "pgbroker.release_error"
 
 #: Job types of the broker itself: nobody writes the arguments of their jobs, copies them or brings them back.
 OWN_JOB_TYPES = frozenset({BULK_JOB_TYPE, GROUP_JOB_TYPE, REORDER_JOB_TYPE, RELEASE_JOB_TYPE})
+
+#: The queue of outbox messages and forwarding jobs. Every database has its own.
+OUTBOX_QUEUE = "outbox"
+
+#: Job type names, followed by the name of a destination or by a database alias.
+OUTBOX_PREFIX = "pgbroker.outbox."
+FORWARD_PREFIX = "pgbroker.forward."
 
 _JOB_TYPE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.:-]{0,199}")
 _QUEUE = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,99}")
@@ -73,6 +81,18 @@ def check_tenant_name(name: object) -> str:
     raise InvalidName(
         f"Invalid tenant name {show_value(name)}. Use 1 to 100 printable characters without leading or trailing spaces."
     )
+
+
+def is_built_in(job_type: str) -> bool:
+    """Return whether django_pgbroker itself declares a job type."""
+    return job_type in OWN_JOB_TYPES or job_type.startswith((OUTBOX_PREFIX, FORWARD_PREFIX))
+
+
+def find_route(name: str, routes: Mapping[str, str]) -> str | None:
+    """Return the value for an exact name, or else for the first pattern that matches."""
+    if not routes or name in routes:
+        return routes.get(name)
+    return next((value for pattern, value in routes.items() if fnmatchcase(name, pattern)), None)
 
 
 def suggest(name: str, known: Iterable[str]) -> str:

@@ -10,7 +10,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 from django.db import Error, connections
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import (
     ErrorGroupNotFound,
     GroupNotFound,
@@ -120,7 +120,7 @@ class BrokerCommand(PrintableCommand):
 
 
 def _read_alias(given: str | None) -> str:
-    alias = given or get_settings().database
+    alias = given or current_database()
     if alias not in connections.settings:
         raise CommandError(
             f"--database: {alias!r} is not an alias in DATABASES. {suggest(alias, connections.settings)}".rstrip()

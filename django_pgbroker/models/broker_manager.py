@@ -5,7 +5,7 @@ from typing import Any
 
 from django.db import models
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 
 #: The replica that the current request reads from, if any.
 replica_alias: ContextVar[str | None] = ContextVar("pgbroker_replica_alias", default=None)
@@ -32,4 +32,4 @@ class BrokerManager(models.Manager[Any]):
         if self._db:
             return rows
         instance = self._hints.get("instance")  # type: ignore[attr-defined]
-        return rows.using((instance and instance._state.db) or replica_alias.get() or get_settings().database)
+        return rows.using((instance and instance._state.db) or replica_alias.get() or current_database())

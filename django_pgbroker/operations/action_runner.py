@@ -7,7 +7,7 @@ from typing import Any
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action import Action
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -75,7 +75,7 @@ def performing(
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     require(actor, action, queue=queue, tenant=tenant)
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     try:
         with gateway.all_or_nothing(read_committed=True):
             yield ActionRun(action, actor, gateway)

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db.models import F, Q, QuerySet
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.options import read_text
 from django_pgbroker.domain.sensitive import redact_stored
@@ -121,7 +121,7 @@ def read_audit(
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    everything = AuditEntry.objects.using(using or get_settings().database)
+    everything = AuditEntry.objects.using(using or current_database())
     wanted = everything.select_related("tenant").filter(**query.columns)
     if query.targets:
         return _read_by_target(wanted, query, before, limit)

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, contextmanager
 
 from django.db import connections
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.plain import plain
@@ -46,7 +46,7 @@ def committing(alias: str) -> AbstractContextManager[None]:
 @contextmanager
 def limiting_lock_waits() -> Iterator[None]:
     """Make an action in a web request fail with ``BrokerDatabaseError`` instead of waiting for a long transaction."""
-    with open_caller_gateway(get_settings().database).limiting_lock_waits(_REQUEST_LOCK_TIMEOUT_MILLISECONDS):
+    with open_caller_gateway(current_database()).limiting_lock_waits(_REQUEST_LOCK_TIMEOUT_MILLISECONDS):
         yield
 
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.actions import ENQUEUE_JOB
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.names import OWN_JOB_TYPES
@@ -69,7 +69,7 @@ def enqueue_by_name(
     spec = decide(known, asked, settings)
     require(who, ENQUEUE_JOB, queue=spec.queue, tenant=spec.tenant)
     bound = known.bind_stored(arguments)
-    gateway = open_caller_gateway(using or settings.database)
+    gateway = open_caller_gateway(using or current_database())
     try:
         with gateway.all_or_nothing():
             handle = store_job(known, bound, asked, gateway.alias)

@@ -6,6 +6,7 @@ from psycopg.errors import LockNotAvailable, UndefinedFunction
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
+from django_pgbroker.domain.queue_databases import IDS_PER_DATABASE, id_range_of
 from django_pgbroker.models import DeadLetter, Job, Schedule
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
@@ -65,6 +66,8 @@ def prepare_database(alias: str) -> SyncReport:
         django.db.DatabaseError: as the server answered.
     """
     with all_tenants():
+        if alias in get_settings().databases[1:]:
+            CallerGateway(alias).execute("start_ids", {"start": id_range_of(alias).start, "below": IDS_PER_DATABASE})
         declare_names(alias)
         _sync_limits(alias)
         _prepare_partitions(alias)

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, NotRequired, Required, TypedDict
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import RETRY_JOB
 from django_pgbroker.domain.errors import InvalidOption, UnknownJobType, UnknownQueue
@@ -81,7 +81,7 @@ def change_jobs(
         raise InvalidOption(f"{verb.name} requires actor=, either a Django user or a name for the audit log.")
     asked = read_actor(actor, source, reason)
     require(asked, verb)
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     chosen = selection if isinstance(selection, JobFilter) else read_ids(selection)
     with wrapping_errors(verb):
         check_names(gateway, chosen, options.get("queue"))
@@ -118,7 +118,7 @@ def count_matching(
         InvalidOption: the filter is for jobs that the verb cannot take.
         BrokerDatabaseError: the database did not answer.
     """
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     with wrapping_errors(verb):
         return _count(gateway, _narrow(verb, chosen), read_states(verb, chosen), most, rows)
 

@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 
 from django.db.models import Case, QuerySet, When
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
@@ -105,13 +105,13 @@ def with_job_names(jobs: QuerySet[Any, Any]) -> QuerySet[Any, Any]:
 
 def read_job(job_id: int, *, using: str | None = None) -> JobDetail:
     """Return the details of a live or archived job, or raise ``JobNotFound``."""
-    database = using or get_settings().database
+    database = using or current_database()
     return read_job_detail(find_job(job_id, database), database)
 
 
 def read_job_detail(job: Any, using: str | None = None) -> JobDetail:
     """Return the details of a job that was read through ``with_job_names()``."""
-    database = using or get_settings().database
+    database = using or current_database()
     carrier, progress, progress_at = find_payload(job), getattr(job, "progress", None), None
     if isinstance(job, Job) and progress is not None:
         progress, progress_at = progress.told._asdict(), progress.updated_at

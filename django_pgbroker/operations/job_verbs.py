@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Unpack
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import (
     InvalidOption,
@@ -235,7 +235,7 @@ def clone_job(
         options["priority"] = resolve_priority(priority, get_settings().priority_levels)
     report = change_jobs(actions.CLONE_JOB, read_job_id(job_id), options, **asking)
     raise_refusal(report)
-    return JobHandle(report.created[0], asking.get("using") or get_settings().database)
+    return JobHandle(report.created[0], asking.get("using") or current_database())
 
 
 def _read_pace(per_second: float) -> float:

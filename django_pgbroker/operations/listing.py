@@ -5,7 +5,7 @@ from typing import Any, cast
 
 from django.db.models import Model, QuerySet
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, UnknownJobType, UnknownQueue
 from django_pgbroker.domain.failures.fingerprint import read_fingerprint
 from django_pgbroker.domain.job_filter import JobFilter
@@ -61,7 +61,7 @@ def list_jobs(
         UnknownQueue, UnknownJobType: no such name in this database.
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     if chosen.fingerprint is not None:
         chosen = replace(chosen, states=(JobState.DEAD.label,))
     states = chosen.chosen_states

@@ -6,7 +6,7 @@ from itertools import batched, islice
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import (
     InvalidOption,
@@ -34,7 +34,7 @@ def change_job(
     """Carry out a verb without options on one job; see ``cancel_jobs`` for arguments, answer and errors."""
     asked = read_actor(actor, source, reason)
     require(asked, verb)
-    change = JobChange(verb, {}, asked, open_caller_gateway(using or get_settings().database))
+    change = JobChange(verb, {}, asked, open_caller_gateway(using or current_database()))
     with wrapping_errors(verb):
         return change_named(change, [read_job_id(job_id)])
 

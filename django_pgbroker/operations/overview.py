@@ -7,7 +7,7 @@ from typing import Any
 
 from django.db.models import F, Q
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.domain.presence import Presence, judge_presence
 from django_pgbroker.models import Breaker, ErrorGroup, JobType, Queue, Worker
@@ -124,7 +124,7 @@ def read_overview(using: str | None = None) -> Overview:
         ConfigurationError: there is no such alias, or it is not PostgreSQL.
         django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     unknown = list_unknown_types(database, UNKNOWN_TYPES_BATCH)
     return Overview(
         queues=tuple(list_queues(database)),

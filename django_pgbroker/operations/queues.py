@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidOption, UnknownQueue
@@ -152,7 +152,7 @@ def apply_ageing(
     queue: str, seconds: int, acting: Actor, using: str | None, on_batch: Callable[[int], None] | None = None
 ) -> Reordering:
     """Reorder the existing jobs by the stored setting. ``seconds`` is only for the audit log."""
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     try:
         moved, is_complete = reorder_queue(gateway, queue, on_batch)
         if moved:
@@ -195,4 +195,4 @@ def _read_end(until: Moment | None) -> Instant:
 def _announce(queue: str, using: str | None) -> None:
     settings = get_settings()
     if settings.listen:
-        announce_on_commit(using or settings.database, queue)
+        announce_on_commit(using or current_database(), queue)

@@ -135,7 +135,7 @@ def _giving_way(builder: Gateway, should_stop: Callable[[], bool]) -> Iterator[N
 
 def _find_direct_alias(alias: str) -> str:
     settings = get_settings()
-    direct = settings.listen_database if settings.is_pooled(alias) else alias
+    direct = settings.listening_alias(alias) if settings.is_pooled(alias) else alias
     if direct is None:
         raise ConfigurationError(
             "Indexes cannot be rebuilt through a transaction pooler. Add a direct connection to DATABASES, then set "

@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from datetime import datetime
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.retention import RetentionPolicy
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.database_roles import require_worker_access
@@ -52,7 +52,7 @@ def plan_retention(using: str | None = None, days: int | None = None) -> Retenti
     """
     settings = get_settings()
     policy = settings.retention_policy if days is None else settings.retention_policy.with_days(days)
-    gateway = open_caller_gateway(using or settings.database)
+    gateway = open_caller_gateway(using or current_database())
     if holds := find_holds(gateway):
         return RetentionPlan(policy.days, held_tenants=tuple(hold.tenant for hold in holds), policy=policy)
     if policy.partition_days is None:

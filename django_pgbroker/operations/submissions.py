@@ -6,7 +6,7 @@ from contextlib import contextmanager, suppress
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.limits.deduplication import JobKey, make_idempotency_key
 from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.verb_report import VerbReport
@@ -40,7 +40,7 @@ class Submission:
         self.job_id: int | None = None
         self.run_group_id: int | None = None
         self._identity = identity
-        self._gateway = open_caller_gateway(get_settings().database)
+        self._gateway = open_caller_gateway(current_database())
         self._is_recorded = False
 
     @contextmanager

@@ -3,7 +3,7 @@
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.names import check_tenant_name
 from django_pgbroker.domain.options import LARGEST_ID, read_whole
 from django_pgbroker.domain.tags import Tag, read_tag
@@ -40,7 +40,7 @@ def jobs_for(
     text = read_tag(tag)
     limit = None if limit is None else read_whole("limit", limit, 0, LARGEST_ID)
     tenant = current_tenant() if tenant is None else check_tenant_name(tenant)
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     try:
         return [JobHandle(job_id, gateway.alias) for job_id in find_tagged_jobs(gateway, text, tenant, limit)]
     except (DatabaseError, InterfaceError) as error:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from datetime import datetime
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import UnknownJobType
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.models import Breaker, JobType
@@ -44,7 +44,7 @@ def list_types(using: str | None = None, *, quarantined_only: bool = False) -> l
     Raises:
         django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     guards: dict[int, list[str]] = {}
     for breaker in Breaker.objects.using(database).order_by("name"):
         for type_id in breaker.job_type_ids:

@@ -23,7 +23,7 @@ from django_pgbroker.admin.rendering import HtmlRenderer
 from django_pgbroker.admin.schedules.schedule_form import ScheduleForm
 from django_pgbroker.admin.schedules.schedule_inputs import read_time, write_time
 from django_pgbroker.admin.submissions import record_result, token_input
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.actions import BACKFILL_SCHEDULE, CREATE_SCHEDULE, EDIT_SCHEDULE
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
@@ -179,7 +179,7 @@ def _edit(screen: ActingScreen, request: HttpRequest, pk: int) -> HttpResponse:
 def _draw_form(screen: ActingScreen, request: HttpRequest, title: str, context: dict[str, Any]) -> HttpResponse:
     form = context["form"]
     if PREVIEW in request.POST and form.is_bound and form.is_valid():
-        now = read_clock(get_settings().database)
+        now = read_clock(current_database())
         spec = read_schedule(form.definition())
         sections = preview_sections(spec, preview_spec(spec, now))
         context["sections"] = HtmlRenderer(screen.admin_site, now, request).sections(sections)

@@ -25,7 +25,7 @@ from django_pgbroker.bench.report import Report
 from django_pgbroker.bench.schedules import measure_schedules
 from django_pgbroker.bench.shapes import SHAPES
 from django_pgbroker.bench.workflow import measure_workflow
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.printable_command import PrintableCommand
@@ -232,7 +232,7 @@ class Command(PrintableCommand):
         Raises:
             CommandError: the options or the database cannot be used, or what was measured is worth nothing.
         """
-        alias = options["database"] or get_settings().database
+        alias = options["database"] or current_database()
         own = {
             name: options[name]
             for name in (*MEASUREMENTS[what].options, "handler", "listens", "many", "shape", "unique")

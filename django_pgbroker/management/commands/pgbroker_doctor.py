@@ -9,7 +9,7 @@ import psycopg
 from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.text import make_printable
@@ -72,7 +72,7 @@ class Command(PrintableCommand):
             SystemExit: there are warnings or alarms.
         """
         try:
-            alias = database or get_settings().database
+            alias = database or current_database()
             diagnosis = examine(alias)
         except ConfigurationError as error:
             raise CommandError(str(error), returncode=_FAILED) from error

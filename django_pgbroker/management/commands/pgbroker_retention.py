@@ -11,7 +11,7 @@ from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 from psycopg.errors import LockNotAvailable
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.sizes import describe_bytes
@@ -86,7 +86,7 @@ class Command(PrintableCommand):
         if days is not None and days < 1:
             raise CommandError(f"--days must be at least 1, got {days}.")
         try:
-            alias = database or get_settings().database
+            alias = database or current_database()
             before = plan_retention(alias, days)
             records = preview_records(alias, before) if dry_run else _apply(alias, before)
             after = before if dry_run else plan_retention(alias)

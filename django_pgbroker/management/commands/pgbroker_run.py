@@ -9,7 +9,7 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import Error
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.text import make_lines_printable, make_printable
@@ -43,7 +43,7 @@ class Command(PrintableCommand):
         Raises:
             CommandError: the job cannot be claimed (status 2), or the database cannot be used.
         """
-        alias = database or get_settings().database
+        alias = database or current_database()
         # the queue is that of the job, found out when it is looked up
         options = WorkerOptions((QueueShare("default"),), concurrency=1, database=alias)
         try:

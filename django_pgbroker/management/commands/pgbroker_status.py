@@ -9,7 +9,7 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.durations import describe_age, describe_seconds
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.plurals import counted
@@ -102,7 +102,7 @@ class Command(PrintableCommand):
     def handle(self, *args: Any, **options: Any) -> None:
         """Read the overview and print it."""
         try:
-            database = options["database"] or get_settings().database
+            database = options["database"] or current_database()
             if options["watch"] is not None:
                 self._watch(database, options["watch"], as_json=options["json"])
                 return

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 import psycopg
 from django.db import DatabaseError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.operations.doctor import (
     capacity,
     copies,
@@ -97,7 +97,7 @@ def examine(using: str | None = None) -> Diagnosis:
         ConfigurationError: there is no such alias, it is not PostgreSQL, or our tables are not in it.
         django.db.DatabaseError, psycopg.Error: the database is away.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     require_installed(database)
     gateway = open_gateway(database, "doctor", **_TIMEOUTS)
     try:

@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from datetime import datetime
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import UnknownBreaker
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.models import Breaker, BreakerChange, JobType
@@ -59,7 +59,7 @@ def list_breakers(using: str | None = None) -> list[BreakerOverview]:
     Raises:
         django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     breakers = list(Breaker.objects.using(database).select_related("queue").annotate(read_at=Clock()))
     names = dict(
         JobType.objects.using(database)
@@ -89,7 +89,7 @@ def read_history(breaker_id: int, using: str | None = None, limit: int = HISTORY
     Raises:
         django.db.DatabaseError: as for ``list_breakers``.
     """
-    changes = BreakerChange.objects.using(using or get_settings().database).filter(breaker_id=breaker_id)
+    changes = BreakerChange.objects.using(using or current_database()).filter(breaker_id=breaker_id)
     return [
         Change(
             change.occurred_at,

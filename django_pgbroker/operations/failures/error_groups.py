@@ -8,7 +8,7 @@ from typing import Any
 from django.apps import apps
 from django.db.models import Exists, Func, OuterRef, Q, QuerySet
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import LONGEST_NOTE
@@ -71,7 +71,7 @@ def list_errors(
         UnknownJobType: The filter's job type does not exist.
         InvalidOption: The filter's tenant does not exist, or `before` is invalid.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     check_names(open_caller_gateway(database), chosen.as_job_filter())
     everything = _groups(database)
     if chosen.dead:
@@ -106,7 +106,7 @@ def find_error(fingerprint: int | str, *, using: str | None = None) -> ErrorDeta
         ErrorGroupNotFound: No error group has this fingerprint.
     """
     number = read_fingerprint(fingerprint)
-    database = using or get_settings().database
+    database = using or current_database()
     group = _groups(database, deferred=()).filter(pk=number).first()
     if group is None:
         raise ErrorGroupNotFound(_describe_missing(number, database))

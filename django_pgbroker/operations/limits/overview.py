@@ -5,7 +5,7 @@ from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import UnknownLimit, show_value
 from django_pgbroker.domain.limits.declared import LimitValue
 from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
@@ -93,7 +93,7 @@ def read_usage(limits: Iterable[Any], shown: int = 1, using: str | None = None) 
     if not by_id:
         return []
     rows: dict[int, list[UsageRow]] = defaultdict(list)
-    for row in find_limit_usage(open_caller_gateway(using or get_settings().database), by_id, shown):
+    for row in find_limit_usage(open_caller_gateway(using or current_database()), by_id, shown):
         rows[row.limit_id].append(row)
     return [_overview(limit, rows[pk]) for pk, limit in by_id.items()]
 

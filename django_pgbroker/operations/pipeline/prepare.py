@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from dataclasses import replace
-from fnmatch import fnmatchcase
 from functools import lru_cache
 from types import MappingProxyType
 from typing import Any
@@ -15,7 +14,7 @@ from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.limits.deduplication import JobKey, make_idempotency_key, write_canonical
-from django_pgbroker.domain.names import OWN_JOB_TYPES, check_queue_name, suggest
+from django_pgbroker.domain.names import OWN_JOB_TYPES, check_queue_name, find_route, suggest
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
     NOT_GIVEN,
@@ -162,7 +161,7 @@ def _decide_timeout(job_type: JobType, asked: Duration | None, settings: Setting
 
 def _decide_queue(job_type: JobType, asked: str | None, settings: Settings) -> str:
     queue = check_queue_name(
-        _first(asked, _find_route(job_type.name, settings), job_type.queue, settings.default_queue)
+        _first(asked, find_route(job_type.name, settings.routes), job_type.queue, settings.default_queue)
     )
     if settings.queues is not None and queue not in settings.queues:
         raise UnknownQueue(
@@ -174,14 +173,6 @@ def _decide_queue(job_type: JobType, asked: str | None, settings: Settings) -> s
 def _decide_priority(job_type: JobType, asked: int | str | None, settings: Settings) -> int:
     declared = settings.default_priority if job_type.priority is None else job_type.priority
     return resolve_priority(declared if asked is None else asked, settings.priority_levels)
-
-
-def _find_route(name: str, settings: Settings) -> str | None:
-    if not settings.routes:
-        return None
-    if name in settings.routes:
-        return settings.routes[name]
-    return next((queue for pattern, queue in settings.routes.items() if fnmatchcase(name, pattern)), None)
 
 
 def _decide_start(options: JobOptions) -> Instant:

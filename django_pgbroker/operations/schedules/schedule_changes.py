@@ -9,7 +9,7 @@ from typing import Any
 
 from django.db import DatabaseError, IntegrityError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidSchedule, ScheduleNotFound
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_stored
@@ -51,7 +51,7 @@ def changing(  # noqa: PLR0917
     """
     acting = read_actor(actor, source, reason)
     require(acting, action)
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     with wrapping_errors(action), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
         found = resolve_schedule(gateway, schedule, tenant)
         require_for(acting, action, found.tenant, find_queues_of(found))

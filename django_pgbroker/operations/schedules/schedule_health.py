@@ -7,7 +7,7 @@ from typing import Any
 
 from django.db.models import Count, DurationField, ExpressionWrapper, F, Max, Q, Sum
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
 from django_pgbroker.models import Schedule, ScheduleRun
@@ -81,7 +81,7 @@ def read_schedule_health(using: str | None = None) -> ScheduleHealth:
         ConfigurationError: there is no such alias.
         django.db.DatabaseError: the database is away, or the broker's migrations have not run there.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     late = ExpressionWrapper(Clock() - F("next_run_at"), output_field=DurationField())
     found = Schedule.objects.using(database).aggregate(
         longest=Max(late, filter=Q(is_enabled=True, removed_at__isnull=True)),

@@ -9,7 +9,7 @@ from zoneinfo import ZoneInfo
 
 from django.db.models import QuerySet
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.schedules.misfire import Missed
 from django_pgbroker.domain.schedules.occurrence_note import read_missed
 from django_pgbroker.domain.schedules.occurrence_states import Cause, OccurrenceState
@@ -150,7 +150,7 @@ def list_runs(schedule_id: int, *, before: int | None = None, limit: int = 20, u
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     runs: QuerySet[Any, Any] = ScheduleRun.objects.using(database).filter(schedule_id=schedule_id)
     if before is not None:
         last = ScheduleRun.objects.using(database).filter(pk=before)
@@ -168,7 +168,7 @@ def read_last_outcomes(schedule_ids: Collection[int], using: str | None = None) 
     """
     if not schedule_ids:
         return {}
-    database = using or get_settings().database
+    database = using or current_database()
     ids = find_last_runs(open_caller_gateway(database), schedule_ids)
     runs = ScheduleRun.objects.using(database).filter(pk__in=ids)
     return {each.run.schedule_id: each for each in overview_runs(runs, database)}
@@ -181,7 +181,7 @@ def overview_runs(runs: Iterable[Any], using: str | None = None) -> list[RunOver
         django.db.DatabaseError: as the server answered.
     """
     rows = list(runs)
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     job_ids = [row.job_id for row in rows if row.job_id is not None]
     group_ids = [row.run_group_id for row in rows if row.run_group_id is not None]
     jobs = group_reads.describe_jobs(gateway, job_ids) if job_ids else {}
@@ -204,7 +204,7 @@ def read_heat_strip(
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     place = find_zone(zone)
     today = now.astimezone(place).date()
     first = today - timedelta(days=days - 1)

@@ -10,7 +10,7 @@ from typing import Any
 
 from django.db.models import F, Q, QuerySet
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import InvalidSchedule
 from django_pgbroker.domain.schedules.schedule_filter import EVERY_SCHEDULE, ScheduleFilter, ScheduleStanding
 from django_pgbroker.domain.schedules.schedule_plan import read_definition
@@ -153,7 +153,7 @@ def list_schedules(
         InvalidOption: no such tenant in this database.
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     wanted = _narrow(describe_rows(Schedule.objects.using(database)), chosen, database)
     if after is not None:
         name = Schedule.objects.using(database).filter(pk=after).values("name")[:1]
@@ -176,7 +176,7 @@ def find_schedule(meant: int | str, *, tenant: str | None = None, using: str | N
         ScheduleNotFound: there is none.
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     found = resolve_schedule(open_caller_gateway(database), meant, tenant)
     return read_schedule_detail(describe_rows(Schedule.objects.using(database)).get(pk=found.id), database)
 
@@ -187,7 +187,7 @@ def read_schedule_detail(schedule: Any, using: str | None = None, count: int = S
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     runs = tuple(list_runs(schedule.pk, using=database).rows)
     overview = ScheduleOverview(schedule, runs[0] if runs else None)
     if overview.spec is None:
@@ -265,7 +265,7 @@ def list_upcoming(until: datetime, *, limit: int = 100, using: str | None = None
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     due = describe_rows(Schedule.objects.using(database)).filter(
         is_enabled=True, removed_at__isnull=True, wake_at__lte=until
     )

@@ -5,7 +5,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.schedules.declared_schedules import JobSchedule
@@ -70,7 +70,7 @@ def preview_schedule(
         raise InvalidOption(f"now must be an aware datetime, such as timezone.now(), got {show_value(now)}.")
     if now is not None and not FIRST_YEAR <= now.year < LAST_YEAR - 1:  # timetables stop within their last year
         raise InvalidOption(f"now must be between the years {FIRST_YEAR} and {LAST_YEAR - 2}, got {now.isoformat()}.")
-    database = using or get_settings().database
+    database = using or current_database()
     given = schedule.words if isinstance(schedule, JobSchedule) else schedule
     if isinstance(given, Mapping):
         spec = read_schedule(given if "run_group" in given else {"job": "any.job", **given})

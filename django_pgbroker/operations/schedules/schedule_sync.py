@@ -9,7 +9,7 @@ from datetime import datetime
 from django.db import DatabaseError, IntegrityError
 
 from django_pgbroker import telemetry
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
@@ -104,7 +104,7 @@ def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncRep
     settings = get_settings()
     declared = list_declared()
     acting = read_actor(settings.schedule_owner, source, None)
-    gateway = open_caller_gateway(using or settings.database)
+    gateway = open_caller_gateway(using or current_database())
     report = _sync_or_pass_by(gateway, declared, acting) or _sync_or_pass_by(gateway, declared, acting)
     if report is None:
         raise EnqueueConflict(

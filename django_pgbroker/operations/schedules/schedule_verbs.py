@@ -6,7 +6,7 @@ from typing import Any
 
 from django.db import IntegrityError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import InvalidOption, ScheduleExists, VerbRefused, show_value
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule, read_schedule_name, read_stored
@@ -79,7 +79,7 @@ def create_schedule(
         raise InvalidOption(f"is_enabled must be True or False, got {show_value(is_enabled)}.")
     spec = read_schedule(definition)
     require_for(acting, actions.CREATE_SCHEDULE, owner, check_target(spec, owner, named))
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     try:
         with wrapping_errors(actions.CREATE_SCHEDULE), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
             now = read_clock(gateway)

@@ -8,7 +8,7 @@ from uuid import uuid4
 
 from asgiref.sync import sync_to_async
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import describe_unknown
@@ -268,7 +268,7 @@ def _read_steps(shape: str, given: Sequence[Any]) -> tuple[Step, ...]:
 
 
 def _store_all(step: Step, using: str | None) -> Tail:
-    alias = using or get_settings().database
+    alias = using or current_database()
     with open_caller_gateway(alias).all_or_nothing():
         return _Storing(alias).store(step)
 

@@ -3,7 +3,7 @@
 from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.edges import (
@@ -47,7 +47,7 @@ def read_group_graph(
         GroupNotFound: there is none.
         django.db.DatabaseError: as the server answered.
     """
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     group = resolve_group(gateway, meant, tenant)
     within = group_reads.find_nested_groups(gateway, group.id, min(MOST_NESTED, most // 2) + 1)
     counts = group_reads.count_group_members(gateway, {group.id, *within}, most)
@@ -69,7 +69,7 @@ def read_job_graph(job_id: int, *, most: int = MOST_NODES, using: str | None = N
         JobNotFound: there is no such job.
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     gateway = open_caller_gateway(database)
     if job_id not in group_reads.describe_jobs(gateway, [job_id]):
         raise JobNotFound(

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from dataclasses import dataclass
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.edges import Edge, GroupLabel, JobLabel
 from django_pgbroker.operations.databases import open_caller_gateway
@@ -39,7 +39,7 @@ def read_dependencies(job_id: int, using: str | None = None) -> JobDependencies:
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     edges = group_reads.read_edges(gateway, [job_id], (), SHOWN_EDGES)
     upward = tuple(edge for edge in edges if edge.job_id == job_id)
     downward = tuple(edge for edge in edges if edge.job_id != job_id)

@@ -1,6 +1,6 @@
 """Find the run group that somebody means: by its id, its name, or ``#id``. For verbs, commands and screens."""
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import GroupNotFound, InvalidOption, show_value
 from django_pgbroker.domain.names import check_tenant_name
 from django_pgbroker.domain.options import read_number, read_text
@@ -57,5 +57,5 @@ def find_called(term: str, using: str | None = None) -> list[int]:
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     return [found.id for found in find_run_groups(gateway, group_id=int(term.removeprefix("#")), name=term)]

@@ -8,7 +8,7 @@ from typing import Any
 
 from django.db.models import Q, QuerySet
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy, GroupState, OnFailure
 from django_pgbroker.domain.workflows.edges import Edge, JobLabel
@@ -136,7 +136,7 @@ def list_groups(
         InvalidOption: no such tenant in this database.
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     everything = RunGroup.objects.using(database)
     wanted = _narrow(_describe(everything), chosen, database)
     page = read_page(everything, wanted, before=before, limit=limit, is_served=chosen == EVERY_GROUP)
@@ -156,7 +156,7 @@ def find_group(meant: int | str, *, tenant: str | None = None, using: str | None
         GroupNotFound: there is none.
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     found = resolve_group(open_caller_gateway(database), meant, tenant)
     return read_group(_describe(RunGroup.objects.using(database)).get(pk=found.id), database)
 
@@ -167,7 +167,7 @@ def read_group(group: Any, using: str | None = None) -> GroupDetail:
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    database = using or get_settings().database
+    database = using or current_database()
     gateway = open_caller_gateway(database)
     nested = _describe(RunGroup.objects.using(database)).filter(parent_id=group.pk).order_by("-pk")[:SHOWN_ROWS]
     overview, *within = overview_groups([group, *nested], database)
@@ -206,7 +206,7 @@ def overview_groups(groups: Iterable[Any], using: str | None = None) -> list[Gro
     rows = list(groups)
     if not rows:
         return []
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     counts = group_reads.count_group_members(gateway, [row.pk for row in rows], MOST_UNFOLDED)
     # one that was deleted since has no counters any more
     return [GroupOverview(row, counts.get(row.pk, GroupCounts())) for row in rows]

@@ -3,7 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import VerbRefused
@@ -163,7 +163,7 @@ def _begin(  # noqa: PLR0917
 ) -> tuple[Actor, CallerGateway, FoundGroup]:
     acting = read_actor(actor, source, reason)
     require(acting, action)
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     with wrapping_errors(action):
         group = resolve_group(gateway, meant, tenant)
     require(acting, action, tenant=group.tenant)

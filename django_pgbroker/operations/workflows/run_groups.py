@@ -7,7 +7,7 @@ from typing import Any
 
 from django.db import DatabaseError, IntegrityError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import (
     ForeignDependency,
     GroupNotFound,
@@ -157,7 +157,7 @@ def find_group(name: str, *, tenant: str | None = None, using: str | None = None
     """
     named = read_required_text("The run group name", name)
     owner = require_tenant(tenant)
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     try:
         found = find_run_group(gateway, tenant=owner, name=named)
     except (DatabaseError, InterfaceError) as error:
@@ -231,7 +231,7 @@ def read_callbacks(
 
 
 def _open(using: str | None, parent: RunGroupHandle | None) -> CallerGateway:
-    gateway = open_caller_gateway(using or (parent.using if parent else get_settings().database))
+    gateway = open_caller_gateway(using or (parent.using if parent else current_database()))
     if parent and not is_same_database(gateway.alias, parent.using):
         raise ForeignDependency(
             f"The run group would be stored in database {gateway.alias!r}, but its parent {parent.name!r} is in "

@@ -3,7 +3,7 @@
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.options import read_required_text
 from django_pgbroker.domain.payload import encode_memory
@@ -75,7 +75,7 @@ def send_signal(
     if acting is not None:
         require(acting, actions.SEND_SIGNAL, tenant=owner)
     text = None if payload is None else encode_memory(payload, "payload", settings.payload_limit_bytes)
-    gateway = open_caller_gateway(using or settings.database)
+    gateway = open_caller_gateway(using or current_database())
     try:
         with gateway.all_or_nothing():
             woken = _send(gateway, owner, named, text, acting)

@@ -4,7 +4,7 @@ from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import InvalidOption, VerbRefused
 from django_pgbroker.domain.names import DEFAULT_TENANT, suggest
 from django_pgbroker.domain.options import read_required_text
@@ -57,7 +57,7 @@ def list_awaited_signals(using: str | None = None) -> AwaitedSignals:
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    gateway = open_caller_gateway(using or get_settings().database)
+    gateway = open_caller_gateway(using or current_database())
     found = find_awaited_signals(gateway, MOST_AWAITED + 1, MOST_COUNTED)
     shown = tuple(Awaited(each.name, each.tenant, each.jobs, each.deadline_at) for each in found[:MOST_AWAITED])
     return AwaitedSignals(shown, has_more=len(found) > MOST_AWAITED)
@@ -85,7 +85,7 @@ def list_sent_signals(*, before: int | None = None, limit: int = 100, using: str
     Raises:
         django.db.DatabaseError: as the server answered.
     """
-    signals = Signal.objects.using(using or get_settings().database)
+    signals = Signal.objects.using(using or current_database())
     return read_page(signals, signals.select_related("tenant"), before=before, limit=limit, is_served=True)
 
 
@@ -96,7 +96,7 @@ def check_tenant(name: str, using: str | None = None) -> str:
         InvalidOption: there is none of this name.
         django.db.DatabaseError: as the server answered.
     """
-    names = Tenant.objects.using(using or get_settings().database)
+    names = Tenant.objects.using(using or current_database())
     if name != DEFAULT_TENANT and not names.filter(name=name).exists():
         near = suggest(name, names.values_list("name", flat=True))
         raise InvalidOption(f"Unknown tenant {name!r}. {near}".rstrip())
@@ -111,7 +111,7 @@ def send_new_signal(name: str, *, tenant: str = DEFAULT_TENANT, using: str | Non
     """
     if send_signal(name, tenant=tenant, using=using, **options):
         return
-    signals = Signal.objects.using(using or get_settings().database)
+    signals = Signal.objects.using(using or current_database())
     sent = signals.defer("payload").filter(name=name, tenant__name=tenant).first()
     when = f" at {sent.sent_at.astimezone(UTC):%Y-%m-%d %H:%M:%S} UTC by {sent.sent_by or 'code'}" if sent else ""
     raise VerbRefused(
