@@ -14,6 +14,7 @@ from django.utils.translation import gettext_lazy as _
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.names import OUTBOX_QUEUE
+from django_pgbroker.operations.forwarder import declare_forwarders
 from django_pgbroker.runtime import tenant_settings
 from django_pgbroker.runtime.discovery import discover
 
@@ -58,6 +59,7 @@ class PgbrokerConfig(AppConfig):
         post_migrate.connect(prepare_migrated_schema, sender=self)
         tenant_settings.install()
         discover()
+        declare_forwarders()
         if tasks := _import_task_registration():
             tasks.discover_tasks()
 

@@ -14,7 +14,10 @@ SEQUENCE_HEADER = "pgbroker.sequence"
 #: How a task of Django's Tasks framework was enqueued.
 TASK_HEADER = "pgbroker.task"
 
-OWN_HEADERS = frozenset({RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER, TASK_HEADER})
+#: The options of the job that a forwarding job creates.
+FORWARD_HEADER = "pgbroker.forward"
+
+OWN_HEADERS = frozenset({FORWARD_HEADER, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER, TASK_HEADER})
 
 
 def hide_own(headers: dict[str, Any]) -> dict[str, Any]:

@@ -7,10 +7,9 @@ from typing import Any
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action import Action
 from django_pgbroker.operations.actors import Actor
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
 from django_pgbroker.operations.permissions import require
 from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import wrap_database_error
@@ -75,7 +74,7 @@ def performing(
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     require(actor, action, queue=queue, tenant=tenant)
-    gateway = open_caller_gateway(using or current_database())
+    gateway = open_caller_gateway(alias_for_queue(queue, using))
     try:
         with gateway.all_or_nothing(read_committed=True):
             yield ActionRun(action, actor, gateway)

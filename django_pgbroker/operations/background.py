@@ -6,6 +6,7 @@ from typing import Any
 
 from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS, get_settings
 from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.names import OUTBOX_QUEUE
 from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
@@ -61,6 +62,8 @@ def run_in_background(
 def _choose_queue(gateway: CallerGateway, actor: Actor) -> str:
     """The admin can't do the work itself, as code and commands can, so it avoids a default queue that isn't running."""
     settings = get_settings()
+    if settings.database_of(settings.bulk_queue or settings.default_queue, gateway.alias) != gateway.alias:
+        return OUTBOX_QUEUE
     if settings.bulk_queue or actor.source != "ui":
         return settings.bulk_queue or settings.default_queue
     served = [name for name in find_served_queues(gateway) if settings.queues is None or name in settings.queues]

@@ -5,7 +5,7 @@ from contextlib import AbstractContextManager, contextmanager
 
 from django.db import connections
 
-from django_pgbroker.conf import current_database
+from django_pgbroker.conf import current_database, get_settings, selected_database
 from django_pgbroker.domain.errors import ConfigurationError, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.plain import plain
@@ -36,6 +36,32 @@ def open_caller_gateway(alias: str) -> CallerGateway:
             f"The database {alias!r} uses {connection.vendor}. django_pgbroker requires PostgreSQL."
         )
     return CallerGateway(alias, connection)
+
+
+def list_open_transactions() -> list[str]:
+    """Return the queue databases on which the caller has a transaction, ``DATABASE`` first. This never connects."""
+    return [alias for alias in get_settings().databases if _has_transaction(alias)]
+
+
+def _has_transaction(alias: str) -> bool:
+    connection = connections[alias]
+    if connection.connection is None or connection.connection.closed:
+        return connection.in_atomic_block or not connection.settings_dict["AUTOCOMMIT"]
+    return CallerGateway(alias, connection).is_in_transaction
+
+
+def alias_for_queue(queue: str | None, using: str | None) -> str:
+    """Return the alias for an operation on a queue. The caller's or the admin's choice comes first."""
+    if using or selected_database.get() or not isinstance(queue, str):
+        return using or current_database()
+    return get_settings().database_of(queue)
+
+
+def alias_for_id(row_id: object, using: str | None) -> str:
+    """Like ``alias_for_queue()``, for a job ID or a run group's ID or name."""
+    if using or selected_database.get() or not isinstance(row_id, int):
+        return using or current_database()
+    return get_settings().database_of_id(row_id)
 
 
 def committing(alias: str) -> AbstractContextManager[None]:

@@ -5,13 +5,13 @@ from typing import Any
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.actions import ENQUEUE_JOB
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.names import OWN_JOB_TYPES
+from django_pgbroker.domain.names import is_built_in
 from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_unknown
 from django_pgbroker.operations.actors import Acting, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
 from django_pgbroker.operations.enqueue import require_dict, store_job
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.permissions import require
@@ -69,7 +69,7 @@ def enqueue_by_name(
     spec = decide(known, asked, settings)
     require(who, ENQUEUE_JOB, queue=spec.queue, tenant=spec.tenant)
     bound = known.bind_stored(arguments)
-    gateway = open_caller_gateway(using or current_database())
+    gateway = open_caller_gateway(alias_for_queue(spec.queue, using))
     try:
         with gateway.all_or_nothing():
             handle = store_job(known, bound, asked, gateway.alias)
@@ -96,4 +96,4 @@ def enqueue_by_name(
 
 def is_for_hands(job_type: JobType) -> bool:
     """Whether people may write the arguments of its jobs: those of the broker itself name an actor, who is trusted."""
-    return job_type.name not in OWN_JOB_TYPES
+    return not is_built_in(job_type.name)

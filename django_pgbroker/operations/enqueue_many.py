@@ -4,11 +4,13 @@ from collections.abc import Callable, Iterable, Mapping
 
 from asgiref.sync import sync_to_async
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption, PgbrokerError
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import prepare_job
+from django_pgbroker.operations.pipeline.route import can_share_connection
 from django_pgbroker.operations.signatures import Signature, show_step
 
 
@@ -53,7 +55,7 @@ def enqueue_each[T](items: Iterable[T], prepare: Callable[[int, T], NewJob]) -> 
     for index, item in enumerate(items):
         try:
             job = prepare(index, item)
-            if jobs and job.using != jobs[0].using:
+            if jobs and job.using != jobs[0].using and not can_share_connection(job, jobs[0]):
                 raise InvalidOption(
                     f"This job uses database {job.using!r}, but the first uses {jobs[0].using!r}. Call enqueue_many() "
                     "once for each database."
@@ -62,4 +64,6 @@ def enqueue_each[T](items: Iterable[T], prepare: Callable[[int, T], NewJob]) -> 
             error.index = index
             raise
         jobs.append(job)
+    if len({job.using for job in jobs}) > 1:
+        jobs = [job._replace(using=get_settings().database) for job in jobs]
     return enqueue_jobs(jobs)

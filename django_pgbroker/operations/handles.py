@@ -4,7 +4,8 @@ import asyncio
 import math
 import time
 from collections.abc import Callable, Generator
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import TYPE_CHECKING, Any, ClassVar, Generic, cast
 
 from asgiref.sync import sync_to_async
@@ -27,6 +28,7 @@ from django_pgbroker.domain.workflows.dependencies import TargetKind
 from django_pgbroker.operations.actors import Acting
 from django_pgbroker.operations.cancel import CancelResult, cancel_job
 from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.forwarded_jobs import find_forwarding_job
 from django_pgbroker.registry import registry
 from django_pgbroker.store.errors import wrap_database_error
 from django_pgbroker.store.gateway import CallerGateway
@@ -55,7 +57,7 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
 
     Attributes:
         id: The job's ID.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the database that issued the ID.
         is_duplicate: Whether the enqueue returned an existing job instead of creating one. Comparisons ignore it.
 
     Examples:
@@ -72,8 +74,12 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
     dependency_kind: ClassVar[TargetKind] = TargetKind.JOB
 
     id: int
-    using: str = field(default_factory=lambda: get_settings().database)
+    using: str = ""
     is_duplicate: bool = field(default=False, compare=False, repr=False)
+
+    def __post_init__(self) -> None:
+        if not self.using:
+            object.__setattr__(self, "using", get_settings().database_of_id(self.id))
 
     def status(self) -> JobState:
         """Return the job's current state.
@@ -154,10 +160,11 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
     def _poll(self, started: float, timeout: Duration | None) -> float | None:
         """Return the time until the next poll, or ``None`` if the job has finished."""
         limit = math.inf if timeout is None else read_duration("timeout", timeout)
-        state = self.status()
+        handle, found = self._follow()
+        state = found.state
         if state.is_finished:
             return None
-        is_uncommitted, isolation = self._query(inspect_visibility)
+        is_uncommitted, isolation = handle._query(inspect_visibility)
         if is_uncommitted:
             raise CannotWait(
                 f"Job {self.id} is not committed yet, so no worker can run it. Call wait() after the "
@@ -183,8 +190,8 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
             JobNotFound: The job does not exist.
         """
         progress = self._query(find_progress)
-        if progress is None:
-            self._find()
+        if progress is None and (handle := self._follow()[0]) is not self:
+            return handle.progress()
         return progress
 
     async def aprogress(self) -> Progress | None:
@@ -218,13 +225,23 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
             raise wrap_database_error(error, f"look up job {self.id}") from error
 
     def _find(self) -> FoundJob:
+        return self._follow()[1]
+
+    def _follow(self) -> tuple["JobHandle[Any]", FoundJob]:
+        """Return the job and its handle, which differs from this one if the job was forwarded to another database."""
         found = self._query(find_job)
         if found is None:
             raise JobNotFound(
                 f"Job {self.id} does not exist in database {self.using!r}. It was never committed, has been deleted "
                 "by retention, or has succeeded with keep='failures'."
             )
-        return found
+        forwarding = self._query(partial(find_forwarding_job, found=found))
+        if forwarding is None:
+            return self, found
+        if real_id := self._query(lambda *_: forwarding.find_real_id()):
+            return JobHandle(real_id, forwarding.target)._follow()
+        real = forwarding.describe_real_job()
+        return self, replace(found, state=real.state, job_type=real.job_type)
 
 
 def _keeps_no_result(name: str) -> bool:

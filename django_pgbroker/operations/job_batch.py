@@ -11,7 +11,8 @@ from django.db import OperationalError
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, REDRIVE_JOB, RETRY_JOB
+from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, MOVE_JOB, REDRIVE_JOB, RETRY_JOB, SET_JOB_PRIORITY
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.names import OWN_JOB_TYPES
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verb_report import MOST_NAMED, Refusal, RefusalKind, VerbReport
@@ -40,6 +41,7 @@ _MOST_TOLD = 100
 
 #: These bring jobs back or copy what they carry; the broker's own are asked for anew instead.
 _NOT_ON_OWN_JOBS = frozenset({REDRIVE_JOB, EDIT_JOB, CLONE_JOB})
+_NOT_ON_FORWARDING_JOBS = frozenset({EDIT_JOB, CLONE_JOB, MOVE_JOB, SET_JOB_PRIORITY})
 
 
 @dataclass
@@ -163,6 +165,9 @@ class JobChange:
                 refusals.append(Refusal(job.id, RefusalKind.NOT_PERMITTED, why))
             elif self._is_out_of_reach(job):
                 why = "internal job, repeat the original action instead"
+                refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, why))
+            elif self.verb in _NOT_ON_FORWARDING_JOBS and (target := forwarding_target(job.job_type)):
+                why = f"forwarding job, change the job that it creates in database {target!r} instead"
                 refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, why))
             elif job.state not in self.origins:
                 kind = RefusalKind.FINISHED if job.state.is_finished else RefusalKind.WRONG_STATE

@@ -5,7 +5,7 @@ from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
 from typing import Any, NotRequired, Required, TypedDict
 
-from django_pgbroker.conf import current_database
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import RETRY_JOB
 from django_pgbroker.domain.errors import InvalidOption, UnknownJobType, UnknownQueue
@@ -16,10 +16,11 @@ from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
 from django_pgbroker.operations.bulk_job import leave_to_job
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_queue, is_same_database, open_caller_gateway
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.named_changes import change_named, read_ids, wrapping_errors
 from django_pgbroker.operations.permissions import require
+from django_pgbroker.operations.routed_actions import perform_by_id
 from django_pgbroker.store import held_jobs
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.names import Names, find_missing_names, find_queue_names
@@ -81,20 +82,23 @@ def change_jobs(
         raise InvalidOption(f"{verb.name} requires actor=, either a Django user or a name for the audit log.")
     asked = read_actor(actor, source, reason)
     require(asked, verb)
-    gateway = open_caller_gateway(using or current_database())
     chosen = selection if isinstance(selection, JobFilter) else read_ids(selection)
-    with wrapping_errors(verb):
+
+    def prepare(gateway: CallerGateway) -> JobChange:
         check_names(gateway, chosen, options.get("queue"))
         if options.get("queue"):
             require(asked, verb, queue=options["queue"])
-        change = JobChange(verb, _settle_times(gateway, options), asked, gateway)
+        return JobChange(verb, _settle_times(gateway, options), asked, gateway)
+
+    with wrapping_errors(verb):
         if isinstance(chosen, JobFilter):
-            return _change_matching(change, chosen, in_background)
+            gateway = open_caller_gateway(alias_for_queue(chosen.queue, using))
+            return _change_matching(prepare(gateway), chosen, in_background)
         if in_background:
             raise InvalidOption(
                 "in_background requires a JobFilter. Jobs selected by ID are always changed immediately."
             )
-        return change_named(change, chosen)
+        return perform_by_id(verb, chosen, using, lambda gateway, ids: change_named(prepare(gateway), ids))
 
 
 def count_matching(
@@ -118,7 +122,7 @@ def count_matching(
         InvalidOption: the filter is for jobs that the verb cannot take.
         BrokerDatabaseError: the database did not answer.
     """
-    gateway = open_caller_gateway(using or current_database())
+    gateway = open_caller_gateway(alias_for_queue(chosen.queue, using))
     with wrapping_errors(verb):
         return _count(gateway, _narrow(verb, chosen), read_states(verb, chosen), most, rows)
 
@@ -182,6 +186,11 @@ def check_names(gateway: CallerGateway, chosen: JobFilter | list[int], target: s
         UnknownQueue, UnknownJobType, InvalidOption: a name that has none.
         django.db.DatabaseError: as the server answered.
     """
+    home = get_settings().database_of(target, gateway.alias) if target else gateway.alias
+    if not is_same_database(home, gateway.alias):
+        raise InvalidOption(
+            f"Queue {target!r} is in database {home!r}. Choose a queue in {gateway.alias!r}, where the jobs are."
+        )
     queues = {target, chosen.queue if isinstance(chosen, JobFilter) else None} - {None}
     known = find_queue_names(gateway) if queues else []
     for queue in sorted(filter(None, queues)):

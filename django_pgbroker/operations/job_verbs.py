@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Any, Unpack
 
-from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import (
     InvalidOption,
@@ -235,7 +235,9 @@ def clone_job(
         options["priority"] = resolve_priority(priority, get_settings().priority_levels)
     report = change_jobs(actions.CLONE_JOB, read_job_id(job_id), options, **asking)
     raise_refusal(report)
-    return JobHandle(report.created[0], asking.get("using") or current_database())
+    using = asking.get("using") or ""
+    # The clone of a forwarded job is in another database, which its ID identifies.
+    return JobHandle(report.created[0], "" if using in get_settings().databases else using)
 
 
 def _read_pace(per_second: float) -> float:

@@ -6,7 +6,6 @@ from itertools import batched, islice
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import (
     InvalidOption,
@@ -19,9 +18,9 @@ from django_pgbroker.domain.errors import (
 from django_pgbroker.domain.options import LARGEST_ID, read_whole
 from django_pgbroker.domain.verb_report import RefusalKind, VerbReport
 from django_pgbroker.operations.actors import Acting, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.job_batch import BATCH, JobChange
 from django_pgbroker.operations.permissions import require
+from django_pgbroker.operations.routed_actions import perform_by_id
 from django_pgbroker.store.errors import wrap_database_error
 
 #: So many ids can be named at most; for more there are filters.
@@ -34,9 +33,13 @@ def change_job(
     """Carry out a verb without options on one job; see ``cancel_jobs`` for arguments, answer and errors."""
     asked = read_actor(actor, source, reason)
     require(asked, verb)
-    change = JobChange(verb, {}, asked, open_caller_gateway(using or current_database()))
     with wrapping_errors(verb):
-        return change_named(change, [read_job_id(job_id)])
+        return perform_by_id(
+            verb,
+            [read_job_id(job_id)],
+            using,
+            lambda gateway, ids: change_named(JobChange(verb, {}, asked, gateway), ids),
+        )
 
 
 def raise_refusal(report: VerbReport) -> None:

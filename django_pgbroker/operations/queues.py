@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidOption, UnknownQueue
@@ -16,7 +16,7 @@ from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
 from django_pgbroker.operations.reordering import Reordering, reorder_queue
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.store import pause
@@ -152,7 +152,7 @@ def apply_ageing(
     queue: str, seconds: int, acting: Actor, using: str | None, on_batch: Callable[[int], None] | None = None
 ) -> Reordering:
     """Reorder the existing jobs by the stored setting. ``seconds`` is only for the audit log."""
-    gateway = open_caller_gateway(using or current_database())
+    gateway = open_caller_gateway(alias_for_queue(queue, using))
     try:
         moved, is_complete = reorder_queue(gateway, queue, on_batch)
         if moved:
@@ -195,4 +195,4 @@ def _read_end(until: Moment | None) -> Instant:
 def _announce(queue: str, using: str | None) -> None:
     settings = get_settings()
     if settings.listen:
-        announce_on_commit(using or current_database(), queue)
+        announce_on_commit(alias_for_queue(queue, using), queue)

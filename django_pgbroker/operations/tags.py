@@ -3,13 +3,16 @@
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import current_database
+from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.names import check_tenant_name
 from django_pgbroker.domain.options import LARGEST_ID, read_whole
+from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.tags import Tag, read_tag
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.store.errors import wrap_database_error
+from django_pgbroker.store.lookup import find_job_summaries
 from django_pgbroker.store.tags import find_tagged_jobs
 from django_pgbroker.tenancy import current_tenant
 
@@ -23,7 +26,7 @@ def jobs_for(
         tag: A model instance or a string, as passed in `tags`.
         limit: The maximum number of jobs. By default, all are returned.
         tenant: Return only this tenant's jobs. Defaults to the active tenant, if any.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. By default, all databases that store jobs are searched.
 
     Raises:
         InvalidOption: The tag or the limit is invalid.
@@ -40,11 +43,24 @@ def jobs_for(
     text = read_tag(tag)
     limit = None if limit is None else read_whole("limit", limit, 0, LARGEST_ID)
     tenant = current_tenant() if tenant is None else check_tenant_name(tenant)
-    gateway = open_caller_gateway(using or current_database())
     try:
+        if get_settings().has_several_databases and not using:
+            return _find_in_all_databases(text, tenant, limit)
+        gateway = open_caller_gateway(using or current_database())
         return [JobHandle(job_id, gateway.alias) for job_id in find_tagged_jobs(gateway, text, tenant, limit)]
     except (DatabaseError, InterfaceError) as error:
         raise wrap_database_error(error, f"find the jobs tagged {text!r}") from error
+
+
+def _find_in_all_databases(tag: str, tenant: str | None, limit: int | None) -> list[JobHandle]:
+    found = [
+        (job.created_at, job.id, gateway.alias)
+        for gateway in map(open_caller_gateway, get_settings().databases)
+        for job in find_job_summaries(gateway, find_tagged_jobs(gateway, tag, tenant, limit))
+        # The job that it created has the same tags.
+        if not (job.state is JobState.COMPLETED and forwarding_target(job.job_type))
+    ]
+    return [JobHandle(job_id, alias) for _, job_id, alias in sorted(found, reverse=True)[:limit]]
 
 
 async def ajobs_for(

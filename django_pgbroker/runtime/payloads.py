@@ -18,6 +18,7 @@ from django_pgbroker.domain.errors import (
     show_value,
 )
 from django_pgbroker.domain.failures.tracebacks import summarize_error
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, LARGEST_PAYLOAD_BYTES, TYPES_KEY, encode_arguments
 from django_pgbroker.domain.sensitive import (
     StoredArguments,
@@ -108,6 +109,8 @@ def load_arguments(
 
     ``tenant=None`` redacts sensitive arguments instead of decrypting them. Such a job is not upcast.
     """
+    if job_type.chunk and forwarding_target(job_type.name):
+        return {}  # The stored text is passed on, without decrypting it or restoring its types.
     arguments: dict[str, Any] = dict(json.loads(read_payload(text)))
     if job_type.sensitive or ENCRYPTED_KEY in arguments:
         return _load_sensitive(job_type, arguments, version, tenant, lenient)

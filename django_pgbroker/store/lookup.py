@@ -1,9 +1,13 @@
 """Look one job up, live or finished. Called by the handles."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass
+from datetime import datetime
+from typing import NamedTuple
 
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState
+from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway
 
 
@@ -34,6 +38,19 @@ def find_job(gateway: CallerGateway, job_id: int) -> FoundJob | None:
     for state, *rest in gateway.fetch("find_job", {"id": job_id}):
         return FoundJob(JobState(state), *rest)
     return None
+
+
+class JobSummary(NamedTuple):
+    id: int
+    state: JobState
+    created_at: datetime
+    job_type: str
+    tenant: str
+
+
+def find_job_summaries(gateway: CallerGateway, ids: Iterable[int]) -> list[JobSummary]:
+    rows = gateway.fetch("find_job_summaries", {"ids": array_of_integers(ids)})
+    return [JobSummary(job_id, JobState(state), *rest) for job_id, state, *rest in rows]
 
 
 def find_progress(gateway: CallerGateway, job_id: int) -> Progress | None:

@@ -109,8 +109,8 @@ def _check_databases(alias: str, links: Links) -> None:
     for what, other in [("its run group", links.using), *((str(each.target), each.using) for each in links.edges)]:
         if other is not None and not is_same_database(alias, other):
             raise ForeignDependency(
-                f"The job would be stored in database {alias!r}, but {what} is in {other!r}. Pass using={other!r} or "
-                "keep both in the same database."
+                f"The job would be stored in database {alias!r}, but {what} is in {other!r}. Dependencies can't "
+                f"span databases. Use a queue in {other!r} and pass using={other!r}."
             )
 
 

@@ -33,6 +33,7 @@ from django_pgbroker.domain.payload import encode_arguments
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.tags import read_tags
 from django_pgbroker.domain.workflows.dependencies import Links, read_links
+from django_pgbroker.operations.pipeline.route import choose_connection
 from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType
 from django_pgbroker.runtime.payloads import dump_arguments
@@ -93,7 +94,8 @@ def prepare_job(
         keys += (job_type.deduplication.key_of(spec.tenant, arguments),)
     ignores_quotas = is_occurrence or job_type.name in OWN_JOB_TYPES
     tags = job_type.tags if options.tags is None else job_type.tags + read_tags(options.tags)
-    return NewJob(spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas, tags)
+    job = NewJob(spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas, tags)
+    return job._replace(using=choose_connection(job)) if settings.has_several_databases and not using else job
 
 
 def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping[str, Any]) -> str | None:

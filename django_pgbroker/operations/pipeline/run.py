@@ -13,6 +13,7 @@ from django_pgbroker.operations.pipeline.admit import admit, explain_taken_name,
 from django_pgbroker.operations.pipeline.backpressure import Demand, check_quotas, list_demands, record_usage
 from django_pgbroker.operations.pipeline.deduplicate import Deduplicator, Stored, check_duplicate
 from django_pgbroker.operations.pipeline.offload import store_with_files
+from django_pgbroker.operations.pipeline.route import route
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.new_names import create_missing_names
@@ -42,11 +43,12 @@ def run_pipeline(jobs: Sequence[NewJob]) -> Stored:
     if not jobs:
         return Stored([])
     if tracer := find_tracer():
-        return tracer.send(jobs, _store_as_tenants)
-    return _store_as_tenants(jobs)
+        return tracer.send(jobs, store_as_tenants)
+    return store_as_tenants(jobs)
 
 
-def _store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
+def store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
+    """Like ``run_pipeline()``, but keep the trace context that the jobs already have."""
     if not get_settings().tenancy:
         return _store_and_notify(jobs)
     tenants = tuple(sorted({job.spec.tenant for job in jobs}))
@@ -60,6 +62,8 @@ def _store_as_tenants(jobs: Sequence[NewJob]) -> Stored:
 def _store_and_notify(jobs: Sequence[NewJob]) -> Stored:
     gateway = open_caller_gateway(jobs[0].using)
     try:
+        if get_settings().has_several_databases:
+            jobs = [route(job, gateway.alias) for job in jobs]
         stored = store_jobs(gateway, jobs)
     except SynchronousOnlyOperation as error:
         name = "aenqueue" if jobs[0].item is None else "aenqueue_many"

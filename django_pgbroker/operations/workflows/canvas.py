@@ -8,7 +8,7 @@ from uuid import uuid4
 
 from asgiref.sync import sync_to_async
 
-from django_pgbroker.conf import current_database
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import describe_unknown
@@ -16,7 +16,8 @@ from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, 
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.pipeline.prepare import prepare_job
+from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
+from django_pgbroker.operations.pipeline.route import choose_workflow_connection
 from django_pgbroker.operations.signatures import Chainable, Signature, refuse_keys, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group
@@ -267,8 +268,24 @@ def _read_steps(shape: str, given: Sequence[Any]) -> tuple[Step, ...]:
     return tuple(steps)
 
 
+def _list_signatures(step: Step) -> Iterator[Signature]:
+    if isinstance(step, Signature):
+        yield step
+        return
+    for part in (step.header, step.body) if isinstance(step, Chord) else step.steps:
+        yield from _list_signatures(part)
+
+
+def _choose_database(step: Step) -> str:
+    """A workflow is stored in the database of its first job."""
+    settings = get_settings()
+    first = next(_list_signatures(step), None) if settings.has_several_databases else None
+    queue = decide(first.job_type, first.options, settings).queue if first else settings.default_queue
+    return choose_workflow_connection(settings.database_of(queue), "A workflow")
+
+
 def _store_all(step: Step, using: str | None) -> Tail:
-    alias = using or current_database()
+    alias = using or _choose_database(step)
     with open_caller_gateway(alias).all_or_nothing():
         return _Storing(alias).store(step)
 

@@ -3,7 +3,6 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import VerbRefused
@@ -11,7 +10,7 @@ from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_id, open_caller_gateway
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.job_changes import MOST_AT_ONCE
 from django_pgbroker.operations.named_changes import wrapping_errors
@@ -163,7 +162,7 @@ def _begin(  # noqa: PLR0917
 ) -> tuple[Actor, CallerGateway, FoundGroup]:
     acting = read_actor(actor, source, reason)
     require(acting, action)
-    gateway = open_caller_gateway(using or current_database())
+    gateway = open_caller_gateway(alias_for_id(meant, using))
     with wrapping_errors(action):
         group = resolve_group(gateway, meant, tenant)
     require(acting, action, tenant=group.tenant)

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from typing import Any, ClassVar
 
 from asgiref.sync import sync_to_async
@@ -45,7 +45,7 @@ class RunGroupHandle:
         id: The run group's ID.
         name: The run group's name, which is unique within its tenant.
         tenant: The tenant that owns the group and its members.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the database that issued the ID.
     """
 
     #: What it stands for in ``depends_on``.
@@ -54,7 +54,11 @@ class RunGroupHandle:
     id: int
     name: str
     tenant: str = DEFAULT_TENANT
-    using: str = field(default_factory=lambda: get_settings().database)
+    using: str = ""
+
+    def __post_init__(self) -> None:
+        if not self.using:
+            object.__setattr__(self, "using", get_settings().database_of_id(self.id))
 
     def enqueue(
         self, job_type: str | JobType, arguments: Mapping[str, object] = NO_ARGUMENTS, **options: Any

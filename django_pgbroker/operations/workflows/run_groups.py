@@ -23,6 +23,7 @@ from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callb
 from django_pgbroker.operations.databases import is_same_database, open_caller_gateway
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS, prepare_job
+from django_pgbroker.operations.pipeline.route import choose_workflow_connection
 from django_pgbroker.operations.signatures import Signature, refuse_keys, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.runtime.new_names import create_missing_tenant
@@ -231,7 +232,9 @@ def read_callbacks(
 
 
 def _open(using: str | None, parent: RunGroupHandle | None) -> CallerGateway:
-    gateway = open_caller_gateway(using or (parent.using if parent else current_database()))
+    gateway = open_caller_gateway(
+        using or (parent.using if parent else choose_workflow_connection(current_database(), "A run group"))
+    )
     if parent and not is_same_database(gateway.alias, parent.using):
         raise ForeignDependency(
             f"The run group would be stored in database {gateway.alias!r}, but its parent {parent.name!r} is in "

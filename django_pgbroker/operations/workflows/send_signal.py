@@ -11,6 +11,7 @@ from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.permissions import require
+from django_pgbroker.operations.pipeline.route import choose_workflow_connection
 from django_pgbroker.operations.workflows.signal_locks import lock_signals
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.new_names import create_missing_tenant
@@ -75,7 +76,7 @@ def send_signal(
     if acting is not None:
         require(acting, actions.SEND_SIGNAL, tenant=owner)
     text = None if payload is None else encode_memory(payload, "payload", settings.payload_limit_bytes)
-    gateway = open_caller_gateway(using or current_database())
+    gateway = open_caller_gateway(using or choose_workflow_connection(current_database(), "A signal"))
     try:
         with gateway.all_or_nothing():
             woken = _send(gateway, owner, named, text, acting)

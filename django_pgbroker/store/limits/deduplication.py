@@ -52,10 +52,13 @@ def insert_keyed_job(gateway: CallerGateway, job: NewJob) -> tuple[Holder, bool]
 
 def lock_keys(gateway: CallerGateway, keys: Collection[str]) -> dict[str, Holder]:
     """Lock distinct keys until the transaction ends, and return the holders of those that are held."""
-    params = {"keys": array_of_texts(keys)}
-    if gateway.execute("lock_deduplication_keys", params) == len(keys):
+    if gateway.execute("lock_deduplication_keys", {"keys": array_of_texts(keys)}) == len(keys):
         return {}
-    rows = gateway.fetch("find_key_holders", params)
+    return find_holders(gateway, keys)
+
+
+def find_holders(gateway: CallerGateway, keys: Collection[str]) -> dict[str, Holder]:
+    rows = gateway.fetch("find_key_holders", {"keys": array_of_texts(keys)})
     return {key.hex: Holder(job_id, request and request.hex) for key, job_id, request in rows}
 
 

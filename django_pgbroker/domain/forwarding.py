@@ -1,0 +1,102 @@
+"""Wrap a job in a forwarding job, which creates it in another database, and unwrap it there (decision 37).
+
+A forwarding job has the real job's arguments, tags and tenant, so encryption, erasure and search treat both alike.
+Everything else is in one header, whose format later releases must be able to read.
+"""
+
+import json
+from collections.abc import Callable
+from datetime import datetime, timedelta
+from typing import Any
+from uuid import uuid4
+
+from django_pgbroker.domain.job_spec import JobSpec, NewJob
+from django_pgbroker.domain.limits.deduplication import JobKey, KeyRule, make_idempotency_key
+from django_pgbroker.domain.names import FORWARD_PREFIX, OUTBOX_QUEUE
+from django_pgbroker.domain.options import Instant
+from django_pgbroker.domain.own_headers import FORWARD_HEADER, SEQUENCE_HEADER
+
+#: With the default backoff, these attempts take more than a day.
+_MAX_ATTEMPTS = 1000
+_TIMEOUT_SECONDS = 60
+
+#: How long the other database recognizes a repeated delivery.
+_KEY_SECONDS = 30 * 86_400
+
+_PLAIN_OPTIONS = (
+    "queue", "job_type", "version", "priority", "max_attempts", "timeout_seconds", "correlation_id", "created_by",
+)  # fmt: skip
+_TIME_OPTIONS = ("available", "expires", "deadline")
+
+
+def forwarding_target(job_type: str) -> str | None:
+    """Return the alias that a job type forwards to, or ``None`` for any other job type."""
+    return job_type.removeprefix(FORWARD_PREFIX) if job_type.startswith(FORWARD_PREFIX) else None
+
+
+def order_key(job: NewJob) -> str | None:
+    """Return a key for the jobs that must arrive in order: those of a sequence, and those that replace arguments."""
+    sequence: str | None = json.loads(job.headers).get(SEQUENCE_HEADER) if job.headers else None
+    if sequence is not None:
+        return sequence
+    return next((key.id for key in job.keys if key.rule.on_conflict == "replace"), None)
+
+
+def wrap(job: NewJob, target: str) -> NewJob:
+    spec, job_type = job.spec, FORWARD_PREFIX + target
+    headers: dict[str, Any] = {
+        FORWARD_HEADER: {
+            "id": uuid4().hex,
+            **{name: getattr(spec, name) for name in (*_PLAIN_OPTIONS, *_TIME_OPTIONS)},
+            "headers": job.headers,
+            "keys": job.keys,
+            "tags": job.tags,
+            "ignores_quotas": job.ignores_quotas,
+        }
+    }
+    if (order := order_key(job)) is not None:
+        headers[SEQUENCE_HEADER] = f"{job_type}:{order}"
+    return job._replace(
+        spec=JobSpec(
+            OUTBOX_QUEUE, job_type, spec.tenant, 1, spec.priority, _MAX_ATTEMPTS, _TIMEOUT_SECONDS,
+            correlation_id=spec.correlation_id, created_by=spec.created_by,
+        ),
+        headers=json.dumps(headers, default=datetime.isoformat),
+        # An idempotency key also applies here, so that the caller learns about a duplicate.
+        keys=tuple(key for key in job.keys if key.request is not None),
+    )  # fmt: skip
+
+
+def read_envelope(headers: str | None) -> dict[str, Any]:
+    """Return the real job's options. The dict is empty if the headers were erased."""
+    return dict(json.loads(headers or "{}").get(FORWARD_HEADER, {}))
+
+
+def delivery_key(envelope: dict[str, Any], tenant: str) -> JobKey:
+    """Return the idempotency key that makes the other database create the job only once."""
+    return make_idempotency_key(FORWARD_PREFIX + envelope["id"], tenant, _KEY_SECONDS, ())
+
+
+def unwrap(
+    envelope: dict[str, Any], arguments: str, tenant: str, target: str, enqueued_at: Callable[[], datetime]
+) -> NewJob:
+    """Return the real job. Its delay, expiry and deadline count from ``enqueued_at()``."""
+
+    def read_time(seconds: float | None, at: str | None) -> Instant:
+        times = [] if at is None else [datetime.fromisoformat(at)]
+        if seconds is not None:
+            times.append(enqueued_at() + timedelta(seconds=seconds))
+        return Instant(at=max(times, default=None))
+
+    options = {name: envelope[name] for name in _PLAIN_OPTIONS}
+    options |= {name: read_time(*envelope[name]) for name in _TIME_OPTIONS}
+    keys = (JobKey(key, KeyRule(*rule), request) for key, rule, request in envelope["keys"])
+    return NewJob(
+        JobSpec(tenant=tenant, **options),
+        arguments,
+        envelope["headers"],
+        target,
+        keys=(delivery_key(envelope, tenant), *keys),
+        ignores_quotas=envelope["ignores_quotas"],
+        tags=tuple(envelope["tags"]),
+    )
