@@ -65,10 +65,11 @@ class PgbrokerConfig(AppConfig):
 
 
 def default_worker_queues() -> list[str]:
-    """Return ``default``, the queues of Django's tasks, and the outbox queue if it is used."""
+    """Return ``default``, the queues of Django's tasks and ``QUEUE_DATABASES``, and the outbox queue if it is used."""
     tasks = _import_task_registration()
+    mapped = [name for name in get_settings().queue_databases if "*" not in name]
     outbox = [OUTBOX_QUEUE] if get_settings().uses_outbox else []
-    return list(dict.fromkeys(["default", *sorted(tasks.list_task_queues() if tasks else ()), *outbox]))
+    return list(dict.fromkeys(["default", *sorted(tasks.list_task_queues() if tasks else ()), *mapped, *outbox]))
 
 
 def _import_task_registration() -> ModuleType | None:

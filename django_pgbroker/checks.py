@@ -1,6 +1,8 @@
 """System checks: what ``manage.py check`` says about the settings of the broker. Registered by the app."""
 
 from collections.abc import Sequence
+from contextlib import suppress
+from itertools import combinations
 from pkgutil import resolve_name
 from typing import Any
 
@@ -12,8 +14,10 @@ from django.db import connections, router
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, PgbrokerError
 from django_pgbroker.domain.failures.retry_by_error import walk_choices
+from django_pgbroker.domain.options import NO_OPTIONS
 from django_pgbroker.domain.sensitive import looks_like_credential
 from django_pgbroker.operations.databases import is_same_database
+from django_pgbroker.operations.pipeline.prepare import decide
 from django_pgbroker.operations.schedules.occurrences import check_target
 from django_pgbroker.operations.schedules.schedule_sync import list_declared
 from django_pgbroker.plugins import import_middleware, load_function
@@ -44,9 +48,12 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
         messages += _check_vendor("LISTEN_DATABASE", settings.listen_database)
     if settings.read_database is not None:
         messages += _check_vendor("READ_DATABASE", settings.read_database)
-    if not messages:
-        messages += _check_routers(settings.database)
-        messages += _check_pooled(settings.database) if settings.transaction_pooler else []
+    for alias in settings.databases[1:]:
+        messages += _check_vendor("QUEUE_DATABASES", alias)
+    for alias in () if messages else settings.databases:
+        messages += _check_routers(alias)
+        messages += _check_pooled(alias) if settings.transaction_pooler else []
+    messages += _check_distinct(settings.databases) + _check_atomic_jobs()
     messages += _check_encryption()
     if settings.refuse_plain_credentials:
         messages += _find_credentials(Error, "django_pgbroker.E020")
@@ -215,6 +222,37 @@ def _check_vendor(key: str, alias: str) -> list[CheckMessage]:
             id="django_pgbroker.E002",
         )
     ]
+
+
+def _check_distinct(aliases: Sequence[str]) -> list[CheckMessage]:
+    return [
+        Error(
+            f"The aliases {first!r} and {second!r} both store queues, but they refer to the same database.",
+            hint=f"Use {first!r} instead of {second!r} in PGBROKER['QUEUE_DATABASES'].",
+            id="django_pgbroker.E022",
+        )
+        for first, second in combinations(aliases, 2)
+        if is_same_database(first, second)
+    ]
+
+
+def _check_atomic_jobs() -> list[CheckMessage]:
+    """Mapping a queue must not silently take away a job's exactly-once writes."""
+    settings, messages = get_settings(), list[CheckMessage]()
+    for job_type in registry.all() if settings.has_several_databases else ():
+        with suppress(PgbrokerError):  # Enqueueing reports an invalid queue.
+            alias = settings.database_of(decide(job_type, NO_OPTIONS, settings).queue)
+            if job_type.is_atomic and alias != settings.database:
+                messages.append(
+                    Concern(
+                        f"Job type {job_type.name!r} has atomic=True, but its queue is in database {alias!r}. Its "
+                        f"writes to {settings.database!r} don't commit with the job, and can happen more than once.",
+                        hint=f"Use a queue in {settings.database!r}. If the job only writes to {alias!r}, add this "
+                        "check's ID to SILENCED_SYSTEM_CHECKS.",
+                        id="django_pgbroker.W022",
+                    )
+                )
+    return messages
 
 
 def _check_routers(alias: str) -> list[CheckMessage]:

@@ -9,7 +9,7 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import Error
 
-from django_pgbroker.conf import current_database
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.maintenance.duty import Duty
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.management.health_place import HealthPlace, add_health_arguments, answering, read_health_place
@@ -44,6 +44,10 @@ class DutyCommand(PrintableCommand):
         place = read_health_place(1, **options)
         if place and once:
             raise CommandError("--health-port cannot be combined with --once. Remove one of them.")
+        if not database and get_settings().has_several_databases:
+            raise CommandError(
+                f"Pass --database, and run one {self.label} for each of: {', '.join(get_settings().databases)}."
+            )
         alias = database or current_database()
         check_database(alias)
         stopping = Stopping()

@@ -28,13 +28,14 @@ class ReloadingSupervisor:
     Args:
         command: the command line of this process.
         until_empty: end when the worker has found nothing left.
+        processes: one for each database.
     """
 
-    def __init__(self, command: Sequence[str], *, until_empty: bool) -> None:
+    def __init__(self, command: Sequence[str], *, until_empty: bool, processes: int = 1) -> None:
         self._command = list(command)
         self._supervisor = Supervisor(
-            1,
-            lambda number, control_pipe: [*self._command, "--process", f"{number}/1:{control_pipe}"],
+            processes,
+            lambda number, control_pipe: [*self._command, "--process", f"{number}/{processes}:{control_pipe}"],
             until_empty=until_empty,
         )
         self._has_changed = False

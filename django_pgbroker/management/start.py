@@ -5,7 +5,7 @@ from django.db import Error, InterfaceError, OperationalError, connections
 
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.operations.database_roles import require_worker_login
-from django_pgbroker.operations.installation import require_installed
+from django_pgbroker.operations.installation import require_id_range, require_installed
 from django_pgbroker.operations.migration_state import read_migration_state
 from django_pgbroker.worker.budget import Budget, make_budget
 from django_pgbroker.worker.options import WorkerOptions
@@ -21,6 +21,7 @@ def check_database(alias: str) -> None:
         require_worker_login(alias)
         require_installed(alias)
         _require_migrations(alias)
+        require_id_range(alias)
     except PgbrokerError as error:
         raise CommandError(str(error)) from error
     except (OperationalError, InterfaceError):

@@ -2,10 +2,14 @@
 
 import textwrap
 import threading
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from functools import partial
+from itertools import product
 
 from django_pgbroker import telemetry
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.names import OWN_JOB_TYPES
 from django_pgbroker.operations.databases import committing
 from django_pgbroker.operations.doctor.finding import Level
@@ -27,7 +31,7 @@ _EXIT_SECONDS = 2.0
 
 def report_job_types(options: WorkerOptions, write: Callable[[str], object], *, is_verbose: bool) -> None:
     """Print and log the project's job types that the worker runs, and warn if the project has none."""
-    names = sorted({registry.get(name).name for name in options.job_type_names()} - OWN_JOB_TYPES)
+    names = sorted({registry.get(name).name for name in options.job_type_names() if not _is_internal(name)})
     if names:
         text = f"Job types ({len(names):,}): {', '.join(names) if is_verbose else _list_some(names)}."
         if len(names) > _MOST_LISTED and not is_verbose:
@@ -35,7 +39,7 @@ def report_job_types(options: WorkerOptions, write: Callable[[str], object], *, 
         write(textwrap.fill(text, 100, subsequent_indent="  ", break_long_words=False, break_on_hyphens=False))
     queues = [share.name for share in options.queues]
     telemetry.info("worker.configured", "Loaded the job types.", queues=_Names(queues), job_types=_Names(names))
-    if OWN_JOB_TYPES.issuperset(registry.names()):
+    if all(map(_is_internal, registry.names())):
         modules = options.settings.job_modules
         places = ", ".join(repr(name) if "." in name else f"{name}.py in each installed app" for name in modules)
         telemetry.warning(
@@ -45,18 +49,26 @@ def report_job_types(options: WorkerOptions, write: Callable[[str], object], *, 
         )
 
 
+def _is_internal(job_type: str) -> bool:
+    return job_type in OWN_JOB_TYPES or forwarding_target(job_type) is not None
+
+
 @contextmanager
-def checking_setup(options: WorkerOptions, disconnect: Callable[[], None]) -> Iterator[None]:
+def checking_setup(workers: Sequence[WorkerOptions], disconnect: Callable[[], None]) -> Iterator[None]:
     """Run the setup checks once in a background thread, so that they cannot delay or stop the worker."""
-    ended = threading.Event()
+    ended, options = threading.Event(), workers[0]
+    served = {each.database: [share.name for share in each.queues] for each in workers}
+    # Without a worker in another database, its jobs would not be forwarded to this one.
+    databases = options.settings.databases if options.database in options.settings.databases else [options.database]
 
     def run() -> None:
         if ended.wait(_GRACE_SECONDS) and not options.until_empty:
             return
-        for check in (_check_queues, _check_schedules):
+        checks: list[Callable[[str], None]] = [partial(_check_queues, served), _check_schedules]
+        for database, check in product(databases, checks):
             try:
-                with all_tenants(), committing(options.database):
-                    check(options)
+                with all_tenants(), committing(database):
+                    check(database)
             except Exception as error:
                 telemetry.debug("worker.check_failed", f"A startup check failed: {describe_error(error)}")
         disconnect()
@@ -71,18 +83,20 @@ def checking_setup(options: WorkerOptions, disconnect: Callable[[], None]) -> It
             thread.join(_EXIT_SECONDS)
 
 
-def _check_queues(options: WorkerOptions) -> None:
-    if queues := find_unserved_queues(options.database, [share.name for share in options.queues]):
+def _check_queues(served: Mapping[str, Sequence[str]], database: str) -> None:
+    if queues := find_unserved_queues(database, served.get(database, ())):
+        option = f" --database {database}" if get_settings().has_several_databases else ""
         telemetry.warning(
             "worker.unserved_queues",
             f"No running worker serves the {'queue' if len(queues) == 1 else 'queues'} {_list_some(queues)}. Run "
-            f"`manage.py pgbroker_worker --queues {','.join(queues[:_MOST_LISTED])}`, or change --queues here.",
+            f"`manage.py pgbroker_worker --queues {','.join(queues[:_MOST_LISTED])}{option}`, or change --queues "
+            "here.",
             queues=_Names(queues),
         )
 
 
-def _check_schedules(options: WorkerOptions) -> None:
-    finding = compare_declared_schedules(options.database)
+def _check_schedules(database: str) -> None:
+    finding = compare_declared_schedules(database)
     if finding.level is not Level.OK:
         telemetry.warning("schedule.out_of_sync", f"{finding.summary} {finding.remedy}")
 

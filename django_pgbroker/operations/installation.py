@@ -8,7 +8,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.queue_databases import IDS_PER_DATABASE, id_range_of
 from django_pgbroker.models import DeadLetter, Job, Schedule
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import is_same_database, open_caller_gateway
 from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
 from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names
@@ -55,6 +55,22 @@ def require_installed(alias: str) -> None:
         )
 
 
+def require_id_range(alias: str) -> None:
+    """Refuse a database in ``QUEUE_DATABASES`` whose job IDs would be taken for those of another."""
+    if alias not in get_settings().databases[1:]:
+        return
+    [(last_id,)] = CallerGateway(alias).fetch("read_last_job_id")
+    if last_id is None or last_id in id_range_of(alias):
+        return
+    if last_id < IDS_PER_DATABASE:
+        raise ConfigurationError(
+            f"The database {alias!r} has no job IDs of its own yet. Run 'manage.py migrate --database {alias}'."
+        )
+    raise ConfigurationError(
+        f"The database {alias!r} has the job IDs of another alias. Use the alias that it was first migrated with."
+    )
+
+
 def prepare_database(alias: str) -> SyncReport:
     """Create what the tables need before the first job, as far as it is missing. Called after every migrate.
 
@@ -66,12 +82,19 @@ def prepare_database(alias: str) -> SyncReport:
         django.db.DatabaseError: as the server answered.
     """
     with all_tenants():
-        if alias in get_settings().databases[1:]:
-            CallerGateway(alias).execute("start_ids", {"start": id_range_of(alias).start, "below": IDS_PER_DATABASE})
+        _start_ids(alias)
         declare_names(alias)
         _sync_limits(alias)
         _prepare_partitions(alias)
-        return _sync_schedules(alias) if alias == get_settings().database else SyncReport()
+        return _sync_schedules(alias) if alias in get_settings().databases else SyncReport()
+
+
+def _start_ids(alias: str) -> None:
+    """Migrations can use an alias of their own, with the owner's login."""
+    main, *others = get_settings().databases
+    for mapped in others:
+        if is_same_database(alias, mapped) and not is_same_database(alias, main):
+            CallerGateway(alias).execute("start_ids", {"start": id_range_of(mapped).start, "below": IDS_PER_DATABASE})
 
 
 def _sync_limits(alias: str) -> None:

@@ -22,20 +22,20 @@ from django_pgbroker.tenancy import Scoped, active_scope
 #: Longest wait for a second connection: a pooler that is full lets its clients wait for minutes.
 LIMIT_SECONDS = 5.0
 
-#: The database whose transaction is a trial.
-_trial: ContextVar[str | None] = ContextVar("pgbroker_trial", default=None)
+#: The databases whose transaction is a trial.
+_trial: ContextVar[tuple[str, ...]] = ContextVar("pgbroker_trial", default=())
 
 
 @contextmanager
-def undoing_new_names(alias: str) -> Iterator[None]:
+def undoing_new_names(*aliases: str) -> Iterator[None]:
     """Create new names in the transaction of the block, so that they go when it is rolled back.
 
     For trials only, which are short: other first users of such a name wait for its end.
 
     Args:
-        alias: the key of ``settings.DATABASES`` that the trial is on.
+        aliases: the keys of ``settings.DATABASES`` that the trial is on.
     """
-    token = _trial.set(alias)
+    token = _trial.set(aliases)
     try:
         yield
     finally:
@@ -90,19 +90,28 @@ def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
         django.db.DatabaseError: as the server answered.
     """
     settings = get_settings()
-    queues = {settings.default_queue, *settings.routes.values(), *(settings.queues or {}), *queues}
+    served = set(queues)
+    queues = {settings.default_queue, *settings.routes.values(), *(settings.queues or {})}
     queues |= {tenant.queue for tenant in settings.tenants.values() if tenant.queue}
     queues |= {
         each.queue
         for each in registry.all()
         if each.queue and (settings.queues is None or each.queue in settings.queues)
     }
+    queues = served | {queue for queue in queues if _is_needed(queue, alias, settings)}
     names = Names(
         queues={queue: ageing_of(queue, settings) for queue in queues},
         job_types=tuple(each.name for each in registry.all()),
         tenants=(DEFAULT_TENANT,),
     )
     _add(CallerGateway(alias), names)
+
+
+def _is_needed(queue: str, alias: str, settings: Settings) -> bool:
+    """Another database's queue needs a row only for its limits and breaker, which are declared in every database."""
+    declared = (settings.queues or {}).get(queue)
+    has_rules = declared and (declared.concurrency or declared.rate_limit or declared.breaker)
+    return bool(has_rules) or settings.database_of(queue, alias) == alias
 
 
 def ageing_of(queue: str, settings: Settings) -> int:
@@ -112,7 +121,7 @@ def ageing_of(queue: str, settings: Settings) -> int:
 
 
 def _add(gateway: CallerGateway, names: Names) -> None:
-    if gateway.is_in_transaction and _trial.get() != gateway.alias:
+    if gateway.is_in_transaction and gateway.alias not in _trial.get():
         _add_in_thread(gateway.alias, names, find_patience(gateway))
     else:
         with gateway.all_or_nothing(read_committed=True):

@@ -5,14 +5,18 @@ from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import datetime
+from heapq import merge
 from typing import Any
 
 from asgiref.sync import sync_to_async
-from django.db.models import TextField
+from django.db.models import Q, TextField
 from django.db.models.functions import Cast
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidArguments
-from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.forwarding import forwarding_target, unwrap
+from django_pgbroker.domain.names import FORWARD_PREFIX, suggest
+from django_pgbroker.domain.own_headers import FORWARD_HEADER
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.text import abridge, bounded_repr, make_printable
@@ -122,25 +126,31 @@ def _filter(job_type: JobType, jobs: Sequence[EnqueuedJob], expected: Mapping[st
 
 
 def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:
+    names = None if job_type is None else (job_type.name, *job_type.aliases)
     jobs = Job.objects.filter(payload__isnull=False).order_by("id")
-    if job_type is not None:
-        jobs = jobs.filter(job_type__name__in=(job_type.name, *job_type.aliases))
+    if names is not None:
+        jobs = jobs.filter(Q(job_type__name__in=names) | Q(job_type__name__startswith=FORWARD_PREFIX))
     jobs = jobs.select_related("job_type", "queue", "tenant", "payload")
+    jobs = jobs.annotate(text=Cast("payload__arguments", TextField()))
     with unless_active(ALL_TENANTS):
-        rows = list(jobs.annotate(text=Cast("payload__arguments", TextField())))
-    return [
-        EnqueuedJob(
-            id=job.id,
-            job_type=job.job_type.name,
-            arguments=_load_arguments(job.job_type.name, job.text, job.payload.version, job.tenant.name),
-            queue=job.queue.name,
-            tenant=job.tenant.name,
-            priority=job.priority,
-            state=JobState(job.state),
-            run_at=job.available_at,
+        rows = list(
+            merge(*(list(jobs.using(alias)) for alias in get_settings().databases), key=lambda job: job.created_at)
         )
-        for job in rows
-    ]
+    return [described for job in rows if (described := _describe(job, names))]
+
+
+def _describe(job: Any, names: Sequence[str] | None) -> EnqueuedJob | None:
+    """A forwarding job is described as the job that it will create."""
+    name, queue, version, run_at = job.job_type.name, job.queue.name, job.payload.version, job.available_at
+    state, tenant = JobState(job.state), job.tenant.name
+    if target := forwarding_target(name):
+        spec = unwrap(job.payload.headers[FORWARD_HEADER], job.text, tenant, target, lambda: job.created_at).spec
+        name, queue, version, run_at = spec.job_type, spec.queue, spec.version, spec.available.at or run_at
+        state = JobState.SCHEDULED if run_at > job.created_at else state
+    if names is not None and name not in names:
+        return None
+    arguments = _load_arguments(name, job.text, version, tenant)
+    return EnqueuedJob(job.id, name, arguments, queue, tenant, job.priority, state, run_at)
 
 
 def _load_arguments(name: str, text: str, version: int, tenant: str) -> dict[str, Any]:

@@ -11,7 +11,7 @@ from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names, undoing_new_names
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.testing.clock import is_frozen, set_clock
-from django_pgbroker.testing.database import SharedGateway, is_test_database, require_test_database
+from django_pgbroker.testing.database import SharedGateway, is_test_database, require_test_databases
 
 _FIND_TABLES = """
 select relname from pg_class
@@ -35,7 +35,11 @@ def reset_broker() -> None:
                 self.addCleanup(reset_broker)
         ```
     """
-    alias = require_test_database("reset_broker")
+    for alias in require_test_databases("reset_broker"):
+        _reset(alias)
+
+
+def _reset(alias: str) -> None:
     # In a test's transaction, names stay. The connection that registers one again would wait for the deleted row.
     keeps_names = connections[alias].in_atomic_block
     kept = {"installation", "tenant", *(("queue", "job_type") if keeps_names else ())}
@@ -51,13 +55,14 @@ def reset_broker() -> None:
             set_clock(alias, None)  # A killed test run can leave it frozen.
         declare_names(alias)
         sync_limits(alias)
-        sync_schedules()
+        sync_schedules(using=alias)
 
 
 def reset_if_installed() -> None:
     """Reset the broker if this test run has a database for it. Never connects to any other database."""
-    alias = get_settings().database
-    if alias not in connections or connections[alias].vendor != "postgresql":
-        return
-    if is_test_database(alias, connections[alias].settings_dict["NAME"] or "") and is_installed(alias):
-        reset_broker()
+    for alias in get_settings().databases:
+        if alias not in connections or connections[alias].vendor != "postgresql":
+            continue
+        if is_test_database(alias, connections[alias].settings_dict["NAME"] or "") and is_installed(alias):
+            require_test_databases("reset_broker", alias)
+            _reset(alias)

@@ -19,7 +19,7 @@ from django_pgbroker.operations.clock import read_clock
 from django_pgbroker.operations.schedules.schedule_sync import sync_schedules
 from django_pgbroker.runtime.django_connections import transaction_status
 from django_pgbroker.runtime.new_names import undoing_new_names
-from django_pgbroker.testing.database import SharedGateway, require_test_database
+from django_pgbroker.testing.database import SharedGateway, require_test_databases
 
 _DEFINITION = sql.SQL(
     "create or replace function pgbroker.clock() returns timestamptz language sql stable parallel safe as {}"
@@ -61,7 +61,7 @@ class FrozenClock:
         if self not in _active:
             raise InvalidOption("This clock is not frozen. Use it inside 'with freeze_clock() as clock'.")
         # Not cached, because rolling back a test also undoes its moves.
-        return read_clock(self._alias)
+        return read_clock(self._aliases[0])
 
     def advance(self, duration: timedelta | float = 0, /, **units: float) -> None:
         """Move forward by a timedelta, a number of seconds, or `timedelta()` arguments such as `minutes=5`."""
@@ -72,9 +72,10 @@ class FrozenClock:
         """Move to an aware datetime. Moving backward restarts the schedules."""
         at = read_time("at", at)
         is_backward = at < self.now()
-        set_clock(self._alias, at)
-        if is_backward:
-            _restart_schedules(self._alias)
+        for alias in self._aliases:
+            set_clock(alias, at)
+            if is_backward:
+                _restart_schedules(alias)
 
     async def aadvance(self, duration: timedelta | float = 0, /, **units: float) -> None:
         """Asynchronous version of `advance()`."""
@@ -85,23 +86,25 @@ class FrozenClock:
         await sync_to_async(self.move_to)(at)
 
     def __enter__(self) -> Self:
-        self._alias = alias = require_test_database("freeze_clock")
-        now = read_clock(alias)
+        self._aliases = require_test_databases("freeze_clock")
+        now = read_clock(self._aliases[0])
         self._previous = now if is_frozen() else None
-        with SharedGateway(alias).transaction(), undoing_new_names(alias):
-            set_clock(alias, self._at or now)
-            sync_schedules()
-            _restart_schedules(alias)
+        for alias in self._aliases:
+            with SharedGateway(alias).transaction(), undoing_new_names(alias):
+                set_clock(alias, self._at or now)
+                sync_schedules(using=alias)
+                _restart_schedules(alias)
         _active.append(self)
         return self
 
     def __exit__(self, *_: object) -> None:
         _active.remove(self)
-        connection = connections[self._alias]
-        # In a broken transaction, the rollback restores the clock.
-        if not connection.needs_rollback and transaction_status(connection) != TransactionStatus.INERROR:
-            set_clock(self._alias, self._previous)
-            _restart_schedules(self._alias)
+        for alias in self._aliases:
+            connection = connections[alias]
+            # In a broken transaction, the rollback restores the clock.
+            if not connection.needs_rollback and transaction_status(connection) != TransactionStatus.INERROR:
+                set_clock(alias, self._previous)
+                _restart_schedules(alias)
 
     async def __aenter__(self) -> Self:
         await sync_to_async(self.__enter__)()

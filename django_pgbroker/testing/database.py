@@ -28,17 +28,18 @@ def is_test_database(alias: str, name: str) -> bool:
     return hasattr(mail, "outbox") and (is_custom or name.startswith(TEST_DATABASE_PREFIX))
 
 
-def require_test_database(helper: str) -> str:
-    """Return the alias of the broker's database. Raises ``ConfigurationError`` if it is not a test database."""
-    alias = get_settings().database
-    require_installed(alias)
-    name = connections[alias].connection.info.dbname
-    if not is_test_database(alias, name):
-        raise ConfigurationError(
-            f"{helper}() only works on a test database during a test run, but {alias!r} is connected to {name!r}. "
-            "Call it in a test that you run with 'manage.py test' or pytest-django."
-        )
-    return alias
+def require_test_databases(helper: str, *only: str) -> tuple[str, ...]:
+    """Return the aliases of the broker's databases. Raises ``ConfigurationError`` if one is not a test database."""
+    aliases = only or get_settings().databases
+    for alias in aliases:
+        require_installed(alias)
+        name = connections[alias].connection.info.dbname
+        if not is_test_database(alias, name):
+            raise ConfigurationError(
+                f"{helper}() only works on a test database during a test run, but {alias!r} is connected to {name!r}. "
+                "Call it in a test that you run with 'manage.py test' or pytest-django."
+            )
+    return aliases
 
 
 class SharedGateway(Gateway):

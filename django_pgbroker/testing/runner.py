@@ -7,6 +7,7 @@ from asgiref.sync import sync_to_async
 from django.core.exceptions import SynchronousOnlyOperation
 
 from django_pgbroker.domain.errors import InvalidOption
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.options import LARGEST_ID, read_whole
 from django_pgbroker.domain.records import Verdict
 from django_pgbroker.domain.states import JobState, Outcome
@@ -15,7 +16,7 @@ from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names, undoing_new_names
 from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.testing.clock import is_frozen
-from django_pgbroker.testing.database import SharedGateway, require_test_database
+from django_pgbroker.testing.database import SharedGateway, require_test_databases
 from django_pgbroker.testing.job_types import JobReference, find_job_type
 from django_pgbroker.testing.maintenance import enqueue_due_schedules, promote_due_jobs, run_maintenance
 from django_pgbroker.testing.worker import InlineWorker, JobRun
@@ -57,25 +58,27 @@ def run_jobs(
     max_jobs = read_whole("max_jobs", max_jobs, 1, LARGEST_ID)
     job_types = [find_job_type(each) for each in only]
     try:
-        alias = require_test_database("run_jobs")
+        aliases = require_test_databases("run_jobs")
     except SynchronousOnlyOperation as error:
         raise SynchronousOnlyOperation(f"{error} In an async test, use 'await arun_jobs()'.") from error
     if schedules and not is_frozen():
         raise InvalidOption("schedules=True would depend on the time of day. Use it inside 'with freeze_clock(...)'.")
-    gateway = SharedGateway(alias)
     runs: list[JobRun] = []
     delivered: set[int] = set()
     # A second connection for new names could wait for the test's locks.
-    with undoing_new_names(alias), all_tenants():
-        declare_names(alias)
-        sync_limits(alias)
-        run_maintenance(gateway)
-        if schedules:
-            enqueue_due_schedules(alias, raise_errors=raise_errors)
-        # Only once, so that a short backoff doesn't make the result depend on the machine's speed.
-        promote_due_jobs(gateway)
-        worker = InlineWorker(gateway, job_types)
-        while claims := worker.claim():
+    with undoing_new_names(*aliases), all_tenants():
+        workers = {}
+        for gateway in map(SharedGateway, aliases):
+            declare_names(gateway.alias)
+            sync_limits(gateway.alias)
+            run_maintenance(gateway)
+            if schedules:
+                enqueue_due_schedules(gateway.alias, raise_errors=raise_errors)
+            # Only once, so that a short backoff doesn't make the result depend on the machine's speed.
+            promote_due_jobs(gateway)
+            workers[InlineWorker(gateway, job_types)] = gateway
+        while found := next(((worker, claims) for worker in workers if (claims := worker.claim())), None):
+            worker, claims = found
             if len(runs) >= max_jobs:
                 worker.acknowledge(claims, [release(claim) for claim in claims])
                 raise AssertionError(_describe_loop(runs))
@@ -83,9 +86,10 @@ def run_jobs(
             if deliver_twice:
                 verdicts = [_drop_first_success(verdict, delivered) for verdict in verdicts]
             for run in worker.acknowledge(claims, verdicts):
-                runs.append(run)
+                if run.error is not None or not forwarding_target(run.job_type):
+                    runs.append(run)
                 if run.error is not None and (raise_errors or isinstance(run.error, KeyboardInterrupt)):
-                    run_maintenance(gateway)
+                    run_maintenance(workers[worker])
                     raise run.error
     return runs
 

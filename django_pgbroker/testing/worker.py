@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from django.db.models import Min
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import Job
@@ -79,7 +80,7 @@ class InlineWorker:
         self._pollers: dict[tuple[int, int | None], QueuePoller] = {}
         clock = DatabaseClock()
         clock.learn(read_clock(gateway.alias).timestamp())
-        options = WorkerOptions((QueueShare(get_settings().default_queue),))
+        options = WorkerOptions((QueueShare(get_settings().default_queue),), database=gateway.alias)
         self._session = Session(options, gateway, _WORKER_ID, self._directory, [], clock)
         self._link = RecordingLink(clock.now)
         self._executor = _Executor(self._directory, self._link)
@@ -95,7 +96,8 @@ class InlineWorker:
         """Poll the queues that have pending jobs, or parked jobs that a poll may wake."""
         self._load_job_types()
         waiting = (
-            Job.objects.filter(state__in=(JobState.PENDING, JobState.PARKED), job_type_id__in=self._types)
+            Job.objects.using(self._session.gateway.alias)
+            .filter(state__in=(JobState.PENDING, JobState.PARKED), job_type_id__in=self._types)
             .values_list("queue_id", "queue__name", "queue__is_fair", "job_type_id")
             .annotate(first=Min("claim_order"), oldest=Min("id"))
             .order_by("first", "oldest")
@@ -108,7 +110,11 @@ class InlineWorker:
 
     def _load_job_types(self) -> None:
         """A handler can import a module that registers more job types."""
-        names = [name for name in registry.names() if not self._only or registry.get(name).name in self._only]
+        names = [
+            name
+            for name in registry.names()
+            if not self._only or forwarding_target(name) or registry.get(name).name in self._only
+        ]
         for name, type_id in find_job_type_ids(self._session.gateway, names).items():
             if type_id not in self._types:
                 self._types[type_id] = registry.get(name)

@@ -7,9 +7,10 @@ from django_pgbroker.operations.installation import prepare_database
 from django_pgbroker.runtime.announcer import close_announcer
 from tests.fixtures.database import EMPTY_BROKER, run_on_server
 from tests.worker.handlers import declare, gate
+from tests.worker.timing import tolerate_late_heartbeats
 from tests.worker.workers import QUICK, run_until_empty, start
 
-__all__ = ["declare", "gate", "run_until_empty", "start"]
+__all__ = ["declare", "gate", "run_until_empty", "start", "tolerate_late_heartbeats"]
 
 MAPPED = {**QUICK, "QUEUE_DATABASES": {"reports": "jobs"}}
 

@@ -41,7 +41,7 @@ class Borrowed(Gateway):
 def make(gateway, held):
     """What a tick stores, without its locks."""
     plan = plan_schedule(held)
-    new = [describe_new(plan.schedule, plan.spec, planned) for planned in plan.occurrences]
+    new = [describe_new("default", plan.schedule, plan.spec, planned) for planned in plan.occurrences]
     return make_plain(Borrowed(gateway), new), plan
 
 
@@ -138,7 +138,7 @@ def test_a_run_that_began_meanwhile_is_seen_by_the_one_who_gets_the_schedule_nex
         assert held.has_live_run is False
         plan = plan_schedule(held)
         [first] = [planned for planned in plan.occurrences if planned.is_made]
-        made = make_plain(Borrowed(rival), [describe_new(held, plan.spec, first)])
+        made = make_plain(Borrowed(rival), [describe_new("default", held, plan.spec, first)])
         assert made[0]
         made_at, following = first.scheduled_for, first.scheduled_for + timedelta(seconds=1)
         store.advance_schedules(rival, [store.Advance(schedule, made_at, following, made_at, 1, 0, 0, 0)])

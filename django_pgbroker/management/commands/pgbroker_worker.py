@@ -14,7 +14,6 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import Error, connections
 
-from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.plurals import counted
@@ -27,6 +26,7 @@ from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.management.reloading import DRAIN_SECONDS, ReloadingSupervisor
 from django_pgbroker.management.start import check_connections, check_database
 from django_pgbroker.management.title import set_title
+from django_pgbroker.management.worker_databases import divide_queues, find_newest_waiting
 from django_pgbroker.management.worker_report import checking_setup, report_job_types
 from django_pgbroker.metrics.exporter import Exporter
 from django_pgbroker.runtime.announcer import flush_announcements
@@ -37,7 +37,7 @@ from django_pgbroker.worker.budget import DUTY_PROCESSES
 from django_pgbroker.worker.green_threads import refuse_green_threads
 from django_pgbroker.worker.handlers.job_log import job_log
 from django_pgbroker.worker.leases import LEASES_NOT_KEPT
-from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns, parse_queues
+from django_pgbroker.worker.options import WorkerOptions, count_children, parse_patterns
 from django_pgbroker.worker.supervisor import MOST_PROCESSES, ORDERED_AWAY, Supervisor, follow_control_pipe
 from django_pgbroker.worker.windows import refuse_windows
 from django_pgbroker.worker.worker import Worker
@@ -76,9 +76,8 @@ class Command(PrintableCommand):
         """Declare the options."""
         parser.add_argument(
             "--queues",
-            default=",".join(default_worker_queues()),
-            help="Serve these queues, as a comma-separated list of name[:weight]. Defaults to 'default' and the "
-            "queues of Django tasks.",
+            help="Serve these queues, as a comma-separated list of name[:weight]. Defaults to 'default', the "
+            "queues of Django tasks and QUEUE_DATABASES, and 'outbox' if it is used.",
         )
         parser.add_argument(
             "--strict",
@@ -131,7 +130,9 @@ class Command(PrintableCommand):
             help="Drain and exit when the process uses more than this many MiB of memory.",
         )
         add_health_arguments(parser, " With --processes, process k uses PORT + k - 1.")
-        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
+        parser.add_argument(
+            "--database", help="Serve only this database alias. Defaults to the databases of the queues."
+        )
         parser.add_argument(
             "--reload", action="store_true", help="Restart the worker when your code changes. For development only."
         )
@@ -157,25 +158,31 @@ class Command(PrintableCommand):
         try:
             refuse_windows()
             refuse_green_threads()
-            worker_options = _read_options(**options)
+            workers = _read_options(**options)
             if probe:
                 return
             self._health = read_health_place(process.number if process else 1, **options)
             self._is_verbose = options["verbosity"] >= 2
-            check_database(worker_options.database)
             if process:
-                has_duties = process.number <= DUTY_PROCESSES and not no_maintenance
+                # The processes take turns at the databases.
+                rank, index = divmod(process.number - 1, len(workers))
+                workers, no_maintenance = [workers[index]], no_maintenance or rank >= DUTY_PROCESSES
+            for each in workers:
+                check_database(each.database)
+            if process:
                 # A supervisor reports for its workers, except with --reload, where only the worker has the new code.
                 status = self._run_worker(
-                    worker_options, process, with_maintenance=has_duties, reports=options["reload"]
+                    workers[0], process, with_maintenance=not no_maintenance, reports=options["reload"]
                 )
             elif options["reload"]:
-                status = self._run_reloading(worker_options, processes, with_maintenance=not no_maintenance)
-            elif processes is None:
-                self._announce(worker_options, None, with_maintenance=not no_maintenance)
-                status = self._run_worker(worker_options, None, with_maintenance=not no_maintenance)
+                status = self._run_reloading(workers, processes, with_maintenance=not no_maintenance)
+            elif processes is None and len(workers) == 1:
+                self._announce(workers[0], None, with_maintenance=not no_maintenance)
+                status = self._run_worker(workers[0], None, with_maintenance=not no_maintenance)
             else:
-                status = self._run_supervisor(worker_options, processes, with_maintenance=not no_maintenance)
+                status = self._run_supervisor(
+                    workers, 1 if processes is None else processes, with_maintenance=not no_maintenance
+                )
         except PgbrokerError as error:
             raise CommandError(str(error)) from error
         except (psycopg.Error, Error) as error:
@@ -190,46 +197,61 @@ class Command(PrintableCommand):
         size = options.describe_capacity()
         if processes is not None:
             size = f"{counted(processes, 'process', 'processes')}, each with {size}"
+        where = f" in database {options.database!r}" if options.settings.has_several_databases else ""
         self.stdout.write(
-            f"pgbroker {who} {options.name}: {size} on {options.describe_queues()}. {budget}. Stop it with Ctrl-C or "
-            "SIGTERM."
+            f"pgbroker {who} {options.name}: {size} on {options.describe_queues()}{where}. {budget}. Stop it with "
+            "Ctrl-C or SIGTERM."
         )
         self.stdout.flush()
         if warning := budget.warning():
             self.stderr.write(self.style.WARNING(f"pgbroker {who} {options.name}: {warning}"))
 
-    def _reporting(self, options: WorkerOptions, disconnect: Callable[[], None]) -> AbstractContextManager[None]:
-        report_job_types(options, self.stdout.write, is_verbose=self._is_verbose)
+    def _reporting(
+        self, workers: Sequence[WorkerOptions], disconnect: Callable[[], None]
+    ) -> AbstractContextManager[None]:
+        report_job_types(workers[0], self.stdout.write, is_verbose=self._is_verbose)
         self.stdout.flush()
-        return checking_setup(options, disconnect)
+        return checking_setup(workers, disconnect)
 
-    def _run_supervisor(self, options: WorkerOptions, processes: int, *, with_maintenance: bool) -> int:
+    def _run_supervisor(self, workers: Sequence[WorkerOptions], processes: int, *, with_maintenance: bool) -> int:
         if not 1 <= processes <= MOST_PROCESSES:
             raise CommandError(f"--processes must be between 1 and {MOST_PROCESSES}, got {processes}.")
-        command = repeat_command(self._argv)
+        command, total, until_empty = repeat_command(self._argv), processes * len(workers), workers[0].until_empty
         if self._health:
-            self._health.require(processes)
-        self._announce(options, processes, with_maintenance=with_maintenance)
-        _close_connections()
-        set_title(f"pgbroker supervisor: {counted(processes, 'worker')}")
-        supervisor = Supervisor(
-            processes,
-            lambda number, control_pipe: [*command, "--process", f"{number}/{processes}:{control_pipe}"],
-            until_empty=options.until_empty,
-        )
-        with self._reporting(options, _close_connections):
-            status = supervisor.run()
-        self.stdout.write(f"pgbroker supervisor {options.name} stopped.")
+            self._health.require(total)
+        for options in workers:
+            self._announce(options, processes, with_maintenance=with_maintenance)
+        set_title(f"pgbroker supervisor: {counted(total, 'worker')}")
+        seen: set[int] = set()
+        with self._reporting(workers, _close_connections):
+            while True:
+                _close_connections()
+                supervisor = Supervisor(
+                    total,
+                    lambda number, control_pipe: [*command, "--process", f"{number}/{total}:{control_pipe}"],
+                    until_empty=until_empty,
+                )
+                status = supervisor.run()
+                if status or supervisor.stopping.drain.is_set() or not until_empty or len(workers) == 1:
+                    break
+                # One database's worker can forward a job after the other's has exited.
+                if (waiting := find_newest_waiting(workers)) <= seen:
+                    break
+                seen |= waiting
+        self.stdout.write(f"pgbroker supervisor {workers[0].name} stopped.")
         return status
 
-    def _run_reloading(self, options: WorkerOptions, processes: int | None, *, with_maintenance: bool) -> int:
+    def _run_reloading(self, workers: Sequence[WorkerOptions], processes: int | None, *, with_maintenance: bool) -> int:
         if processes is not None:
             raise CommandError("--reload cannot be combined with --processes.")
-        supervisor = ReloadingSupervisor(repeat_command(self._argv), until_empty=options.until_empty)
-        self._announce(options, None, with_maintenance=with_maintenance)
+        supervisor = ReloadingSupervisor(
+            repeat_command(self._argv), until_empty=workers[0].until_empty, processes=len(workers)
+        )
+        for options in workers:
+            self._announce(options, None, with_maintenance=with_maintenance)
         _close_connections()
         status = supervisor.run()
-        self.stdout.write(f"pgbroker worker {options.name} stopped.")
+        self.stdout.write(f"pgbroker worker {workers[0].name} stopped.")
         return status
 
     def _run_worker(
@@ -255,7 +277,7 @@ class Command(PrintableCommand):
         with (
             answering(self._health, worker.health, exporter, self.stdout),
             worker.stopping.on_signals(escalates=place is None),
-            self._reporting(options, connections.close_all) if reports else nullcontext(),
+            self._reporting([options], connections.close_all) if reports else nullcontext(),
             job_log.enabled() if self._is_verbose else nullcontext(),
         ):
             if runner:
@@ -296,7 +318,7 @@ def _close_connections() -> None:
 
 def _read_options(
     *,
-    queues: str,
+    queues: str | None,
     strict: bool,
     types: str | None,
     exclude_types: str | None,
@@ -309,21 +331,25 @@ def _read_options(
     max_memory: int | None,
     reload: bool,
     **_options: Any,
-) -> WorkerOptions:
+) -> list[WorkerOptions]:
+    """Return the options for each database to serve."""
     settings = get_settings()
     if reload:
         settings = replace(settings, drain_seconds=min(settings.drain_seconds, DRAIN_SECONDS))
-    return WorkerOptions(
-        parse_queues(queues),
-        concurrency,
-        async_concurrency,
-        child_processes=count_children() if child_processes is None else child_processes,
-        database=database or settings.database,
-        until_empty=until_empty,
-        types=() if types is None else parse_patterns(types),
-        exclude_types=() if exclude_types is None else parse_patterns(exclude_types),
-        is_strict=strict,
-        max_jobs=max_jobs,
-        max_memory_mb=max_memory,
-        settings=settings,
-    )
+    return [
+        WorkerOptions(
+            shares,
+            concurrency,
+            async_concurrency,
+            child_processes=count_children() if child_processes is None else child_processes,
+            database=alias,
+            until_empty=until_empty,
+            types=() if types is None else parse_patterns(types),
+            exclude_types=() if exclude_types is None else parse_patterns(exclude_types),
+            is_strict=strict,
+            max_jobs=max_jobs,
+            max_memory_mb=max_memory,
+            settings=settings,
+        )
+        for alias, shares in divide_queues(queues, database).items()
+    ]

@@ -88,10 +88,10 @@ def examine_declared_schedules(subject: Subject) -> Finding:
 def compare_declared_schedules(database: str) -> Finding:
     """Compare the schedules in this process's code with the database. Workers also run this check at startup."""
     settings = get_settings()
-    if database != settings.database:
+    if database not in settings.databases:
         return Finding(Level.OK, "Schedules declared in code are stored in another database.")
     try:
-        declared = list_declared()
+        declared = list_declared(database)
     except ConfigurationError as error:
         return Finding(
             Level.WARNING, f"Schedules cannot be synced: {error}", "Fix the schedule declaration in your code."

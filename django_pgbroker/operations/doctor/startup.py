@@ -23,7 +23,7 @@ def find_unserved_queues(database: str, own_queues: Collection[str]) -> list[str
     queues = Queue.objects.using(database)
     paused = queues.filter(paused_at__isnull=False).values_list("name", flat=True)
     ignored = {*own_queues, *paused, *name_served(list_workers(database))}
-    routed = _find_default_queues() if database == get_settings().database else set()
+    routed = _find_default_queues(database) if database in get_settings().databases else set()
     # The sampled counts are out of date if no worker was running, so look at the jobs.
     others = queues.exclude(name__in=ignored | routed).order_by("-pk").values_list("pk", "name")[:_MOST_SEARCHED]
     gateway = open_caller_gateway(database)
@@ -31,10 +31,10 @@ def find_unserved_queues(database: str, own_queues: Collection[str]) -> list[str
     return sorted((routed - ignored) | waiting)
 
 
-def _find_default_queues() -> set[str]:
+def _find_default_queues(database: str) -> set[str]:
     found = set()
     for job_type in registry.all():
         if job_type.name not in OWN_JOB_TYPES:
             with suppress(PgbrokerError):  # Enqueueing reports an invalid default.
                 found.add(decide(job_type, NO_OPTIONS, get_settings()).queue)
-    return found
+    return {queue for queue in found if get_settings().database_of(queue, database) == database}

@@ -1,13 +1,20 @@
 """Turn planned occurrences into jobs and run groups. For the scheduler, for runs by hand and for backfills."""
 
 import json
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import UTC, datetime
 from typing import Any, NamedTuple
 
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import GroupNotFound, JobFinished, JobNotFound, PgbrokerError, VerbRefused
+from django_pgbroker.domain.errors import (
+    GroupNotFound,
+    InvalidOption,
+    JobFinished,
+    JobNotFound,
+    PgbrokerError,
+    VerbRefused,
+)
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import LONGEST_TEXT, JobOptions
 from django_pgbroker.domain.own_headers import SCHEDULE_HEADER
@@ -21,6 +28,7 @@ from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, Links, TargetKind, read_links
 from django_pgbroker.domain.workflows.dependency_states import Callback
 from django_pgbroker.operations.cancel import cancel_job
+from django_pgbroker.operations.databases import is_same_database
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
@@ -107,19 +115,29 @@ def find_queues(spec: ScheduleSpec, tenant: str) -> frozenset[str]:
     return frozenset(queues)
 
 
+def require_local_queues(queues: Iterable[str], alias: str) -> None:
+    """A schedule is stored with its jobs, so that its overlap policy and history can see them."""
+    for queue in sorted(queues):
+        if not is_same_database(home := get_settings().database_of(queue, alias), alias):
+            raise InvalidOption(
+                f"Queue {queue!r} is in database {home!r}, but the schedule is in {alias!r}. Create the schedule in "
+                f"{home!r}, with only queues of that database. If it is declared in code, run migrate for both."
+            )
+
+
 def _plans_of(spec: ScheduleSpec) -> list[JobPlan]:
     if isinstance(spec.target, JobPlan):
         return [spec.target]
     return [*(member.job for member in spec.target.jobs), *spec.target.callbacks.values()]
 
 
-def describe_new(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> NewOccurrence:
+def describe_new(alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> NewOccurrence:
     """A plain occurrence, ready to be stored.
 
     Raises:
         UnknownJobType, UnknownQueue, InvalidArguments, InvalidPayload, PayloadTooLarge, InvalidOption: as ``enqueue``.
     """
-    return NewOccurrence(describe_noted(schedule.id, planned), _prepare_single(None, schedule, spec, planned, ()))
+    return NewOccurrence(describe_noted(schedule.id, planned), _prepare_single(alias, schedule, spec, planned, ()))
 
 
 def make_named(gateway: CallerGateway, new: Sequence[NewOccurrence]) -> tuple[list[MadeJob], list[NewOccurrence]]:
@@ -249,7 +267,7 @@ def _start_of(schedule: DueSchedule, spec: ScheduleSpec, planned: Planned) -> da
 
 
 def _prepare_single(
-    alias: str | None, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
+    alias: str, schedule: DueSchedule, spec: ScheduleSpec, planned: Planned, after: tuple[Dependency, ...]
 ) -> NewJob:
     assert isinstance(spec.target, JobPlan)
     more = {
@@ -264,10 +282,12 @@ def _prepare_single(
     )
 
 
-def _prepare(alias: str | None, plan: JobPlan, schedule: DueSchedule, planned: Planned, more: dict[str, Any]) -> NewJob:
+def _prepare(alias: str, plan: JobPlan, schedule: DueSchedule, planned: Planned, more: dict[str, Any]) -> NewJob:
     job = _sign(plan, schedule.tenant, schedule.name, **more)
     headers = _own_headers(schedule, planned)
-    return prepare_job(job.job_type, job.arguments, job.options, alias, _link(job.options), own_headers=headers)
+    new = prepare_job(job.job_type, job.arguments, job.options, alias, _link(job.options), own_headers=headers)
+    require_local_queues([new.spec.queue], alias)
+    return new
 
 
 def _link(options: JobOptions) -> Links:

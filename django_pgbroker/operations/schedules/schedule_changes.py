@@ -9,7 +9,6 @@ from typing import Any
 
 from django.db import DatabaseError, IntegrityError, InterfaceError
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import InvalidSchedule, ScheduleNotFound
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec, read_stored
@@ -18,7 +17,7 @@ from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.permissions import require
 from django_pgbroker.operations.schedules.occurrences import find_queues
-from django_pgbroker.operations.schedules.schedule_lookup import resolve_schedule
+from django_pgbroker.operations.schedules.schedule_lookup import alias_for_schedule, resolve_schedule
 from django_pgbroker.runtime.new_names import create_missing_tenant
 from django_pgbroker.runtime.schedule_secrets import encrypt_definition, is_same_definition, redact_definition
 from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict, find_constraint, wrap_database_error
@@ -51,7 +50,8 @@ def changing(  # noqa: PLR0917
     """
     acting = read_actor(actor, source, reason)
     require(acting, action)
-    gateway = open_caller_gateway(using or current_database())
+    with wrapping_errors(action):
+        gateway = open_caller_gateway(alias_for_schedule(schedule, tenant, using))
     with wrapping_errors(action), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
         found = resolve_schedule(gateway, schedule, tenant)
         require_for(acting, action, found.tenant, find_queues_of(found))

@@ -1,11 +1,32 @@
 """Find the schedule that somebody means: by its id, its name, or ``#id``. For verbs, commands and screens."""
 
+from contextlib import suppress
+
+from django_pgbroker.conf import current_database, get_settings, selected_database
 from django_pgbroker.domain.errors import InvalidOption, ScheduleNotFound, show_value
 from django_pgbroker.domain.names import check_tenant_name
 from django_pgbroker.domain.options import read_number, read_text
+from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.schedules.schedule_changes import FoundSchedule, find_schedules
 from django_pgbroker.tenancy import current_tenant
+
+
+def alias_for_schedule(meant: int | str, tenant: str | None, using: str | None) -> str:
+    """Return the database that has a schedule with this name or ID, unless the caller or the admin chose one."""
+    settings = get_settings()
+    if using or selected_database.get() or not settings.has_several_databases:
+        return using or current_database()
+    aliases = []
+    for alias in settings.databases:
+        with suppress(ScheduleNotFound):
+            if resolve_schedule(open_caller_gateway(alias), meant, tenant).removed_at is None:
+                aliases.append(alias)
+    if len(aliases) > 1:
+        raise InvalidOption(
+            f"Schedule {show_value(meant)} exists in the databases {', '.join(aliases)}. Pass using= or --database."
+        )
+    return aliases[0] if aliases else current_database()
 
 
 def resolve_schedule(gateway: CallerGateway, meant: int | str, tenant: str | None = None) -> FoundSchedule:

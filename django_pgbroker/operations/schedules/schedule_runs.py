@@ -200,7 +200,7 @@ def _make(gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, planned:
 def _make_plain(
     gateway: CallerGateway, due: DueSchedule, spec: ScheduleSpec, planned: Sequence[Planned]
 ) -> list[JobHandle]:
-    made = make_plain(gateway, [describe_new(due, spec, each) for each in planned])
+    made = make_plain(gateway, [describe_new(gateway.alias, due, spec, each) for each in planned])
     notify(gateway, [each.job for each in made], [each.id for each in made])
     return [JobHandle(each.id, gateway.alias) for each in made]
 

@@ -9,14 +9,14 @@ from datetime import datetime
 from django.db import DatabaseError, IntegrityError
 
 from django_pgbroker import telemetry
-from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import ConfigurationError, PgbrokerError
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 from django_pgbroker.domain.schedules.schedule_spec import ScheduleSpec
 from django_pgbroker.operations.actors import Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.schedules.occurrences import check_target
+from django_pgbroker.operations.schedules.occurrences import check_target, find_queues, require_local_queues
 from django_pgbroker.operations.schedules.schedule_changes import (
     LOCK_TIMEOUT_MILLISECONDS,
     add_schedule,
@@ -64,8 +64,8 @@ class SyncReport:
     refused: dict[str, str] = field(default_factory=dict)
 
 
-def list_declared() -> list[DeclaredSchedule]:
-    """The schedules of ``@job(schedule=…)`` and of ``PGBROKER["SCHEDULES"]``.
+def list_declared(database: str | None = None) -> list[DeclaredSchedule]:
+    """The schedules of ``@job(schedule=…)`` and of ``PGBROKER["SCHEDULES"]``, or those that belong in ``database``.
 
     Raises:
         ConfigurationError: two have one name in one tenant.
@@ -79,7 +79,15 @@ def list_declared() -> list[DeclaredSchedule]:
             raise ConfigurationError(
                 f"Schedule {each.name!r} is declared twice, in {other.place} and in {each.place}. Rename one of them."
             )
-    return declared
+    if database is None or not get_settings().has_several_databases:
+        return declared
+    return [each for each in declared if _belongs_in(database, each)]
+
+
+def _belongs_in(database: str, declared: DeclaredSchedule) -> bool:
+    """A schedule whose queue is unknown belongs everywhere, so that a sync refuses it and doesn't remove it."""
+    queues = find_queues(declared.spec, declared.tenant)
+    return not queues or any(get_settings().database_of(queue) == database for queue in queues)
 
 
 def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncReport:
@@ -93,7 +101,7 @@ def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncRep
     be synced are logged as warnings.
 
     Args:
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. By default, each database that stores jobs is synced in its own transaction.
         source: The origin to record in the audit log, `"code"` or `"command"`.
 
     Raises:
@@ -102,9 +110,16 @@ def sync_schedules(*, using: str | None = None, source: str = "code") -> SyncRep
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
     settings = get_settings()
-    declared = list_declared()
-    acting = read_actor(settings.schedule_owner, source, None)
-    gateway = open_caller_gateway(using or current_database())
+    acting, total = read_actor(settings.schedule_owner, source, None), SyncReport()
+    for alias in [using] if using else settings.databases:
+        for outcome, names in vars(_sync_database(alias, acting)).items():
+            known = getattr(total, outcome)
+            setattr(total, outcome, known | names if isinstance(names, dict) else known + names)
+    return total
+
+
+def _sync_database(alias: str, acting: Actor) -> SyncReport:
+    declared, gateway = list_declared(alias), open_caller_gateway(alias)
     report = _sync_or_pass_by(gateway, declared, acting) or _sync_or_pass_by(gateway, declared, acting)
     if report is None:
         raise EnqueueConflict(
@@ -165,7 +180,7 @@ def _sync(
     waits: bool,
 ) -> None:
     try:
-        _check(declared, found, acting)
+        _check(declared, found, acting, gateway.alias)
         if found is None:
             # a savepoint for each where one may well fail; a first sync of hundreds does without
             with nullcontext() if waits else gateway.all_or_nothing():
@@ -208,14 +223,14 @@ def _restore(gateway: CallerGateway, declared: DeclaredSchedule, found: FoundSch
     note_change(gateway, actions.SYNC_SCHEDULE, found, acting, before, after)
 
 
-def _check(declared: DeclaredSchedule, found: FoundSchedule | None, acting: Actor) -> None:
+def _check(declared: DeclaredSchedule, found: FoundSchedule | None, acting: Actor, alias: str) -> None:
     if found is not None and found.owner != acting.name:
         whose = "was created manually" if found.owner is None else f"is owned by {found.owner!r}"
         raise ConfigurationError(
             f"Tenant {declared.tenant!r} already has a schedule named {declared.name!r} that {whose}. Rename this "
             "schedule or delete the existing one."
         )
-    check_target(declared.spec, declared.tenant, declared.name)
+    require_local_queues(check_target(declared.spec, declared.tenant, declared.name), alias)
 
 
 def _remove(gateway: CallerGateway, gone: Iterable[FoundSchedule], acting: Actor, report: SyncReport) -> None:

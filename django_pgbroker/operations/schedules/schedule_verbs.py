@@ -6,14 +6,13 @@ from typing import Any
 
 from django.db import IntegrityError
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.errors import InvalidOption, ScheduleExists, VerbRefused, show_value
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule, read_schedule_name, read_stored
 from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.operations.actors import Acting, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
-from django_pgbroker.operations.schedules.occurrences import check_target
+from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
+from django_pgbroker.operations.schedules.occurrences import check_target, require_local_queues
 from django_pgbroker.operations.schedules.schedule_changes import (
     LOCK_TIMEOUT_MILLISECONDS,
     add_schedule,
@@ -78,8 +77,10 @@ def create_schedule(
     if not isinstance(is_enabled, bool):
         raise InvalidOption(f"is_enabled must be True or False, got {show_value(is_enabled)}.")
     spec = read_schedule(definition)
-    require_for(acting, actions.CREATE_SCHEDULE, owner, check_target(spec, owner, named))
-    gateway = open_caller_gateway(using or current_database())
+    queues = check_target(spec, owner, named)
+    require_for(acting, actions.CREATE_SCHEDULE, owner, queues)
+    gateway = open_caller_gateway(alias_for_queue(min(queues, default=None), using))
+    require_local_queues(queues, gateway.alias)
     try:
         with wrapping_errors(actions.CREATE_SCHEDULE), gateway.all_or_nothing(LOCK_TIMEOUT_MILLISECONDS):
             now = read_clock(gateway)
@@ -133,7 +134,9 @@ def edit_schedule(
                 "can still disable it."
             )
         spec = read_schedule(keep_definition_secrets(spec.as_json(), json.loads(held.definition)))
-        require_for(acting, verb, held.tenant, check_target(spec, held.tenant, held.name))
+        queues = check_target(spec, held.tenant, held.name)
+        require_for(acting, verb, held.tenant, queues)
+        require_local_queues(queues, gateway.alias)
         return replace_definition(gateway, held, spec, acting, verb)
 
 

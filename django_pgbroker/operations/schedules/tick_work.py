@@ -94,7 +94,9 @@ class TickWork:
     def _add(self, plan: SchedulePlan) -> None:
         """Raises as ``describe_new`` does, and then adds nothing."""
         self._new += [
-            describe_new(plan.schedule, plan.spec, planned) for planned in plan.occurrences if planned.is_made
+            describe_new(self._gateway.alias, plan.schedule, plan.spec, planned)
+            for planned in plan.occurrences
+            if planned.is_made
         ]
         self._plans.append(plan)
 

@@ -1,0 +1,156 @@
+"""Settings, checks, workers, schedules, Django tasks and test helpers follow the map."""
+
+from functools import partial
+
+import pytest
+from django.core.management import CommandError, call_command
+from django.db import connections, transaction
+
+import django_pgbroker as broker
+from django_pgbroker.backend.handler import report_failure
+from django_pgbroker.checks import check_settings
+from django_pgbroker.conf import read_settings
+from django_pgbroker.domain.queue_databases import id_range_of
+from django_pgbroker.management.start import check_database
+from django_pgbroker.management.worker_databases import divide_queues
+from django_pgbroker.models import Job, Queue, Schedule
+from django_pgbroker.operations.installation import prepare_database
+from django_pgbroker.registry import registry
+from django_pgbroker.signals import job_cancelled, job_dead
+from django_pgbroker.testing import assert_enqueued, assert_not_enqueued, freeze_clock, reset_broker, run_jobs
+from tests.primaries.conftest import MAPPED
+from tests.tasks.api import BROKER, task
+
+pytestmark = pytest.mark.oldest
+
+
+@pytest.fixture
+def report(declare):
+    return declare("tests.report", queue="reports")(lambda number=0: number * 2)
+
+
+@pytest.mark.parametrize(
+    "mapping",
+    [["reports"], {"reports": None}, {"reports": "nowhere"}, {"a b": "jobs"}, {"outbox": "jobs"}, {"a": "my db"}],
+)
+def test_an_invalid_map_is_refused(mapping):
+    with pytest.raises(broker.ConfigurationError, match="QUEUE_DATABASES"):
+        read_settings({"QUEUE_DATABASES": mapping}, ["default", "jobs", "my db"])
+
+
+def test_aliases_that_would_share_ids_are_refused():
+    twin = next(alias for number in range(10**5) if id_range_of(alias := f"db{number}") == id_range_of("jobs"))
+    with pytest.raises(broker.ConfigurationError, match=twin):
+        read_settings({"QUEUE_DATABASES": {"a": "jobs", "b": twin}}, ["default", "jobs", twin])
+
+
+def test_the_id_range_is_stable_and_migrating_again_keeps_counting(report):
+    first = report.enqueue().id
+    prepare_database("jobs")
+    assert (first, report.enqueue().id) == (8590000000000001, first + 1)
+
+
+@pytest.mark.parametrize("last_id", [5, id_range_of("renamed").start])
+def test_a_worker_refuses_a_database_with_foreign_ids(last_id):
+    check_database("jobs")
+    with connections["jobs"].cursor() as cursor:
+        cursor.execute("select setval('pgbroker.job_id_seq', %s)", [last_id])
+    with pytest.raises(CommandError, match="'jobs'"):
+        check_database("jobs")
+
+
+def test_a_queue_is_created_only_in_its_database(report):
+    for alias in ("default", "jobs"):
+        prepare_database(alias)
+    assert not Queue.objects.filter(name="reports").exists()
+    assert set(Queue.objects.using("jobs").values_list("name", flat=True)) == {"outbox", "reports"}
+
+
+def test_checks(declare, monkeypatch):
+    assert check_settings(None) == []
+    declare("tests.pay", queue="reports", atomic=True)(lambda: None)
+    with monkeypatch.context() as patch:
+        patch.setitem(connections["jobs"].settings_dict, "NAME", connections["default"].settings_dict["NAME"])
+        assert {message.id for message in check_settings(None)} == {"django_pgbroker.E022", "django_pgbroker.W022"}
+
+
+@pytest.mark.parametrize(
+    ("queues", "database", "expected"),
+    [
+        (None, None, {"default": "default,outbox", "jobs": "reports,outbox"}),
+        (None, "jobs", {"jobs": "reports,outbox"}),
+        ("reports", None, {"jobs": "reports"}),
+        ("mail,reports", None, {"default": "mail", "jobs": "reports"}),
+        ("reports", "default", {"default": "reports"}),
+    ],
+)
+def test_queues_are_divided_among_workers(queues, database, expected):
+    divided = divide_queues(queues, database)
+    assert {alias: ",".join(share.name for share in shares) for alias, shares in divided.items()} == expected
+
+
+def test_the_reaper_needs_a_database():
+    with pytest.raises(CommandError, match="--database"):
+        call_command("pgbroker_reaper", "--once")
+
+
+def test_a_declared_schedule_moves_with_its_queue(declare, settings):
+    declare("tests.hourly", queue="reports", schedule=broker.every(3600))(lambda: None)
+    settings.PGBROKER = {}
+    broker.sync_schedules()
+    settings.PGBROKER = MAPPED
+    synced = broker.sync_schedules()
+    assert synced.removed == synced.created == ["tests.hourly"]
+    with freeze_clock() as clock:
+        clock.advance(hours=1)
+        [run] = run_jobs(schedules=True)
+    assert broker.JobHandle(run.id).using == "jobs"
+    broker.disable_schedule("tests.hourly", actor="ops")
+    assert not Schedule.objects.using("jobs").get().is_enabled
+
+
+def test_a_schedule_never_strands_jobs_in_the_wrong_database(report, settings):
+    definition = {"cron": "0 * * * *", "tz": "UTC", "job": "tests.report"}
+    with pytest.raises(broker.InvalidOption, match="'jobs'"):
+        broker.create_schedule("hourly", definition, actor="ops", using="default")
+    broker.create_schedule("hourly", definition, actor="ops")
+    settings.PGBROKER = {"QUEUE_DATABASES": {"other": "jobs"}}
+    with freeze_clock() as clock:
+        clock.advance(hours=1)
+        with pytest.raises(AssertionError, match="'default'"):
+            run_jobs(schedules=True)
+    assert not Job.objects.using("jobs").exists()
+
+
+def test_the_test_helpers_see_through_forwarding(report):
+    prepare_database("jobs")
+    with transaction.atomic(), transaction.atomic("jobs"), freeze_clock() as clock:
+        handle = report.using(delay=60).enqueue(4)
+        [job] = assert_enqueued(report, 4)
+        assert (job.queue, job.state) == ("reports", broker.JobState.SCHEDULED)
+        assert run_jobs(report) == []
+        assert len(assert_enqueued(report, 4)) == 1
+        clock.advance(60)
+        assert [run.job_type for run in run_jobs()] == ["tests.report"]
+        assert handle.result() == 8
+    report.enqueue()
+    reset_broker()
+    assert_not_enqueued()
+
+
+def double(number):
+    return number * 2
+
+
+def test_a_django_task_result_follows_its_job(settings, monkeypatch, request):
+    for signal in (job_dead, job_cancelled):
+        request.addfinalizer(partial(signal.disconnect, report_failure))
+    monkeypatch.setattr(registry, "_by_name", dict(registry._by_name))
+    settings.TASKS = {"default": {"BACKEND": BROKER, "QUEUES": ["reports"]}}
+    doubling = task(queue_name="reports")(double)
+    with transaction.atomic():
+        forwarded = doubling.enqueue(2)
+    ids = [forwarded.id, doubling.enqueue(2).id]
+    assert [(result.status, result.args) for result in map(doubling.get_result, ids)] == [("READY", [2])] * 2
+    run_jobs()
+    assert [(result.id, result.return_value) for result in map(doubling.get_result, ids)] == [(each, 4) for each in ids]
