@@ -88,6 +88,10 @@ nav:
           - how-to/failover.md
           - how-to/vacuum.md
           - how-to/capacity.md
+      - Beyond one database:
+          - how-to/outbox.md
+          - how-to/multiple-databases.md
+          - how-to/scaling.md
       - Operate:
           - how-to/admin.md
           - how-to/dashboard.md

@@ -31,7 +31,8 @@ OUTCOMES = {
     Outcome.TIMED_OUT: "The handler or one of its queries exceeded a timeout, or the deadline passed.",
     Outcome.SNOOZED: "The handler raised `Snooze`.",
     Outcome.CANCELLED: "The handler raised `Cancel`, or was stopped because the job was cancelled.",
-    Outcome.LOST: "The lease expired or the child process died.",
+    Outcome.LOST: "The lease expired or the child process died. An expired lease isn't counted if the job "
+    "hadn't started, shared its worker with other jobs, or was lost in a database outage.",
     Outcome.INTERRUPTED: "The worker shut down before the handler finished.",
 }
 

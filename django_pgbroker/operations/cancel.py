@@ -37,7 +37,7 @@ def cancel_job(
         actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
         reason: The reason to record in the audit log, up to 200 characters.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the job's database.
 
     Raises:
         JobFinished: The job has already finished.

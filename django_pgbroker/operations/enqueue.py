@@ -35,7 +35,8 @@ def enqueue(
     Args:
         job_type: The name or alias of a job type, or a function decorated with `@job`.
         arguments: The handler's arguments by name.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The alias whose transaction the job joins. Defaults to the `DATABASE` setting, or with
+            `QUEUE_DATABASES`, to the database that has an open transaction.
         **options: Any of the following.
 
     Keyword Args:

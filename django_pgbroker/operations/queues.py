@@ -61,7 +61,7 @@ def pause_queue(
         until: When to resume, as a timedelta or seconds from now, or an aware datetime. The queue resumes within ten
             seconds of that time. By default, it stays paused until you resume it.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the queue's database.
 
     Returns:
         `False` if the queue was already paused with these values, otherwise `True`.
@@ -125,7 +125,7 @@ def set_queue(
         actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
         reason: The reason to record in the audit log, up to 200 characters.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the queue's database.
 
     Raises:
         UnknownQueue: The queue does not exist.

@@ -103,6 +103,7 @@ def examine_exit_signs(subject: Subject) -> Finding:
     return Finding(
         Level.WARNING,
         f"Signs that the queue may be outgrowing this server: {', '.join(present)}.",
-        f"Follow the advice of those checks first. If a sign persists, move your busiest queues. See {_GUIDE}.",
+        "Follow the advice of those checks first. If a sign persists, move your busiest queues. See 'Scale beyond one "
+        "database' in the documentation.",
         {"signs": present},
     )

@@ -74,7 +74,7 @@ def run_schedule_now(
         reason: The reason to record in the audit log, up to 200 characters.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         tenant: The tenant, required if several tenants have a schedule with this name.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the schedule's database.
 
     Raises:
         ScheduleNotFound: The schedule does not exist.
@@ -125,7 +125,7 @@ def backfill_schedule(
         reason: The reason to record in the audit log, up to 200 characters.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         tenant: The tenant, required if several tenants have a schedule with this name.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the schedule's database.
 
     Raises:
         InvalidOption: A time is naive, or the range is empty, in the future, before 1971 or exceeds a limit.

@@ -53,7 +53,7 @@ def create_schedule(
         reason: The reason to record in the audit log, up to 200 characters.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         tenant: The tenant that owns the schedule and its jobs. Defaults to the active tenant, then `"default"`.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the schedule's database.
 
     Raises:
         InvalidSchedule: The definition is invalid, or the schedule would never run.
@@ -116,7 +116,7 @@ def edit_schedule(
         reason: The reason to record in the audit log, up to 200 characters.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         tenant: The tenant, required if several tenants have a schedule with this name.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to the schedule's database.
 
     Raises:
         ScheduleNotFound: The schedule does not exist.
