@@ -10,6 +10,7 @@ from typing import Any
 from django.conf import settings as django_settings
 from django.core.signals import setting_changed
 
+from django_pgbroker.domain.destinations import Destination, read_destinations
 from django_pgbroker.domain.encryption_keys import read_keys_setting
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
@@ -106,6 +107,11 @@ class Settings:
         {},
         "A dict that maps job types, or patterns with `*`, to queues. Overrides the queue in `@job`. An exact name "
         "is used first, then the first matching pattern.",
+    )
+    outbox: Mapping[str, Destination] = _setting(
+        {},
+        "A dict that maps the names of outbox destinations to options (`url`, `queue`, `exchange`, `routing_key`, "
+        "`topic`, `secret`, `celery`, `timeout`, `ssl`, `options`).",
     )
     default_queue: str = _setting("default", "The queue for jobs that do not specify one.")
     default_priority: int = _setting(0, "The priority for jobs that do not specify one. Higher runs first.", -100, 100)
@@ -327,7 +333,7 @@ class Settings:
     @property
     def uses_outbox(self) -> bool:
         """Whether the outbox queue needs a worker."""
-        return self.has_several_databases
+        return bool(self.outbox) or self.has_several_databases
 
     def database_of(self, queue: str, source: str | None = None) -> str:
         """Return the alias of the database that stores a job that is enqueued on the connection ``source``.
@@ -580,6 +586,7 @@ def _forget_settings(*, setting: str, **_: object) -> None:
 _READERS = {
     "QUEUES": read_queues,
     "QUEUE_DATABASES": lambda value, _: read_queue_databases(value),
+    "OUTBOX": lambda value, _: read_destinations(value),
     "TENANTS": lambda value, _: read_tenants(value),
     "ENCRYPTION_KEYS": lambda value, _: read_keys_setting(value),
     "RETENTION": lambda value, _: read_retention(value),

@@ -28,6 +28,7 @@ FLOORS = {
     "operations": 4,
     "worker": 4,
     "maintenance": 5,
+    "outbox": 5,
     "presenters": 5,
     "metrics": 5.5,
     "views": 6,
@@ -59,6 +60,7 @@ LATE_IMPORTS = {
     "django_pgbroker.bench.worker_process": "it is imported before django.setup(), and the exporter imports models",
     "django_pgbroker.metrics.samples": "only a process that is scraped needs prometheus-client",
     "django_pgbroker.admin.dashboard.svg": "every process imports the admin, and only the dashboard needs pygal",
+    "django_pgbroker.outbox.senders.kombu_client": "only a Celery destination needs celery",
     "django_pgbroker.apps": "checks and hooks import models, which exist only once the apps are ready",
 }
 
@@ -212,6 +214,7 @@ def test_only_the_gateway_opens_cursors_and_only_it_and_the_runtime_connect():
     may = {"runtime", *EDGES_THAT_MAY_USE_THE_STORE}
     assert f"{PACKAGE}.store.gateway" in callers
     callers -= {f"{PACKAGE}.store.gateway", f"{PACKAGE}.store.reused_cursor"}
+    callers -= {f"{PACKAGE}.outbox.senders.webhook"}  # It connects to an HTTP server.
     assert not {name for name in callers if part_of(name) not in may}
 
 

@@ -66,6 +66,23 @@ class UnknownQueue(PgbrokerError):
     code = "unknown_queue"
 
 
+class UnknownDestination(PgbrokerError):
+    """The destination is not declared in the `OUTBOX` setting."""
+
+    code = "unknown_destination"
+
+
+class DeliveryFailed(PgbrokerError):
+    """A destination did not confirm an outbox message. Workers record this error and retry the message."""
+
+    code = "delivery_failed"
+
+    def __init__(self, message: str, headers: dict[str, str] | None = None) -> None:
+        super().__init__(message)
+        #: The worker reads ``Retry-After`` from these.
+        self.headers = headers
+
+
 class InvalidName(PgbrokerError):
     """A queue, job type or tenant name is empty, too long or contains invalid characters."""
 

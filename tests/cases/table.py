@@ -441,7 +441,10 @@ CASES: dict[str, Case] = {
             "domain/test_retry_after.py::test_the_wait_is_never_shorter_than_asked_and_up_to_a_tenth_longer",
         ),
     ),
-    "B091": Case("an outbox skips a slow transaction", waits_for="the outbox"),
+    "B091": Case(
+        "an outbox skips a slow transaction",
+        ("outbox/test_outbox_workers.py::test_b091_a_slow_transaction_is_neither_skipped_nor_waited_for",),
+    ),
     "B092": Case(
         "partitions run out",
         (

@@ -112,6 +112,7 @@ NAMED_BY_THE_PROJECT = {
     "worker/pools/process/protocol.py": {"pickle"},  # over a socket between a worker and its own child
     "management/fixtures.py": {"import_module"},  # a command of an app in INSTALLED_APPS
     "models/left.py": {"compile"},  # Django's SQL compiler, not the built-in function
+    "outbox/protocols.py": {"import_string"},  # a class of the package
     "bench/worker_process.py": {"import_module"},  # a module of the package
 }
 

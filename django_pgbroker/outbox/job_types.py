@@ -1,0 +1,58 @@
+"""Declare a chunked job type for each destination."""
+
+from collections.abc import Mapping
+from contextlib import ExitStack, suppress
+
+from django.core.signals import setting_changed
+
+from django_pgbroker.conf import MOST_ATTEMPTS, MOST_SNOOZES, get_settings
+from django_pgbroker.domain.destinations import LONGEST_TIMEOUT_SECONDS, Destination, read_destinations
+from django_pgbroker.domain.errors import ConfigurationError, DeliveryFailed
+from django_pgbroker.domain.failures.backoff import Exponential
+from django_pgbroker.domain.failures.breakers import CircuitBreaker
+from django_pgbroker.domain.names import OUTBOX_PREFIX, OUTBOX_QUEUE
+from django_pgbroker.operations.job_types import job
+from django_pgbroker.outbox.delivery import Relay
+from django_pgbroker.outbox.message import Message
+from django_pgbroker.outbox.protocols import PROTOCOLS, check_libraries
+from django_pgbroker.registry import registry
+
+_declared = ExitStack()
+
+
+def register_destinations() -> None:
+    """Declare the job types now, and again whenever a test overrides the settings."""
+    _declare(get_settings().outbox)
+    setting_changed.connect(_follow_settings)
+
+
+def _follow_settings(*, setting: str, value: object, **_: object) -> None:
+    if setting == "PGBROKER":
+        destinations: Mapping[str, Destination] = {}
+        with suppress(ConfigurationError):  # get_settings() reports it.
+            destinations = read_destinations(value.get("OUTBOX", {}) if isinstance(value, Mapping) else {})
+        _declare(destinations)
+
+
+def _declare(destinations: Mapping[str, Destination]) -> None:
+    _declared.close()
+    for name, destination in destinations.items():
+        check_libraries(destination)
+        relay = Relay(destination)
+        job(
+            OUTBOX_PREFIX + name,
+            queue=OUTBOX_QUEUE,
+            chunk=PROTOCOLS[destination.kind].batch_size,
+            arguments=Message,
+            # About 33 hours, even if there are too few messages to open the breaker.
+            max_attempts=MOST_ATTEMPTS,
+            retry=Exponential(cap_seconds=240),
+            # Overrides the project's RETRY_ON and NO_RETRY_ON.
+            retry_on=(DeliveryFailed, Exception),
+            breaker=CircuitBreaker(window=30, open_for=5),
+            timeout=10 * LONGEST_TIMEOUT_SECONDS,
+            max_snoozes=MOST_SNOOZES,
+            quarantine_after=MOST_ATTEMPTS,
+        )(relay.deliver)
+        _declared.callback(relay.close)
+        _declared.callback(registry.forget, OUTBOX_PREFIX + name)

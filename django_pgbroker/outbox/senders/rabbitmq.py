@@ -1,0 +1,90 @@
+"""Publish a whole batch to RabbitMQ, then wait for its publisher confirms."""
+
+import ssl
+from collections.abc import Iterator, Sequence
+from functools import partial
+from itertools import count
+from time import monotonic
+from typing import Any
+
+from amqp.exceptions import NotFound
+
+from django_pgbroker.domain.errors import DeliveryFailed
+from django_pgbroker.outbox.message import Message
+from django_pgbroker.outbox.senders.base import Outcome, Sender
+from django_pgbroker.outbox.senders.kombu_client import open_connection, prepare_message
+
+_UNROUTABLE = "RabbitMQ could not route the message to a queue. Check the queue and the exchange's bindings."
+_REJECTED = "RabbitMQ rejected the message. Check whether the queue is full or unavailable."
+_UNCONFIRMED = "RabbitMQ did not confirm the message in time. Check it for memory and disk alarms."
+
+
+class RabbitSender(Sender):
+    def open(self) -> None:
+        destination = self.destination
+        tls = {"cert_reqs": ssl.CERT_REQUIRED, "server_hostname": destination.address.hostname}
+        self._connection = open_connection(destination, dict(destination.options), tls).connection
+        # Unlike close(), collect() doesn't wait for a reply, which a blocked broker never sends.
+        self.cleanup.callback(self._connection.collect)
+        self._connection.sock.settimeout(destination.timeout)
+        # Otherwise py-amqp polls the socket before every message.
+        self._connection.client_properties["capabilities"] = {}
+        self._channel = self._connection.channel()
+        if destination.queue:
+            self._ensure_queue()
+        self._tags = count(1)
+        self._unconfirmed: dict[int, Message] = {}
+        self._returned: set[str] = set()
+        self._outcomes: list[Outcome] = []
+        self._channel.events["basic_ack"].add(partial(self._on_confirm, None))
+        self._channel.events["basic_nack"].add(partial(self._on_confirm, _REJECTED))
+        self._channel.events["basic_return"].add(self._on_return)
+        self._channel.confirm_select()
+
+    def _ensure_queue(self) -> None:
+        """Redeclaring an existing queue would fail if it has arguments, as a quorum queue does."""
+        try:
+            self._channel.queue_declare(self.destination.queue, passive=True)
+        except NotFound:
+            self._channel.queue_declare(self.destination.queue, durable=True, auto_delete=False)
+
+    def is_usable(self) -> bool:
+        try:
+            self._connection.drain_events(timeout=0)
+        except TimeoutError:
+            # After a return, a new connection recreates the queue if it was deleted.
+            return not self._returned
+        except Exception:
+            return False
+        return False
+
+    def send(self, messages: Sequence[Message]) -> Iterator[Outcome]:
+        destination = self.destination
+        routing_key = destination.queue or destination.routing_key
+        for message in messages:
+            try:
+                prepared = prepare_message(self._channel, destination, message)
+            except Exception as error:
+                yield message, error
+                continue
+            self._unconfirmed[next(self._tags)] = message
+            self._channel.basic_publish(prepared, destination.exchange, routing_key, mandatory=True)
+        deadline = monotonic() + destination.timeout
+        while self._unconfirmed or self._outcomes:
+            if self._outcomes:
+                yield self._outcomes.pop()
+                continue
+            try:
+                self._connection.drain_events(timeout=max(deadline - monotonic(), 0.001))
+            except TimeoutError:
+                raise DeliveryFailed(_UNCONFIRMED) from None
+
+    def _on_return(self, _error: Exception, _exchange: str, _routing_key: str, returned: Any) -> None:
+        """RabbitMQ returns an unroutable message, and then confirms it."""
+        self._returned.add(returned.properties["message_id"])
+
+    def _on_confirm(self, problem: str | None, last: int, multiple: bool) -> None:
+        for tag in [tag for tag in self._unconfirmed if tag <= last] if multiple else [last]:
+            message = self._unconfirmed.pop(tag)
+            reason = _UNROUTABLE if message.message_id in self._returned else problem
+            self._outcomes.append((message, DeliveryFailed(reason) if reason else None))

@@ -1,0 +1,85 @@
+"""Delivery by real worker processes."""
+
+import threading
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from django.db import connection, transaction
+
+from django_pgbroker import outbox
+from tests.drills.conftest import crew
+from tests.maintenance.waiting import wait_until
+from tests.scenarios.processes import LONG_LEASE, SHORT_LEASE
+
+__all__ = ["crew"]
+
+pytestmark = pytest.mark.slow
+
+
+@pytest.fixture(autouse=True)
+def worker_settings(crew, endpoint, settings):
+    crew.settings = {"OUTBOX": settings.PGBROKER["OUTBOX"], **LONG_LEASE}
+
+
+def publish_elsewhere(payload, key):
+    def publish():
+        outbox.publish("orders", payload, key=key)
+        connection.close()
+
+    with ThreadPoolExecutor() as pool:
+        pool.submit(publish).result()
+
+
+def test_b091_a_slow_transaction_is_neither_skipped_nor_waited_for(crew, endpoint):
+    crew.start_worker().wait_until_ready()
+    for key in (None, "a"):
+        for commits in (False, True):
+            endpoint.payloads.clear()
+            with transaction.atomic():
+                outbox.publish("orders", "slow", key=key)
+                publish_elsewhere("fast", key)
+                wait_until(lambda: endpoint.payloads, "the later message arrives")
+                transaction.set_rollback(not commits)
+            wait_until(lambda: not crew.one("select count(*) from pgbroker.job"), "the outbox is empty")
+            assert endpoint.payloads == (["fast", "slow"] if commits else ["fast"])
+
+
+def test_two_workers_keep_each_key_in_order(crew, endpoint):
+    for worker in [crew.start_worker(), crew.start_worker()]:
+        worker.wait_until_ready()
+    messages = [[key, number] for key in range(30) for number in range(10)]
+    with transaction.atomic():
+        for message in messages:
+            outbox.publish("orders", message, key=message[0])
+    crew.finish()
+    assert sorted(endpoint.payloads, key=lambda message: message[0]) == messages
+
+
+def test_a_killed_workers_message_is_sent_again_before_the_next(crew, endpoint):
+    crew.settings |= SHORT_LEASE | {"QUARANTINE_AFTER_DEATHS": 1}
+    killed = threading.Event()
+    endpoint.respond = lambda request: killed.wait(60) and request.reply()
+    for number in (1, 2):
+        outbox.publish("orders", number, key="a")
+    worker = crew.start_worker()
+    wait_until(lambda: endpoint.ids, "the first message is in flight")
+    worker.kill()
+    killed.set()
+
+    crew.start_worker()
+    crew.finish()
+
+    assert endpoint.payloads == [1, 1, 2]
+    assert endpoint.ids[0] == endpoint.ids[1]
+
+
+def test_the_breaker_closes_although_the_oldest_message_keeps_failing(crew, endpoint):
+    endpoint.respond = lambda request: request.reply(503)
+    for number in range(10):
+        outbox.publish("orders", number)
+    crew.start_worker()
+    wait_until(lambda: crew.one("select state from pgbroker.breaker"), "the breaker opens")
+
+    endpoint.respond = lambda request: request.reply(200 if request.payload else 400)
+
+    wait_until(lambda: crew.one("select count(*) from pgbroker.job") == 1, "the other messages are delivered")
