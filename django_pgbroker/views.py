@@ -9,19 +9,18 @@ from django.utils.crypto import constant_time_compare
 from django.views.decorators.cache import never_cache
 from django.views.decorators.http import require_safe
 
-from django_pgbroker.conf import current_database, get_settings
-from django_pgbroker.metrics.exporter import Exporter
-from django_pgbroker.worker.health import Response
+from django_pgbroker.conf import get_settings
+from django_pgbroker.metrics.combined import respond
 
 
-def _make_view(respond: Callable[[Exporter, str], Response]) -> Callable[[HttpRequest], HttpResponse]:
+def _make_view(endpoint: str) -> Callable[[HttpRequest], HttpResponse]:
     @never_cache
     @require_safe
     def view(request: HttpRequest) -> HttpResponse:
         if not _has_token(request):
             reason = "Set PGBROKER['METRICS_TOKEN'] and send it in the header 'Authorization: Bearer <token>'."
             return JsonResponse({"status": "forbidden", "reason": reason}, status=HTTPStatus.FORBIDDEN)
-        response = respond(Exporter(current_database()), request.GET.urlencode())
+        response = respond(endpoint, request.GET)
         return HttpResponse(response.body, content_type=response.content_type, status=response.status)
 
     # For LoginRequiredMiddleware.
@@ -39,6 +38,6 @@ def _has_token(request: HttpRequest) -> bool:
     return bool(token) and scheme.lower() == "bearer" and constant_time_compare(given.strip(), token)
 
 
-metrics = _make_view(Exporter.metrics)
-backlog = _make_view(Exporter.backlog)
-health = _make_view(Exporter.health)
+metrics = _make_view("metrics")
+backlog = _make_view("backlog")
+health = _make_view("health")

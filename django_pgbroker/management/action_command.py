@@ -10,7 +10,6 @@ from typing import Any
 
 from django.contrib.auth import get_user_model
 from django.core.management.base import CommandError, CommandParser, OutputWrapper
-from django.db import transaction
 from django.utils import translation
 
 from django_pgbroker.domain.action import Action
@@ -23,13 +22,13 @@ from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.management.action_options import add_parameter, read_parameters
 from django_pgbroker.management.action_output import encode_report, exit_code_of, report_rows, summarize
 from django_pgbroker.management.broker_command import BrokerCommand, Run
+from django_pgbroker.management.dry_run import rolling_back
 from django_pgbroker.management.exit_codes import ExitCode
 from django_pgbroker.management.job_selection import read_selection
 from django_pgbroker.management.listing import write_json, write_rows
 from django_pgbroker.operations.action_results import ResultText, load_function
 from django_pgbroker.operations.actors import Person
 from django_pgbroker.operations.job_changes import Matches, count_matching
-from django_pgbroker.runtime.new_names import undoing_new_names
 
 try:
     import pwd
@@ -217,10 +216,8 @@ class ActionCommand(BrokerCommand):
         if asks:
             require_terminal()
         if asks or options.dry_run:
-            with undoing_new_names(options.database), transaction.atomic(using=options.database):
+            with rolling_back(options.database, self.find_ids(options) if options.action.subject == "job" else ()):
                 report = run(preview or call)
-                # This also discards the notifications.
-                transaction.set_rollback(True, using=options.database)
             text.is_dry_run = True
             text.matches = count() if count and report.background_job_id else None
             if options.dry_run:

@@ -10,7 +10,6 @@ from typing import Any
 from django.core.management.base import CommandError, CommandParser
 from django.db import Error, connections
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import (
     ErrorGroupNotFound,
     GroupNotFound,
@@ -22,15 +21,16 @@ from django_pgbroker.domain.errors import (
     VerbRefused,
 )
 from django_pgbroker.domain.names import suggest
+from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
 from django_pgbroker.management.database_words import tell_refusal, write_lines
 from django_pgbroker.management.exit_codes import BROKEN_PIPE, EXIT_CODES_HELP, INTERRUPTED, ExitCode
-from django_pgbroker.management.printable_command import PrintableCommand, PrintableParser
+from django_pgbroker.management.printable_command import PrintableParser
 from django_pgbroker.operations.databases import committing
 
 type Run = Callable[[Namespace], None]
 
 
-class BrokerCommand(PrintableCommand):
+class BrokerCommand(DatabaseCommand):
     """A command with subcommands, or with a ``run`` of its own.
 
     Subclasses declare options in ``add_arguments``, by ``add_subcommand`` and ``add_read_options``, and print with the
@@ -80,13 +80,13 @@ class BrokerCommand(PrintableCommand):
     def add_read_options(self, parser: CommandParser) -> None:
         """Declare ``--json`` and ``--database``."""
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
-        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
+        add_database_option(parser)
 
     def run(self, options: Namespace) -> None:
         """What a command without subcommands does."""
         raise NotImplementedError
 
-    def handle(self, *_args: Any, **options: Any) -> None:
+    def handle_database(self, *_args: Any, **options: Any) -> None:
         """Run the subcommand, or the command itself.
 
         Raises:
@@ -94,7 +94,7 @@ class BrokerCommand(PrintableCommand):
         """
         run: Run = options.pop("run", self.run)
         try:
-            options["database"] = _read_alias(options.get("database"))
+            _check_alias(options["database"])
             with committing(options["database"]):
                 run(Namespace(**options))
         except NotPermitted as error:
@@ -119,15 +119,13 @@ class BrokerCommand(PrintableCommand):
             sys.exit(INTERRUPTED)
 
 
-def _read_alias(given: str | None) -> str:
-    alias = given or current_database()
+def _check_alias(alias: str) -> None:
     if alias not in connections.settings:
         raise CommandError(
             f"--database: {alias!r} is not an alias in DATABASES. {suggest(alias, connections.settings)}".rstrip()
         )
     if connections[alias].vendor != "postgresql":
         raise CommandError(f"--database: {alias!r} uses {connections[alias].vendor}, but pgbroker requires PostgreSQL.")
-    return alias
 
 
 def _add_common_options(parser: CommandParser) -> None:

@@ -1,16 +1,22 @@
 """The options and output that ``pgbroker_export`` and ``pgbroker_erase`` share."""
 
 from argparse import Namespace
+from collections.abc import Sequence
+from contextlib import ExitStack
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
+from django.db import Error, connections
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.action_command import name_system
 from django_pgbroker.management.broker_command import BrokerCommand
+from django_pgbroker.management.database_words import tell_refusal
 from django_pgbroker.management.listing import write_json, write_rows
 from django_pgbroker.operations.actors import read_actor
-from django_pgbroker.operations.personal_data.request import Request, read_request
+from django_pgbroker.operations.databases import committing
+from django_pgbroker.operations.personal_data.request import RequestReader
 
 
 class DataCommand(BrokerCommand):
@@ -27,9 +33,28 @@ class DataCommand(BrokerCommand):
         )
         self.add_read_options(parser)
 
-    def read_request(self, options: Namespace) -> Request:
+    def handle(self, *args: Any, **options: Any) -> None:
+        """Run once for all databases, because they share the confirmation, the file and the legal holds."""
+        super().handle(*args, **options, only_database=options.get("database"))
+
+    def choose_databases(self, options: Namespace) -> Sequence[str]:
+        return [get_settings().database]
+
+    def run(self, options: Namespace) -> None:
+        aliases = [options.only_database] if options.only_database else get_settings().databases
         actor = read_actor(name_system(), "command", options.reason)
-        return read_request(options.database, actor, _read_once(options, "tenant"), _read_once(options, "match"))
+        tenant, match = _read_once(options, "tenant"), _read_once(options, "match")
+        try:
+            with ExitStack() as stack:
+                for alias in aliases:
+                    stack.enter_context(committing(alias))
+                self.run_request(options, RequestReader(aliases, actor, tenant, match))
+        except Error as error:
+            failed = next((alias for alias in aliases if connections[alias].errors_occurred), options.database)
+            raise CommandError(tell_refusal(failed, error)) from error
+
+    def run_request(self, options: Namespace, reader: RequestReader) -> None:
+        raise NotImplementedError
 
     def write_report(self, options: Namespace, report: dict[str, Any]) -> None:
         if options.json:

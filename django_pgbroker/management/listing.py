@@ -10,6 +10,7 @@ from django.core.management.base import OutputWrapper
 
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.columns import align_columns
+from django_pgbroker.management.database_output import DatabaseOutput
 from django_pgbroker.management.fitting import fit
 
 #: Scripts read the header line of piped output, so column names never change. A terminal shows these labels instead.
@@ -45,6 +46,9 @@ def write_rows(
     """
     if not out.isatty():
         lines = ["\t".join(map(make_printable, row)) for row in [head, *rows]]
+        if isinstance(out, DatabaseOutput):
+            out.write_piped_table(lines[0], lines[1:])
+            return
     elif rows:
         head = [_TERMINAL_LABELS.get(name, name) for name in head]
         lines = align_columns(*((head, rows) if is_whole else fit(head, rows, get_terminal_size().columns, spare)))

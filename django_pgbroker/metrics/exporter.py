@@ -59,7 +59,7 @@ class Exporter:
         try:
             failed = Samples()
         except ConfigurationError as error:
-            return _error(HTTPStatus.NOT_IMPLEMENTED, str(error))
+            return error_response(HTTPStatus.NOT_IMPLEMENTED, str(error))
         samples = self._read(self._collect) or failed
         samples.add("up", samples is not failed)
         samples.add("exporter_active", 0)
@@ -73,11 +73,11 @@ class Exporter:
         """Report the work in ``?queues=a,b`` that more workers could take."""
         params = parse_qs(query, keep_blank_values=True)
         if params.keys() - {"queues"}:
-            return _error(HTTPStatus.BAD_REQUEST, "The only parameter is 'queues', as in ?queues=default,mail.")
+            return error_response(HTTPStatus.BAD_REQUEST, "The only parameter is 'queues', as in ?queues=default,mail.")
         try:
             names = [check_queue_name(name.strip()) for value in params.get("queues", ()) for name in value.split(",")]
         except InvalidName as error:
-            return _error(HTTPStatus.BAD_REQUEST, str(error))
+            return error_response(HTTPStatus.BAD_REQUEST, str(error))
         if (queues := self._read(lambda gateway: read_queues(gateway, names or None))) is None:
             return _UNAVAILABLE
         claimable = [queue for queue in queues if not (queue.is_paused or queue.is_held)]
@@ -95,9 +95,9 @@ class Exporter:
         if (cluster := self._read(read_cluster)) is None:
             return _UNAVAILABLE
         if not cluster.workers:
-            return _error(HTTPStatus.SERVICE_UNAVAILABLE, "no workers are running")
+            return error_response(HTTPStatus.SERVICE_UNAVAILABLE, "no workers are running")
         if cluster.maintenance_age_seconds > STALE_AFTER_SECONDS:
-            return _error(HTTPStatus.SERVICE_UNAVAILABLE, "maintenance is not running")
+            return error_response(HTTPStatus.SERVICE_UNAVAILABLE, "maintenance is not running")
         return json_response(HTTPStatus.OK, {"status": "ok", "workers": cluster.workers})
 
     def close(self) -> None:
@@ -161,8 +161,8 @@ class Exporter:
         self._gateway, self._active_until = None, -math.inf
 
 
-def _error(status: HTTPStatus, reason: str) -> Response:
+def error_response(status: HTTPStatus, reason: str) -> Response:
     return json_response(status, {"status": "failing", "reason": reason})
 
 
-_UNAVAILABLE = _error(HTTPStatus.SERVICE_UNAVAILABLE, "the database is unavailable")
+_UNAVAILABLE = error_response(HTTPStatus.SERVICE_UNAVAILABLE, "the database is unavailable")

@@ -5,9 +5,12 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from django.db.models import F, OuterRef, QuerySet, Subquery, TextField
+from django.db.models.fields.json import KeyTransform
 from django.db.models.functions import Cast
 
 from django_pgbroker.domain.errors import PgbrokerError
+from django_pgbroker.domain.forwarding import forwarding_target
+from django_pgbroker.domain.own_headers import FORWARD_HEADER
 from django_pgbroker.domain.redaction import redact
 from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.domain.text import abridge
@@ -94,13 +97,19 @@ def _read_jobs(alias: str, dead_letters: bool) -> Iterator[tuple[int, str, int, 
     ]
     if dead_letters:
         sources.append(DeadLetter.objects.annotate(type_name=F("job_type__name"), tenant_name=F("tenant__name")))
+    envelope = KeyTransform(FORWARD_HEADER, "headers")
     for source in sources:
         rows = (
             source.using(alias)
             .order_by("pk")
-            .values_list("pk", "type_name", "version", Cast("arguments", TextField()), "tenant_name")
+            .values_list("pk", "type_name", "version", Cast("arguments", TextField()), "tenant_name", envelope)
         )
         after = 0
         while batch := list(rows.filter(pk__gt=after)[:_BATCH]):
-            yield from (row for row in batch if row[1] is not None)
+            for job_id, name, version, text, tenant, real in batch:
+                # Check the job that a forwarding job will create.
+                if real and name and forwarding_target(name) and registry.find(name):
+                    yield job_id, real["job_type"], real["version"], text, tenant
+                elif name is not None:
+                    yield job_id, name, version, text, tenant
             after = batch[-1][0]

@@ -12,6 +12,7 @@ from django.db import transaction
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.actions import REENCRYPT_JOB
 from django_pgbroker.domain.errors import ConfigurationError, EncryptionKeyUnavailable, InvalidPayload
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Schedule
@@ -19,6 +20,7 @@ from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pipeline.offload import offload
+from django_pgbroker.operations.real_job_type import find_real_type
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.payloads import encrypt_payload, get_storage, read_payload
 from django_pgbroker.runtime.schedule_secrets import encrypt_definition, redact_definition
@@ -58,6 +60,7 @@ class Reencryption:
                 with self._skipping_unreadable():
                     self._change_schedule(pk)
         names = [name for each in registry.all() if each.sensitive for name in (each.name, *each.aliases)]
+        names += list(filter(forwarding_target, registry.names())) if names else []
         while rows := find_sensitive_jobs(self._gateway, names, self.last_id, _SCANNED):
             by_tenant = defaultdict(list)
             for job_id, tenant_id, is_sensitive in rows:
@@ -105,7 +108,8 @@ class Reencryption:
         if (stored := find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)) is None:
             return False
         old = read_payload(stored.arguments)
-        if (new := encrypt_payload(job.job_type, old, job.tenant, rotate=True)) == old:
+        job_type = find_real_type(gateway, job.id, job.job_type)
+        if (new := encrypt_payload(job_type, old, job.tenant, rotate=True)) == old:
             return False
         if job.state is JobState.RUNNING:
             self.skipped[_BUSY] += 1

@@ -15,6 +15,7 @@ from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 class Command(BrokerCommand):
     """Prints entries of the audit log."""
 
+    id_options = ("job",)
     help = (
         "List audit log entries, newest first. The log records actions taken in the admin, by commands and from code."
     )

@@ -48,6 +48,10 @@ manage.py pgbroker_breakers close resource:stripe
         self.add_show(parser, self.show, purpose, "resource:stripe")
         self.add_actions(parser)
 
+    def find_queue(self, options: Namespace) -> str | None:
+        kind, _, name = getattr(options, "target", "").partition(":")
+        return name if kind == "queue" else None
+
     def add_target(self, parser: CommandParser, action: Action | None) -> None:
         text = "The breaker name: type:JOB_TYPE, queue:QUEUE or resource:RESOURCE."
         parser.add_argument("target", metavar="BREAKER", help=text)

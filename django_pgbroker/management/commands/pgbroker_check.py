@@ -13,6 +13,7 @@ from django_pgbroker.operations.check_jobs import Problem, check_stored
 
 
 class Command(BrokerCommand):
+    covers_all_databases = True
     help = (
         "Check that this code can run the unfinished jobs and the schedules in the database. Run it with new code "
         "before you deploy. It changes nothing, and exits with status 1 if it finds an error."

@@ -7,6 +7,7 @@ from django.core.management.base import CommandError, CommandParser
 from django_pgbroker.domain.dbroles.comparison import Comparison
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.broker_command import BrokerCommand
+from django_pgbroker.management.database_command import add_database_option
 from django_pgbroker.management.listing import write_json
 from django_pgbroker.operations.database_roles import apply_roles, choose_rls, compare_roles, write_script
 
@@ -29,13 +30,14 @@ manage.py pgbroker_dbroles sql --prefix shop_jobs
             ("sql", self._print_sql, "Print the SQL that apply would run on this database."),
         ):
             own = self.add_subcommand(parser, name, run, purpose, f"manage.py pgbroker_dbroles {name}")
+            own.set_defaults(covers_all_databases=name != "sql")
             own.add_argument(
                 "--prefix", help="Name the roles PREFIX_owner and so on. Defaults to the prefix in use, or pgbroker."
             )
             if name == "check":
                 self.add_read_options(own)
             else:
-                own.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
+                add_database_option(own)
                 own.add_argument(
                     "--disable-rls", action="store_true", help="Remove row-level security, and keep the roles."
                 )

@@ -9,12 +9,11 @@ import psycopg
 from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.columns import align_columns
-from django_pgbroker.management.printable_command import PrintableCommand
+from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
 from django_pgbroker.operations.doctor.examination import Diagnosis, examine
 from django_pgbroker.operations.doctor.finding import Level
 
@@ -46,9 +45,11 @@ thresholds are listed in docs/how-to/doctor.md.
 """
 
 
-class Command(PrintableCommand):
+class Command(DatabaseCommand):
     """``manage.py pgbroker_doctor [--json] [--database ALIAS]``."""
 
+    covers_all_databases = True
+    exit_statuses = (*_EXIT_STATUS.values(), _FAILED)
     help = "Check the database and workers for problems and suggest fixes. Changes nothing."
     # the doctor is asked when something is wrong: a failing check elsewhere shall not keep it from looking
     requires_system_checks = []
@@ -62,9 +63,9 @@ class Command(PrintableCommand):
     def add_arguments(self, parser: CommandParser) -> None:
         """Declare the options."""
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
-        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
+        add_database_option(parser)
 
-    def handle(self, *, database: str | None, **options: Any) -> None:
+    def handle_database(self, *, database: str, **options: Any) -> None:
         """Examine, print, and leave with the status of the worst finding.
 
         Raises:
@@ -72,18 +73,21 @@ class Command(PrintableCommand):
             SystemExit: there are warnings or alarms.
         """
         try:
-            alias = database or current_database()
-            diagnosis = examine(alias)
+            diagnosis = examine(database)
         except ConfigurationError as error:
             raise CommandError(str(error), returncode=_FAILED) from error
         except (DatabaseError, psycopg.Error) as error:
             raise CommandError(f"Could not query the database: {str(error).strip()}", returncode=_FAILED) from error
         if options["json"]:
-            self.stdout.write(json.dumps(_as_json(alias, diagnosis), indent=2, default=str))
+            self.stdout.write(json.dumps(_as_json(database, diagnosis), indent=2, default=str))
         else:
             self.stdout.write("\n".join(_as_lines(diagnosis)))
         if status := _EXIT_STATUS[diagnosis.level]:
             sys.exit(status)
+
+    def finish_json(self, merged: dict[str, Any], status: int) -> dict[str, Any]:
+        """A database that could not be checked counts as an alarm."""
+        return merged | {"level": next((level for level, each in _EXIT_STATUS.items() if each == status), Level.ALARM)}
 
 
 def _as_json(alias: str, diagnosis: Diagnosis) -> dict[str, Any]:

@@ -8,7 +8,9 @@ from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.action_command import confirm, require_terminal
 from django_pgbroker.management.data_command import DataCommand
 from django_pgbroker.management.exit_codes import ExitCode
-from django_pgbroker.operations.personal_data.erase import Erasure, ErasureReport
+from django_pgbroker.operations.personal_data.combined_erasure import erase_each, erase_everywhere
+from django_pgbroker.operations.personal_data.erase import ErasureReport, require_erasure_access
+from django_pgbroker.operations.personal_data.request import RequestReader
 
 
 class Command(DataCommand):
@@ -27,15 +29,16 @@ manage.py pgbroker_erase --tenant acme --yes --json
         parser.add_argument("--dry-run", action="store_true", help="Count the rows without changing anything.")
         parser.add_argument("--yes", action="store_true", help="Don't ask for confirmation.")
 
-    def run(self, options: Namespace) -> None:
-        request = self.read_request(options)
-        erasure = Erasure(request)
+    def run_request(self, options: Namespace, reader: RequestReader) -> None:
+        requests, tenant = reader.read(), reader.tenant
+        for request in requests:
+            require_erasure_access(request)
         if not (options.dry_run or options.yes):
             require_terminal()
-            preview = Erasure(request).preview()
-            scope = f"tenant {request.tenant!r}" if request.tenant else "all tenants"
+            preview = erase_each(requests, is_dry_run=True)
+            scope = f"tenant {tenant!r}" if tenant else "all tenants"
             confirm(self.stderr, f"Permanently erase {_describe(preview)} in {scope}?")
-        report = erasure.preview() if options.dry_run else erasure.run()
+        report = erase_each(requests, is_dry_run=True) if options.dry_run else erase_everywhere(reader)
         self.write_report(options, {"is_dry_run": options.dry_run, **report.as_json()})
         summary = f"{'Would erase' if options.dry_run else 'Erased'} {_describe(report)}."
         if not report.is_complete:

@@ -14,6 +14,7 @@ from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.data_command import DataCommand
 from django_pgbroker.management.exit_codes import ExitCode
 from django_pgbroker.operations.personal_data.export import export_data
+from django_pgbroker.operations.personal_data.request import RequestReader
 
 
 class Command(DataCommand):
@@ -30,11 +31,11 @@ manage.py pgbroker_export --match user_id=42 --output user.jsonl --reveal --reas
             "--reveal", action="store_true", help="Decrypt sensitive arguments instead of redacting them."
         )
 
-    def run(self, options: Namespace) -> None:
-        request = self.read_request(options)
+    def run_request(self, options: Namespace, reader: RequestReader) -> None:
+        requests = reader.read()
         try:
             with _create_private(Path(options.output)) as out:
-                report = export_data(request, out, reveal=options.reveal)
+                report = export_data(requests, out, reveal=options.reveal)
         except OSError as error:
             raise CommandError(
                 f"Could not write {str(options.output)!r}: {error.strerror}. Choose another --output."

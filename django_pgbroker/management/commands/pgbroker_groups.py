@@ -27,6 +27,7 @@ _SHOWN_ACTS = 20
 class Command(ActionCommand):
     subject = "run_group"
     noun = "run group"
+    id_options = ("target", "group", "job")
     help = "List, inspect, cancel, redrive and seal run groups. Run `pgbroker_groups SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_groups list --state failed

@@ -15,6 +15,7 @@ _COLUMNS = ("tenant", "placed_at", "placed_by", "reason")
 
 
 class Command(BrokerCommand):
+    covers_all_databases = True
     help = "Place, release and list legal holds, which keep a tenant's data from being erased."
     examples = "manage.py pgbroker_holds place acme --reason 'case 2291'\nmanage.py pgbroker_holds list"
 

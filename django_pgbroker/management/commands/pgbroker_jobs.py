@@ -5,8 +5,10 @@ from functools import partial
 
 from django.core.management.base import CommandError, CommandParser
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.options import JobOptions
 from django_pgbroker.domain.states import FINISHED_STATES
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.management.action_command import ActionCommand, Call
@@ -20,10 +22,13 @@ from django_pgbroker.operations.action_results import ResultText
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.job_detail import SHOWN_ROWS, read_job
 from django_pgbroker.operations.listing import list_jobs
+from django_pgbroker.operations.pipeline.prepare import decide
+from django_pgbroker.registry import registry
 
 
 class Command(ActionCommand):
     subject = "job"
+    id_options = ("id", "ids", "group")
     help = "List, inspect and change jobs. Run `pgbroker_jobs SUBCOMMAND --help` for details."
     examples = """
 manage.py pgbroker_jobs list --state running
@@ -52,6 +57,11 @@ manage.py pgbroker_jobs retry --state scheduled --queue mail --dry-run
         purpose = "Show a job's state, arguments, executions, dependencies and audit log."
         self.add_show(parser, self.show, purpose, "4711")
         self.add_actions(parser)
+
+    def find_queue(self, options: Namespace) -> str | None:
+        if getattr(options, "action", None) is actions.ENQUEUE_JOB and (job_type := registry.find(options.target)):
+            return decide(job_type, JobOptions(queue=options.queue, tenant=options.tenant), get_settings()).queue
+        return super().find_queue(options)
 
     def add_target(self, parser: CommandParser, action: Action | None) -> None:
         if action is actions.ENQUEUE_JOB:

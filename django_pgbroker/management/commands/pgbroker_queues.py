@@ -61,8 +61,12 @@ manage.py pgbroker_queues purge mail --dry-run
             "List queues, longest wait first. Counts are sampled every few seconds; pgbroker_status shows their age.",
             "manage.py pgbroker_queues list\nmanage.py pgbroker_queues list --json",
         )
+        listing.set_defaults(covers_all_databases=True)
         self.add_read_options(listing)
         self.add_actions(parser)
+
+    def find_queue(self, options: Namespace) -> str | None:
+        return str(options.target)
 
     def add_target(self, parser: CommandParser, action: Action | None) -> None:
         parser.add_argument("target", metavar="QUEUE", help="The queue name.")

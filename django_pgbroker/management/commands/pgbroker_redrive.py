@@ -11,6 +11,7 @@ from django_pgbroker.management.job_selection import add_selection
 
 
 class Command(ActionCommand):
+    id_options = ("ids",)
     help = (
         "Return dead letters to their queues. The jobs keep their IDs, history and steps. Filters match dead letters "
         "by default; use --state to redrive cancelled or expired jobs. Large redrives run in a background job that "

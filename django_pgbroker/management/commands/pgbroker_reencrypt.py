@@ -4,6 +4,7 @@ from argparse import Namespace
 
 from django.core.management.base import CommandError, CommandParser
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.action_command import name_system
 from django_pgbroker.management.broker_command import BrokerCommand
@@ -15,6 +16,7 @@ from django_pgbroker.operations.reencrypt import Reencryption
 
 
 class Command(BrokerCommand):
+    covers_all_databases = True
     help = (
         "Encrypt the sensitive arguments of all jobs and schedules with the first key in ENCRYPTION_KEYS, so that "
         "you can remove older keys. It is safe to interrupt and repeat."
@@ -29,7 +31,11 @@ manage.py pgbroker_reencrypt --after 4711
         self.add_read_options(parser)
 
     def run(self, options: Namespace) -> None:
-        work = Reencryption(read_actor(name_system(), "command", None), options.database, options.after)
+        settings = get_settings()
+        # An ID says nothing about the progress in other databases.
+        is_other = options.database in set(settings.databases) - {settings.database_of_id(options.after)}
+        after = 0 if is_other else options.after
+        work = Reencryption(read_actor(name_system(), "command", None), options.database, after)
         try:
             work.run()
         except BaseException:

@@ -11,7 +11,6 @@ from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 from psycopg.errors import LockNotAvailable
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.sizes import describe_bytes
@@ -19,8 +18,8 @@ from django_pgbroker.maintenance.retention import Retention
 from django_pgbroker.maintenance.retention_rules import apply_rules_now
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.management.columns import align_columns
+from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
 from django_pgbroker.management.database_words import tell_refusal
-from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.operations.retention import (
     DuePartition,
     Records,
@@ -55,7 +54,7 @@ an acknowledgement by at most 200 ms.
 """
 
 
-class Command(PrintableCommand):
+class Command(DatabaseCommand):
     """``manage.py pgbroker_retention [--dry-run [--days N]] [--json] [--database ALIAS]``."""
 
     help = "Delete old job history, as set by PGBROKER['RETENTION_DAYS'] and PGBROKER['RETENTION']."
@@ -71,9 +70,9 @@ class Command(PrintableCommand):
         parser.add_argument("--dry-run", action="store_true", help="Show what would be deleted without deleting it.")
         parser.add_argument("--days", type=int, help="Preview a different retention period. Requires --dry-run.")
         parser.add_argument("--json", action="store_true", help="Print one JSON object instead of text.")
-        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
+        add_database_option(parser)
 
-    def handle(self, *, dry_run: bool, days: int | None, database: str | None, **options: Any) -> None:
+    def handle_database(self, *, dry_run: bool, days: int | None, database: str, **options: Any) -> None:
         """Show or drop.
 
         Raises:
@@ -86,14 +85,13 @@ class Command(PrintableCommand):
         if days is not None and days < 1:
             raise CommandError(f"--days must be at least 1, got {days}.")
         try:
-            alias = database or current_database()
-            before = plan_retention(alias, days)
-            records = preview_records(alias, before) if dry_run else _apply(alias, before)
-            after = before if dry_run else plan_retention(alias)
+            before = plan_retention(database, days)
+            records = preview_records(database, before) if dry_run else _apply(database, before)
+            after = before if dry_run else plan_retention(database)
         except ConfigurationError as error:
             raise CommandError(str(error)) from error
         except DatabaseError as error:
-            raise CommandError(tell_refusal(alias, error)) from error
+            raise CommandError(tell_refusal(database, error)) from error
         outcome = _as_json(before, after, is_dry_run=dry_run) | {"records": _compare(*records)}
         self.stdout.write(json.dumps(outcome, indent=2, default=str) if options["json"] else _as_text(outcome))
 

@@ -9,11 +9,10 @@ import psycopg
 from django.core.management.base import CommandError
 from django.db import Error
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import PgbrokerError
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.text import make_lines_printable, make_printable
-from django_pgbroker.management.printable_command import PrintableCommand
+from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
 from django_pgbroker.management.start import check_database
 from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.worker.options import QueueShare, WorkerOptions
@@ -23,9 +22,10 @@ from django_pgbroker.worker.single_run import CannotClaim, Ended, SingleRun
 NOT_CLAIMED = 2
 
 
-class Command(PrintableCommand):
+class Command(DatabaseCommand):
     """One job, in the main thread."""
 
+    id_options = ("job_id",)
     help = (
         "Run one pending job in the main thread, so that breakpoint() works. The job is claimed and recorded as in a "
         "worker, but timeouts are not enforced. Exit status: 0 completed, 1 not completed, 2 not claimed."
@@ -35,19 +35,18 @@ class Command(PrintableCommand):
         """Declare the options."""
         parser.add_argument("job_id", type=int, metavar="JOB_ID", help="The job ID.")
         parser.add_argument("--now", action="store_true", help="Run a scheduled job before it is due.")
-        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
+        add_database_option(parser)
 
-    def handle(self, *, job_id: int, now: bool, database: str | None, **_: Any) -> None:
+    def handle_database(self, *, job_id: int, now: bool, database: str, **_: Any) -> None:
         """Run the job.
 
         Raises:
             CommandError: the job cannot be claimed (status 2), or the database cannot be used.
         """
-        alias = database or current_database()
         # the queue is that of the job, found out when it is looked up
-        options = WorkerOptions((QueueShare("default"),), concurrency=1, database=alias)
+        options = WorkerOptions((QueueShare("default"),), concurrency=1, database=database)
         try:
-            check_database(alias)
+            check_database(database)
             ended = SingleRun(job_id, options, ignores_due_time=now, tell=self._tell).run()
         except CannotClaim as error:
             raise CommandError(str(error), returncode=NOT_CLAIMED) from error

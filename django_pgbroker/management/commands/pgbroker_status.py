@@ -1,24 +1,24 @@
 """Print how the broker stands: queues, workers, unknown job types. For people and for scripts; or watch it live."""
 
 import json
-from argparse import ArgumentTypeError, RawDescriptionHelpFormatter
-from collections.abc import Iterable
+from argparse import ArgumentTypeError, Namespace, RawDescriptionHelpFormatter
+from collections.abc import Iterable, Sequence
 from dataclasses import asdict
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
 from django.db import DatabaseError
 
-from django_pgbroker.conf import current_database
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.durations import describe_age, describe_seconds
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.presence import Presence, describe_queues
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.columns import align_columns
+from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
 from django_pgbroker.management.database_words import tell_refusal
 from django_pgbroker.management.listing import write_moment
-from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.operations.latency import Latency, read_latencies
 from django_pgbroker.operations.overview import (
     STALE_AFTER_SECONDS,
@@ -74,7 +74,7 @@ The exit status is 0 whenever the database can be queried.
 """
 
 
-class Command(PrintableCommand):
+class Command(DatabaseCommand):
     """``manage.py pgbroker_status [--json | --watch [SECONDS]] [--database ALIAS]``."""
 
     help = "Show the status of queues, workers and schedules."
@@ -97,12 +97,15 @@ class Command(PrintableCommand):
             help=f"Show a live dashboard that refreshes every SECONDS (default: {_WATCH_SECONDS:g}) until you "
             "press Ctrl-C. Requires the rich package.",
         )
-        parser.add_argument("--database", help="Use this database alias. Defaults to PGBROKER['DATABASE'].")
+        add_database_option(parser)
 
-    def handle(self, *args: Any, **options: Any) -> None:
+    def choose_databases(self, options: Namespace) -> Sequence[str]:
+        return get_settings().databases if options.watch is None else super().choose_databases(options)
+
+    def handle_database(self, *args: Any, **options: Any) -> None:
         """Read the overview and print it."""
+        database = options["database"]
         try:
-            database = options["database"] or current_database()
             if options["watch"] is not None:
                 self._watch(database, options["watch"], as_json=options["json"])
                 return

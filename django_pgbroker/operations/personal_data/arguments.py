@@ -31,6 +31,10 @@ class Problems:
             if len(self.described) < MOST_NAMED:
                 self.described[name] = why
 
+    def include(self, other: "Problems", prefix: str = "") -> None:
+        self.count += other.count
+        self.described |= {prefix + name: why for name, why in other.described.items()}
+
     @contextmanager
     def catching(self, name: str) -> Iterator[None]:
         """Record an error from a key or from the storage, which can raise any exception."""

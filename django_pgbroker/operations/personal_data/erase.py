@@ -5,7 +5,7 @@ again finishes an interrupted erasure. Files come last, because a file without a
 """
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from itertools import count
@@ -32,7 +32,7 @@ from django_pgbroker.store.errors import is_locked_out, is_passing
 from django_pgbroker.store.failures.error_groups import fold_error_deltas
 from django_pgbroker.store.held_jobs import find_existing
 from django_pgbroker.store.personal_data import lookup, rows, scrubbing
-from django_pgbroker.store.personal_data.holds import find_holds, lock_holds
+from django_pgbroker.store.personal_data.holds import Hold, find_holds, lock_holds
 from django_pgbroker.store.workflows.settle import settle_endings_of
 
 type Counts = Mapping[str, int]
@@ -69,23 +69,27 @@ class ErasureReport:
         }
 
 
+def require_erasure_access(request: Request) -> None:
+    require_autocommit(request.gateway)
+    access = lookup.inspect_access(request.gateway)
+    if not access.is_owner:
+        raise NotPermitted(
+            f"Erasure changes the audit log, which the database role {access.role!r} cannot do. Run it with the "
+            f"login that runs migrations, which must be a member of {access.owner}."
+        )
+
+
 class Erasure:
     """One erasure. Call either ``preview()`` or ``run()``, once."""
 
-    def __init__(self, request: Request) -> None:
+    def __init__(self, request: Request, other_holds: Iterable[Hold] = ()) -> None:
         self._request = request
         self._gateway = request.gateway
         self._report = ErasureReport()
         self._cancelled = Owners()
-        require_autocommit(self._gateway)
-        access = lookup.inspect_access(self._gateway)
-        if not access.is_owner:
-            raise NotPermitted(
-                f"Erasure changes the audit log, which the database role {access.role!r} cannot do. Run it with the "
-                f"login that runs migrations, which must be a member of {access.owner}."
-            )
+        require_erasure_access(request)
         # A hold that is released meanwhile still counts, or a job would be deleted after its other rows were skipped.
-        self._holds = {hold.tenant_id: hold for hold in find_holds(self._gateway)}
+        self._holds = {hold.tenant_id: hold for hold in (*other_holds, *find_holds(self._gateway))}
 
     def preview(self) -> ErasureReport:
         """Count the rows without changing or locking any."""
@@ -117,8 +121,7 @@ class Erasure:
         else:
             report.problems.add("new data", "Matching data is still being stored. Stop the code that enqueues it.")
         assert selection is not None
-        report.problems.count += selection.reader.problems.count
-        report.problems.described |= selection.reader.problems.described
+        report.problems.include(selection.reader.problems)
         after = {"status": "complete" if report.is_complete else "incomplete", "rows": report.as_json()["rows"]}
         self._request.audit(ERASE, after, report.rows.total())
         return report

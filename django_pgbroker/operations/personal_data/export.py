@@ -1,4 +1,4 @@
-"""Write a selection as JSON Lines, from one snapshot of the database."""
+"""Write a selection as JSON Lines, from one snapshot of each database."""
 
 import json
 from collections import Counter
@@ -7,6 +7,7 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Any, TextIO
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.personal_data.audit import EXPORT, as_dict
 from django_pgbroker.domain.personal_data.tables import FILES, TABLES, Table
@@ -14,9 +15,11 @@ from django_pgbroker.domain.schedules.occurrence_states import OccurrenceState
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.models import JobType, Queue, Tenant
+from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.files import find_files
 from django_pgbroker.operations.personal_data.request import Request, require_autocommit
 from django_pgbroker.operations.personal_data.selection import Batch, Selection, list_recorded_arguments
+from django_pgbroker.operations.real_job_type import find_real_type
 from django_pgbroker.runtime.encryption import redact_arguments
 from django_pgbroker.runtime.schedule_secrets import list_planned_jobs
 from django_pgbroker.store.personal_data import lookup, rows
@@ -32,18 +35,21 @@ _LABELLED: dict[str, tuple[str, type[IntEnum]]] = {
 }
 
 
-def export_data(request: Request, out: TextIO, *, reveal: bool) -> dict[str, Any]:
+def export_data(requests: list[Request], out: TextIO, *, reveal: bool) -> dict[str, Any]:
     """Write a line for each row and a last line with the summary, which is also returned."""
-    require_autocommit(request.gateway)
-    # Committed first, so that no data leaves the database without an entry.
-    request.audit(EXPORT, {"revealed": reveal})
     counts: Counter[str] = Counter()
-    with rows.snapshot(request.gateway):
-        selection = Selection(request, for_erasure=False)
-        for table, row in _Records(selection, reveal=reveal):
-            out.write(json.dumps({"table": table, "row": row}, ensure_ascii=False) + "\n")
-            counts[table] += 1
-    problems = selection.reader.problems
+    problems = Problems()
+    for request in requests:
+        require_autocommit(request.gateway)
+        # Committed first, so that no data leaves the database without an entry.
+        request.audit(EXPORT, {"revealed": reveal})
+        origin = {"database": request.gateway.alias} if get_settings().has_several_databases else {}
+        with rows.snapshot(request.gateway):
+            selection = Selection(request, for_erasure=False)
+            for table, row in _Records(selection, reveal=reveal):
+                out.write(json.dumps({"table": table, "row": row, **origin}, ensure_ascii=False) + "\n")
+                counts[table] += 1
+        problems.include(selection.reader.problems, request.prefix)
     summary = {"is_complete": not problems.count, "rows": dict(counts)}
     # The problems are not in the file, because they can be about other people's jobs.
     out.write(json.dumps({"summary": summary}) + "\n")
@@ -73,7 +79,8 @@ class _Records:
         for row in found:
             key = row[table.key]
             if "arguments" in row:
-                yield self._open(f"job {key}", row, batch[key], jobs[key].job_type if key in jobs else None)
+                job_type = find_real_type(self._gateway, key, jobs[key].job_type) if key in jobs else None
+                yield self._open(f"job {key}", row, batch[key], job_type)
             elif table.name == "audit_entry":
                 yield self._restrict_entry(row)
             elif table.name == "limit_key":

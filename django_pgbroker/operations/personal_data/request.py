@@ -1,8 +1,10 @@
 """Validate and audit a request to export or erase data."""
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, NotPermitted
 from django_pgbroker.domain.names import check_tenant_name
 from django_pgbroker.domain.personal_data.match import Match
@@ -25,6 +27,11 @@ class Request:
     tenant_id: int | None
     match: Match | None
 
+    @property
+    def prefix(self) -> str:
+        """The start of an object's name in the list of problems."""
+        return f"{self.gateway.alias}: " if get_settings().has_several_databases else ""
+
     def covers(self, tenant_id: int) -> bool:
         return self.tenant_id in {None, tenant_id}
 
@@ -45,18 +52,33 @@ class Request:
         )
 
 
-def read_request(alias: str, actor: Actor, tenant: str | None, match: str | None = None) -> Request:
-    parsed = None if match is None else Match(match)
-    if tenant is None and parsed is None:
-        raise InvalidOption("No data selected. Pass --tenant NAME, --match KEY=VALUE or both.")
-    gateway = open_for_all_tenants(alias)
-    tenant_id = None
-    if tenant is not None:
-        found = Tenant.objects.using(alias).filter(name=check_tenant_name(tenant)).first()
-        if found is None:
+@dataclass(frozen=True)
+class RequestReader:
+    """The input of a request, and the databases that it is for."""
+
+    aliases: Sequence[str]
+    actor: Actor
+    tenant: str | None
+    match: str | None = None
+
+    def read(self) -> list[Request]:
+        """Return a request for each database, except those that don't have the tenant."""
+        tenant, parsed = self.tenant, None if self.match is None else Match(self.match)
+        if tenant is None and parsed is None:
+            raise InvalidOption("No data selected. Pass --tenant NAME, --match KEY=VALUE or both.")
+        requests = []
+        for alias in self.aliases:
+            gateway = open_for_all_tenants(alias)
+            tenant_id = None if tenant is None else find_tenant_id(alias, check_tenant_name(tenant))
+            if tenant is None or tenant_id is not None:
+                requests.append(Request(gateway, self.actor, tenant, tenant_id, parsed))
+        if not requests:
             raise InvalidOption(f"Unknown tenant {tenant!r}. Check the spelling and the database.")
-        tenant_id = found.pk
-    return Request(gateway, actor, tenant, tenant_id, parsed)
+        return requests
+
+
+def find_tenant_id(alias: str, tenant: str) -> int | None:
+    return Tenant.objects.using(alias).filter(name=tenant).values_list("pk", flat=True).first()
 
 
 def open_for_all_tenants(alias: str) -> CallerGateway:
