@@ -8,8 +8,10 @@ from django.utils.html import format_html
 from django.utils.text import capfirst
 from django.utils.translation import gettext as _
 
+from django_pgbroker.admin.database_urls import database_url
 from django_pgbroker.admin.display import NOTHING, badge, duration_between
 from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Job, Queue, Worker
 from django_pgbroker.models.state_labels import state_label
@@ -27,6 +29,9 @@ class QueueCells:
         return self.viewer.link(self.status.queue.name, Queue, self.status.queue.pk)
 
     def badge(self) -> str:
+        if not self.status.has_jobs and (alias := find_other_database(self.status.queue)):
+            url = database_url(self.viewer.site, Queue, alias)
+            return format_html('<a href="{}">{}</a>', url, _("in “%(database)s”") % {"database": alias})
         return badge(self.status.label, "failed" if self.status.label == "no_worker" else "")
 
     def oldest_pending(self) -> str:
@@ -60,6 +65,12 @@ class QueueCells:
 
     def _link_jobs(self, text: str, state: JobState, **filters: int) -> str:
         return self.viewer.link(text, Job, state=state.value, queue=self.status.queue.pk, **filters)
+
+
+def find_other_database(queue: Queue) -> str | None:
+    """Return the database that gets the queue's new jobs, unless it is the selected one."""
+    alias = get_settings().database_of(queue.name, current_database())
+    return None if alias == current_database() else alias
 
 
 def read_queue_cells(viewer: Viewer, queues: Sequence[Any]) -> list[QueueCells]:

@@ -9,7 +9,7 @@ from django.db import OperationalError
 from django.http import HttpRequest
 
 from django_pgbroker import telemetry
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import current_database, get_settings
 from django_pgbroker.models.broker_manager import replica_alias
 from django_pgbroker.operations.staff_tenants import require_row_security
 
@@ -19,7 +19,8 @@ def read_from_replica[R](view: Callable[..., R]) -> Callable[..., R]:
 
     @wraps(view)
     def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> R:
-        alias = get_settings().read_database
+        settings = get_settings()
+        alias = settings.read_database if current_database() == settings.database else None
         # A message means that the user just changed something, which the replica may not have yet.
         if alias and request.method == "GET" and not get_messages(request):
             token = replica_alias.set(alias)

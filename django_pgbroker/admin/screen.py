@@ -16,6 +16,8 @@ from django.urls import URLPattern
 from django.utils.text import capfirst
 from django.utils.translation import gettext_lazy as _
 
+from django_pgbroker.admin.database_urls import under_database
+from django_pgbroker.admin.databases import follow_searched_id, in_selected_database
 from django_pgbroker.admin.display import NOTHING, is_key
 from django_pgbroker.admin.keyset import KeysetChangeList
 from django_pgbroker.admin.long_values import DOWNLOAD, download_section
@@ -53,6 +55,7 @@ class ReadOnlyScreen(_ModelAdmin):
     note: Text = ""
     empty_note: Text = _("There is nothing to show.")
 
+    has_database_urls = True
     actions = None
     sortable_by = ()
     empty_value_display = NOTHING
@@ -71,7 +74,7 @@ class ReadOnlyScreen(_ModelAdmin):
 
     @property
     @override
-    def urls(self) -> list[URLPattern]:
+    def urls(self) -> list[Any]:
         """Not ``get_urls()``, because django-admin-extra-buttons 2.2.0 skips the versions in other base classes."""
         extend_site(self.admin_site)
         urls = super().urls
@@ -79,11 +82,14 @@ class ReadOnlyScreen(_ModelAdmin):
             if str(getattr(url, "name", "")).endswith("_changelist"):
                 url.callback = read_from_replica(url.callback)
             if isinstance(url, URLPattern):
-                url.callback = in_user_tenants(self.admin_site, url.callback)
-        return urls
+                view = in_user_tenants(self.admin_site, url.callback)
+                url.callback = in_selected_database(self.admin_site, self.model, view)
+        return [*(under_database(url) for url in urls if isinstance(url, URLPattern)), *urls]
 
     @override
     def changelist_view(self, request: HttpRequest, extra_context: dict[str, Any] | None = None) -> HttpResponse:
+        if self.has_view_permission(request) and (redirect := follow_searched_id(self.admin_site, self.model, request)):
+            return redirect
         pages = related_pages(Viewer(self.admin_site, request), self.model)
         context = {"title": title_of(self.model), "related_pages": pages, **(extra_context or {})}
         return super().changelist_view(request, context)

@@ -13,6 +13,7 @@ from django.http import HttpRequest
 from django.template.response import TemplateResponse
 
 from django_pgbroker.admin.dashboard.view import show_dashboard
+from django_pgbroker.admin.databases import in_selected_database
 from django_pgbroker.admin.navigation import arrange_menu
 from django_pgbroker.admin.tenant_access import in_user_tenants
 
@@ -35,11 +36,15 @@ def extend_site(site: AdminSite) -> None:
             for app in original(request, *args, **kwargs)
         ]
 
+    def dashboard(request: HttpRequest, response: TemplateResponse) -> TemplateResponse:
+        in_user_tenants(site, show_dashboard)(request, site, response)
+        return response
+
     @wraps(site_app_index)
     def app_index(request: HttpRequest, app_label: str, *args: Any, **kwargs: Any) -> TemplateResponse:
         response = site_app_index(request, app_label, *args, **kwargs)
         if app_label == _APP and isinstance(response, TemplateResponse):
-            in_user_tenants(site, show_dashboard)(request, site, response)
+            response = in_selected_database(site, None, dashboard)(request, response)
         return response
 
     vars(site).update(get_app_list=get_app_list, app_index=app_index)

@@ -9,6 +9,7 @@ from typing import Any, Literal
 from django.utils.translation import gettext as _
 
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason
@@ -102,10 +103,18 @@ def _summary(detail: JobDetail) -> Section:
         *(_waiting_fields(detail) if detail.is_live else ()),
         *optional(
             (_("Run group"), group_id and (named_link("rungroup", job.run_group) or f"#{group_id}")),
+            (_("Forwarded as"), _forwarded_job(job)),
             (_("Tags"), joined(", ", tags)),
         ),
     ]
     return JobSection(_("Job"), fields, remark=detail.state_help, layout="summary")
+
+
+def _forwarded_job(job: Any) -> Link | None:
+    match forwarding_target(job.job_type.name) and getattr(job, "result", None):
+        case {"job": int(job_id), "database": str(alias)}:
+            return Link("job", job_id, _("job %(id)s in database %(database)s") % {"id": job_id, "database": alias})
+    return None
 
 
 def _detail_fields(detail: JobDetail) -> list[Field]:

@@ -9,7 +9,9 @@ from django.db.models import OuterRef, Subquery
 from django.utils.translation import gettext as _
 
 from django_pgbroker.admin.display import duration_between, shorten, shorten_error
+from django_pgbroker.admin.queue_cells import find_other_database
 from django_pgbroker.admin.viewer import Viewer
+from django_pgbroker.conf import current_database
 from django_pgbroker.domain.durations import describe_seconds
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleStanding
@@ -61,14 +63,15 @@ def _queues_without_worker(viewer: Viewer, queues: Sequence[QueueStatus]) -> Ite
     # An empty queue may no longer be in use, so it is a problem only if no queue has a worker.
     is_all_stopped = not any(status.workers for status in queues)
     for status in sorted(queues, key=lambda each: not each.has_jobs):
-        if not status.workers and (status.has_jobs or is_all_stopped):
-            queue = status.queue
+        queue = status.queue
+        option = f" --database {current_database()}" if (is_moved := find_other_database(queue)) else ""
+        if not status.workers and (status.has_jobs or (is_all_stopped and not is_moved)):
             yield Problem(
                 _("No worker"),
                 "failed",
                 viewer.link(queue.name, Queue, queue.pk),
                 _("Its jobs wait until you start one:"),
-                f"manage.py pgbroker_worker --queues {shlex.quote(queue.name)}",
+                f"manage.py pgbroker_worker --queues {shlex.quote(queue.name)}{option}",
             )
 
 
