@@ -14,6 +14,8 @@ from django.http import HttpResponse
 from django.urls import URLPattern, URLResolver, include, path, reverse
 from django.urls.resolvers import RoutePattern
 
+from django_pgbroker.admin.display import is_key
+from django_pgbroker.conf import get_settings
 from django_pgbroker.models import ArchivedJob, Job, RunGroup
 
 PARAMETER = "database"
@@ -56,7 +58,7 @@ def keep_database(site: AdminSite, alias: str, response: HttpResponse) -> None:
             return database_url(site, None, alias) + (query and ampersand + query)
         if start := next(filter(page.startswith, lists), None):
             rest = url.removeprefix(start)
-            if not (rest.startswith("@") or (rest[:1].isdigit() and issubclass(lists[start], UNIQUE_ID_MODELS))):
+            if not (rest.startswith("@") or _identifies_database(lists[start], rest.partition("/")[0], alias)):
                 return f"{start}@{alias}/{rest}"
         return url
 
@@ -65,6 +67,14 @@ def keep_database(site: AdminSite, alias: str, response: HttpResponse) -> None:
     elif response.get("Content-Type", "").startswith("text/html"):
         html = response.content.decode(response.charset)
         response.content = _URL_ATTRIBUTE.sub(lambda match: match[1] + add_database(match[2], "&amp;"), html)
+
+
+def _identifies_database(model: type[Model], object_id: str, alias: str) -> bool:
+    return (
+        issubclass(model, UNIQUE_ID_MODELS)
+        and is_key(object_id)
+        and get_settings().database_of_id(int(object_id)) == alias
+    )
 
 
 def _dashboard_url(site: AdminSite) -> str:

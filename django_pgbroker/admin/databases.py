@@ -20,6 +20,8 @@ from django_pgbroker.admin.themes import theme_media
 from django_pgbroker.conf import current_database, get_settings, selected_database
 from django_pgbroker.domain.job_search import Term
 from django_pgbroker.models import ArchivedJob, AuditEntry, Execution, Job, RunGroup
+from django_pgbroker.operations.staff_tenants import scope_of_user
+from django_pgbroker.tenancy import Scoped
 
 #: The switch drops other filters, because they can contain IDs that mean something else in another database.
 _PORTABLE_FILTERS = ("q", "state", "since")
@@ -30,17 +32,20 @@ def in_selected_database(site: AdminSite, model: type[Model] | None, view: Calla
 
     @wraps(view)
     def wrapper(request: HttpRequest, *args: Any, **kwargs: Any) -> Any:
-        settings, alias = get_settings(), kwargs.pop(URL_ARGUMENT, None)
+        settings, given = get_settings(), kwargs.pop(URL_ARGUMENT, None)
         # The view itself redirects other users to the login page.
-        if not (alias or settings.has_several_databases) or not site.has_permission(request):
+        if not (given or settings.has_several_databases) or not site.has_permission(request):
             return view(request, *args, **kwargs)
-        alias = (alias if model else request.GET.get(PARAMETER)) or current_database()
+        alias = (given if model else request.GET.get(PARAMETER)) or current_database()
         if alias not in settings.databases:
             raise Http404(_("This database is not in PGBROKER['DATABASE'] or PGBROKER['QUEUE_DATABASES']."))
         object_id = str(kwargs.get("object_id") or kwargs.get("pk"))
-        if model and issubclass(model, UNIQUE_ID_MODELS) and is_key(object_id):
-            alias = settings.database_of_id(int(object_id))
         try:
+            if model and issubclass(model, UNIQUE_ID_MODELS) and is_key(object_id):
+                # A database can have jobs from before it was mapped, whose IDs aren't in its range.
+                with Scoped(scope_of_user(request.user)):
+                    if not (given and _exists(model, int(object_id), given)):
+                        alias = settings.database_of_id(int(object_id))
             with _selecting(alias):
                 response = view(request, *args, **kwargs)
         except OperationalError as error:
@@ -65,11 +70,15 @@ def follow_searched_id(site: AdminSite, model: type[Model], request: HttpRequest
     if not issubclass(model, (*UNIQUE_ID_MODELS, AuditEntry, Execution)) or not (pk := _searched_id(request)):
         return None
     if request.method == "GET" and (alias := get_settings().database_of_id(pk)) != current_database():
-        tables: list[type[Model]] = [RunGroup] if issubclass(model, RunGroup) else [Job, ArchivedJob]
         with suppress(OperationalError):
-            if any(table._default_manager.using(alias).filter(pk=pk).exists() for table in tables):
+            if _exists(model, pk, alias):
                 return HttpResponseRedirect(database_url(site, model, alias, q=request.GET["q"]))
     return None
+
+
+def _exists(model: type[Model], pk: int, alias: str) -> bool:
+    tables: list[type[Model]] = [RunGroup] if issubclass(model, RunGroup) else [Job, ArchivedJob]
+    return any(table._default_manager.using(alias).filter(pk=pk).exists() for table in tables)
 
 
 @contextmanager

@@ -4,6 +4,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from django_pgbroker.domain.presence import LOST_AFTER_HEARTBEATS
+from django_pgbroker.domain.queue_databases import IDS_PER_DATABASE
 from django_pgbroker.store.activity import RECENT_ROWS
 from django_pgbroker.store.duty_lock import duty_key
 from django_pgbroker.store.gateway import Gateway, Row
@@ -49,7 +50,9 @@ def read_queues(gateway: Gateway, names: list[str] | None = None) -> list[QueueF
 
 def read_cluster(gateway: Gateway) -> ClusterFigures:
     params = {"bound": ROW_BOUND, "heartbeats": LOST_AFTER_HEARTBEATS}
-    return ClusterFigures(*gateway.fetch_one("read_cluster_metrics", params))
+    figures = ClusterFigures(*gateway.fetch_one("read_cluster_metrics", params))
+    last_id = figures.jobs_enqueued_total
+    return figures._replace(jobs_enqueued_total=last_id and last_id % IDS_PER_DATABASE)
 
 
 def read_totals(gateway: Gateway) -> list[Row]:

@@ -17,7 +17,9 @@ from django_pgbroker.models import Job, Queue, Schedule
 from django_pgbroker.operations.installation import prepare_database
 from django_pgbroker.registry import registry
 from django_pgbroker.signals import job_cancelled, job_dead
+from django_pgbroker.store.metrics import read_cluster
 from django_pgbroker.testing import assert_enqueued, assert_not_enqueued, freeze_clock, reset_broker, run_jobs
+from django_pgbroker.testing.database import SharedGateway
 from tests.primaries.conftest import MAPPED
 from tests.tasks.api import BROKER, task
 
@@ -154,3 +156,25 @@ def test_a_django_task_result_follows_its_job(settings, monkeypatch, request):
     assert [(result.status, result.args) for result in map(doubling.get_result, ids)] == [("READY", [2])] * 2
     run_jobs()
     assert [(result.id, result.return_value) for result in map(doubling.get_result, ids)] == [(each, 4) for each in ids]
+
+
+def test_the_schedules_command_finds_the_database(report):
+    call_command(
+        "pgbroker_schedules", "create", "hourly", "--job", "tests.report", "--cron", "0 * * * *", "--tz", "UTC"
+    )
+    call_command("pgbroker_schedules", "disable", "hourly")
+    assert not Schedule.objects.using("jobs").get().is_enabled
+
+
+def test_the_enqueue_metric_counts_from_the_start_of_the_range(report):
+    report.enqueue()
+    assert read_cluster(SharedGateway("jobs")).jobs_enqueued_total == 1
+
+
+def test_the_admin_opens_a_job_from_before_its_database_was_mapped(report, admin_client):
+    with connections["jobs"].cursor() as cursor:
+        cursor.execute("select setval('pgbroker.job_id_seq', 1, false)")
+    assert report.enqueue().id == report.using(queue="default").enqueue().id == 1
+    url = "/admin/django_pgbroker/job/@jobs/"
+    assert f"{url}1/change/" in admin_client.get(url).text
+    assert admin_client.get(f"{url}1/change/").context["original"].queue.name == "reports"

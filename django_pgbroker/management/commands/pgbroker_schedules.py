@@ -6,12 +6,16 @@ from functools import partial
 from typing import Any
 
 from django.core.management.base import CommandError, CommandParser
+from django.db import Error
 
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import VerbRefused
+from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.schedules.schedule_filter import ScheduleFilter, ScheduleStanding
+from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.management.action_command import ActionCommand, Call
 from django_pgbroker.management.definition_options import (
@@ -41,10 +45,13 @@ from django_pgbroker.management.schedule_rows import (
 from django_pgbroker.operations.action_results import ResultText
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.clock import read_clock
+from django_pgbroker.operations.schedules.occurrences import find_queues
+from django_pgbroker.operations.schedules.schedule_lookup import alias_for_schedule
 from django_pgbroker.operations.schedules.schedule_overview import find_schedule, list_schedules, list_upcoming
 from django_pgbroker.operations.schedules.schedule_preview import SHOWN_INSTANTS, preview_schedule
 from django_pgbroker.operations.schedules.schedule_runs import Backfill
 from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
+from django_pgbroker.runtime.connections import describe_error
 from django_pgbroker.runtime.schedule_secrets import redact_definition
 
 #: So many acts are shown with one schedule.
@@ -77,6 +84,18 @@ manage.py pgbroker_schedules sync
             "manage.py pgbroker_schedules sync\nmanage.py pgbroker_schedules sync --json",
         )
         self.add_read_options(sync)
+        sync.set_defaults(covers_all_databases=True)
+
+    def find_named_databases(self, options: Namespace) -> dict[str, str]:
+        if "target" not in options:
+            return {}
+        if getattr(options, "action", None) is actions.CREATE_SCHEDULE:
+            queues = find_queues(read_schedule(collect_words(options)), options.tenant or DEFAULT_TENANT)
+            return {get_settings().database_of(queue): f"queue {queue!r}" for queue in queues}
+        try:
+            return {alias_for_schedule(options.target, options.tenant, None): "the schedule"}
+        except Error as error:
+            raise CommandError(f"Could not search all databases. Pass --database. {describe_error(error)}") from error
 
     def _add_reading(self, parser: CommandParser) -> None:
         listing = self.add_subcommand(
