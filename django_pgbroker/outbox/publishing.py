@@ -33,7 +33,8 @@ def publish(
         payload: A JSON value. Convert a `Decimal`, `UUID` or `datetime` to a string first. For a Celery destination,
             a dict with `task` and optionally `args` and `kwargs`.
         key: Messages with the same key and destination are delivered in order. It is sent as a string.
-        using: The alias of your transaction's database. Defaults to the `DATABASE` setting.
+        using: The alias of your transaction's database. Defaults to `DATABASE`, or to the database in
+            `QUEUE_DATABASES` that has an open transaction.
 
     Returns:
         The handle of the job that delivers the message.
