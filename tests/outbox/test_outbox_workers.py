@@ -47,7 +47,7 @@ def test_b091_a_slow_transaction_is_neither_skipped_nor_waited_for(crew, endpoin
 def test_two_workers_keep_each_key_in_order(crew, endpoint):
     for worker in [crew.start_worker(), crew.start_worker()]:
         worker.wait_until_ready()
-    messages = [[key, number] for key in range(30) for number in range(10)]
+    messages = [[key, number] for key in range(10) for number in range(35)]
     with transaction.atomic():
         for message in messages:
             outbox.publish("orders", message, key=message[0])
