@@ -17,6 +17,7 @@ from django_pgbroker.domain.failures.classification import ErrorRules, read_erro
 from django_pgbroker.domain.failures.error_classes import ErrorName, read_error_names
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings, read_tenants
 from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, find_route, suggest
+from django_pgbroker.domain.options import read_number
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.priorities import resolve_priority
 from django_pgbroker.domain.queue_databases import check_database_aliases, id_range_of, read_queue_databases
@@ -62,7 +63,7 @@ class Settings:
     database: str = _setting(
         "default",
         "The alias in `DATABASES` of the database that stores jobs. A job commits together with your own writes "
-        "only if they use this alias.",
+        "only if they use this alias, or one in `QUEUE_DATABASES`.",
     )
     queue_databases: Mapping[str, str] = _setting(
         {},
@@ -347,8 +348,8 @@ class Settings:
 
     def database_of_id(self, row_id: object) -> str:
         """Return the alias of the database that issued a job ID or run group ID."""
-        others = self.databases[1:] if isinstance(row_id, int) else ()
-        return next((alias for alias in others if plain(row_id) in id_range_of(alias)), self.database)
+        number = (read_number(row_id) if isinstance(row_id, int | str) else None) or 0
+        return next((alias for alias in self.databases[1:] if number in id_range_of(alias)), self.database)
 
     def is_pooled(self, alias: str) -> bool:
         """Whether a pooler in transaction mode stands before the database ``alias``."""

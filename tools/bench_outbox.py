@@ -88,6 +88,7 @@ def compare(url: str, messages: int, rounds: int) -> None:
         "kombu loop": partial(time_kombu, url),
         "no key": partial(time_backlog, 0),
         "1,000 keys": partial(time_backlog, 1000),
+        "100 keys": partial(time_backlog, 100),
         "10 keys": partial(time_backlog, 10),
         "one key": partial(time_backlog, 1),
         "end to end": time_end_to_end,

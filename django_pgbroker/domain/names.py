@@ -83,9 +83,14 @@ def check_tenant_name(name: object) -> str:
     )
 
 
+def is_delivery(job_type: str) -> bool:
+    """Return whether a job type delivers outbox messages or forwards jobs."""
+    return job_type.startswith((OUTBOX_PREFIX, FORWARD_PREFIX))
+
+
 def is_built_in(job_type: str) -> bool:
     """Return whether django_pgbroker itself declares a job type."""
-    return job_type in OWN_JOB_TYPES or job_type.startswith((OUTBOX_PREFIX, FORWARD_PREFIX))
+    return job_type in OWN_JOB_TYPES or is_delivery(job_type)
 
 
 def find_route(name: str, routes: Mapping[str, str]) -> str | None:

@@ -19,6 +19,6 @@ def repeat_command(argv: Sequence[str] | None) -> list[str]:
     if not own or sys.orig_argv[-len(own) :] != own:
         raise CommandError(
             "Worker subprocesses cannot be started from call_command(). Run `manage.py pgbroker_worker` from the "
-            "command line to use --processes or --reload, or to serve several databases."
+            "command line to use --processes or --reload. With QUEUE_DATABASES, pass --database to serve one database."
         )
     return [sys.executable, *sys.orig_argv[1:]]

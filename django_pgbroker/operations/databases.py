@@ -1,14 +1,15 @@
 """Reach the broker's tables by the alias that a caller names. Used by every operation."""
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
 from django.db import connections
 
 from django_pgbroker.conf import current_database, get_settings, selected_database
-from django_pgbroker.domain.errors import ConfigurationError, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, UnknownJobType, UnknownQueue, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.plain import plain
+from django_pgbroker.runtime.django_connections import has_open_transaction
 from django_pgbroker.store.gateway import CallerGateway, autocommit
 
 #: Keys of a database's settings, and the connection options that can take their place.
@@ -44,10 +45,13 @@ def list_open_transactions() -> list[str]:
 
 
 def _has_transaction(alias: str) -> bool:
+    """The transaction around a ``TestCase`` doesn't count, so that tests route jobs as production does."""
     connection = connections[alias]
-    if connection.connection is None or connection.connection.closed:
-        return connection.in_atomic_block or not connection.settings_dict["AUTOCOMMIT"]
-    return CallerGateway(alias, connection).is_in_transaction
+    if connection.in_atomic_block:
+        return not getattr(connection.atomic_blocks[-1], "_from_testcase", False)
+    if not connection.settings_dict["AUTOCOMMIT"]:
+        return True
+    return connection.connection is not None and has_open_transaction(connection)
 
 
 def alias_for_queue(queue: str | None, using: str | None) -> str:
@@ -55,6 +59,20 @@ def alias_for_queue(queue: str | None, using: str | None) -> str:
     if using or selected_database.get() or not isinstance(queue, str):
         return using or current_database()
     return get_settings().database_of(queue)
+
+
+def on_each_database[T](using: str | None, run: Callable[[str], T]) -> list[T]:
+    """Run an operation that names no queue or ID. A name that only some databases know is not an error."""
+    chosen = using or selected_database.get()
+    results, errors = [], []
+    for alias in [chosen] if chosen else get_settings().databases:
+        try:
+            results.append(run(alias))
+        except (UnknownJobType, UnknownQueue, InvalidOption) as error:
+            errors.append(error)
+    if not results:
+        raise errors[0]
+    return results
 
 
 def alias_for_id(row_id: object, using: str | None) -> str:

@@ -9,7 +9,7 @@ from typing import Any
 from django.core.signals import setting_changed
 from django.db import InterfaceError, OperationalError
 
-from django_pgbroker.conf import get_settings
+from django_pgbroker.conf import MOST_ATTEMPTS, MOST_SNOOZES, get_settings
 from django_pgbroker.domain.directives import Snooze
 from django_pgbroker.domain.errors import (
     ConfigurationError,
@@ -47,7 +47,8 @@ def declare_forwarders() -> None:
                 queue=OUTBOX_QUEUE,
                 chunk=_BATCH,
                 arguments=dict,
-                retry_on=Exception,
+                max_snoozes=MOST_SNOOZES,
+                quarantine_after=MOST_ATTEMPTS,
                 no_retry_on=(DuplicateJob, IdempotencyKeyReused),
                 breaker=CircuitBreaker(open_for=5),
             )

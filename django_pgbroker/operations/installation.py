@@ -64,7 +64,8 @@ def require_id_range(alias: str) -> None:
         return
     if last_id < IDS_PER_DATABASE:
         raise ConfigurationError(
-            f"The database {alias!r} has no job IDs of its own yet. Run 'manage.py migrate --database {alias}'."
+            f"The database {alias!r} has no job IDs of its own yet. Run 'manage.py migrate django_pgbroker "
+            f"--database {alias}'."
         )
     raise ConfigurationError(
         f"The database {alias!r} has the job IDs of another alias. Use the alias that it was first migrated with."

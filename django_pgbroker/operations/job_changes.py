@@ -3,6 +3,8 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 from datetime import datetime, timedelta
+from functools import reduce
+from operator import add
 from typing import Any, NotRequired, Required, TypedDict
 
 from django_pgbroker.conf import get_settings
@@ -16,7 +18,12 @@ from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
 from django_pgbroker.operations.bulk_job import leave_to_job
-from django_pgbroker.operations.databases import alias_for_queue, is_same_database, open_caller_gateway
+from django_pgbroker.operations.databases import (
+    alias_for_queue,
+    is_same_database,
+    on_each_database,
+    open_caller_gateway,
+)
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.named_changes import change_named, read_ids, wrapping_errors
 from django_pgbroker.operations.permissions import require
@@ -92,8 +99,11 @@ def change_jobs(
 
     with wrapping_errors(verb):
         if isinstance(chosen, JobFilter):
-            gateway = open_caller_gateway(alias_for_queue(chosen.queue, using))
-            return _change_matching(prepare(gateway), chosen, in_background)
+            queue = chosen.queue or options.get("queue")
+            changes = on_each_database(
+                alias_for_queue(queue, using) if queue else using, lambda alias: prepare(open_caller_gateway(alias))
+            )
+            return reduce(add, [_change_matching(change, chosen, in_background) for change in changes])
         if in_background:
             raise InvalidOption(
                 "in_background requires a JobFilter. Jobs selected by ID are always changed immediately."

@@ -7,7 +7,7 @@ from django.core.signals import setting_changed
 
 from django_pgbroker.conf import MOST_ATTEMPTS, MOST_SNOOZES, get_settings
 from django_pgbroker.domain.destinations import LONGEST_TIMEOUT_SECONDS, Destination, read_destinations
-from django_pgbroker.domain.errors import ConfigurationError, DeliveryFailed
+from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
 from django_pgbroker.domain.names import OUTBOX_PREFIX, OUTBOX_QUEUE
@@ -47,8 +47,6 @@ def _declare(destinations: Mapping[str, Destination]) -> None:
             # About 33 hours, even if there are too few messages to open the breaker.
             max_attempts=MOST_ATTEMPTS,
             retry=Exponential(cap_seconds=240),
-            # Overrides the project's RETRY_ON and NO_RETRY_ON.
-            retry_on=(DeliveryFailed, Exception),
             breaker=CircuitBreaker(window=30, open_for=5),
             timeout=10 * LONGEST_TIMEOUT_SECONDS,
             max_snoozes=MOST_SNOOZES,

@@ -62,7 +62,7 @@ def test_without_a_transaction_a_job_goes_straight_to_its_database(report, local
     assert (live("default"), live("jobs")) == (["tests.local"], ["tests.report"])
     assert (JobHandle(here.id), JobHandle(there.id)) == (here, there)
     work()
-    assert JobHandle(there.id).result() == 4
+    assert JobHandle(str(there.id)).result() == 4
 
 
 def test_a_handle_follows_a_forwarded_job(report, forward, work):
@@ -304,3 +304,14 @@ def test_a_dedicated_database_stores_every_queue(local, settings, forward):
     for create in (lambda: broker.open_group("other"), lambda: broker.send_signal("paid")):
         with transaction.atomic(), pytest.raises(broker.ForeignDependency):
             create()
+
+
+def test_actions_that_name_no_queue_cover_all_databases(report, local):
+    report.using(tenant="acme").enqueue()
+    local.using(tenant="acme").enqueue()
+    assert broker.quarantine_job_type(report.name, actor="ops")
+    assert broker.release_job_type(report.name, actor="ops", using="jobs")
+    assert broker.set_job_priorities(broker.JobFilter(job_type=report.name), 5, actor="ops").changed == 1
+    assert broker.cancel_jobs(broker.JobFilter(tenant="acme"), actor="ops").changed == 2
+    with pytest.raises(broker.UnknownJobType):
+        broker.cancel_jobs(broker.JobFilter(job_type="misspelt"), actor="ops")

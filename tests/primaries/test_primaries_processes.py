@@ -71,7 +71,7 @@ def test_jobs_wait_out_an_outage_of_their_database(bounce, worker, jobs_database
     try:
         with transaction.atomic():
             handles = bounce.enqueue_many({"queues": []} for _ in range(20))
-        worker()
+        worker(changes={"NO_RETRY_ON": ["django.db.Error", "django_pgbroker.BrokerDatabaseError"]})
         wait_until(Execution.objects.exists, "forwarding fails")
     finally:
         run_on_server(f'alter database "{jobs_database_name}" allow_connections true')

@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 from django.core.management import CommandError, call_command
 from django.db import connections, transaction
+from django.test import TestCase
 
 import django_pgbroker as broker
 from django_pgbroker.backend.handler import report_failure
@@ -178,3 +179,30 @@ def test_the_admin_opens_a_job_from_before_its_database_was_mapped(report, admin
     url = "/admin/django_pgbroker/job/@jobs/"
     assert f"{url}1/change/" in admin_client.get(url).text
     assert admin_client.get(f"{url}1/change/").context["original"].queue.name == "reports"
+
+
+def test_a_test_case_routes_jobs_as_production_does(report, declare):
+    @declare(queue="reports", atomic=True, max_attempts=1)
+    def fail():
+        report.enqueue()
+        raise ValueError
+
+    class Case(TestCase):
+        databases = {"default", "jobs"}
+
+    atomics = Case._enter_atomics()
+    try:
+        assert fail.enqueue().using == "jobs"
+        assert [run.job_type for run in run_jobs(raise_errors=False)] == ["tests.fail"]
+        with transaction.atomic(), pytest.raises(broker.ForeignDependency):
+            broker.chain(report.s(), report.s()).enqueue()
+    finally:
+        Case._rollback_atomics(atomics)
+
+
+def test_a_debounce_counts_from_the_enqueue(declare):
+    index = declare("tests.index", queue="reports", debounce=broker.Debounce(2))(lambda: None)
+    with freeze_clock() as clock:
+        index.enqueue()
+        clock.advance(3)
+        assert len(run_jobs()) == 1

@@ -1,5 +1,6 @@
 """Quarantine: have the jobs of a type, or after an error, wait until somebody has looked. Audited and by permission."""
 
+from functools import partial
 from typing import Any
 
 from django_pgbroker.conf import get_settings
@@ -12,7 +13,7 @@ from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.background import background_job, run_in_background
-from django_pgbroker.operations.databases import committing, open_caller_gateway
+from django_pgbroker.operations.databases import committing, on_each_database, open_caller_gateway
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.gates_news import announce_gates_on_commit
@@ -47,7 +48,7 @@ def quarantine_job_type(
         actor: A Django user, whose permissions are checked, or a trusted name to record in the audit log.
         reason: The reason to record in the audit log, up to 200 characters.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to all databases that store jobs.
 
     Returns:
         `False` if the job type was already quarantined, otherwise `True`.
@@ -58,7 +59,9 @@ def quarantine_job_type(
         NotPermitted: The user does not have permission for this action.
         BrokerDatabaseError: A database error occurred. Nothing was changed.
     """
-    return _decide_type(actions.QUARANTINE_TYPE, name, read_actor(actor, source, reason), using)
+    return any(
+        on_each_database(using, partial(_decide_type, actions.QUARANTINE_TYPE, name, read_actor(actor, source, reason)))
+    )
 
 
 def release_job_type(
@@ -69,7 +72,9 @@ def release_job_type(
     The first 1,000 parked jobs become pending immediately, and a maintenance task releases the rest. Arguments and
     exceptions are the same as for `quarantine_job_type()`.
     """
-    return _decide_type(actions.RELEASE_TYPE, name, read_actor(actor, source, reason), using)
+    return any(
+        on_each_database(using, partial(_decide_type, actions.RELEASE_TYPE, name, read_actor(actor, source, reason)))
+    )
 
 
 def quarantine_error(

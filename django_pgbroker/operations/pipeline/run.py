@@ -72,7 +72,8 @@ def _store_and_notify(jobs: Sequence[NewJob]) -> Stored:
         raise
     except (DatabaseError, InterfaceError) as error:
         what = f"a job of type {jobs[0].spec.job_type!r}" if len(jobs) == 1 else f"{len(jobs):,} jobs"
-        raise wrap_database_error(error, f"enqueue {what}") from error
+        where = f" in database {gateway.alias!r}" if get_settings().has_several_databases else ""
+        raise wrap_database_error(error, f"enqueue {what}{where}") from error
     ids = stored.ids
     if stored.duplicates:
         new = [position for position in range(len(jobs)) if position not in stored.duplicates]

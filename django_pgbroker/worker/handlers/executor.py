@@ -18,6 +18,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
 from django_pgbroker.domain.failures.exception_groups import walk_leaves
+from django_pgbroker.domain.names import is_delivery
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.redaction import active_secrets
@@ -315,7 +316,8 @@ class Executor:
             error,
             ran,
             policy,
-            rules=(job_type.error_rules, settings.error_rules),
+            # The project's rules must not turn an outage into undelivered messages.
+            rules=(job_type.error_rules, *(() if is_delivery(job_type.name) else [settings.error_rules])),
             most_snoozes=settings.max_snoozes if job_type.max_snoozes is None else job_type.max_snoozes,
         )
 
