@@ -13,7 +13,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, MOVE_JOB, REDRIVE_JOB, RETRY_JOB, SET_JOB_PRIORITY
 from django_pgbroker.domain.forwarding import forwarding_target
-from django_pgbroker.domain.names import OWN_JOB_TYPES
+from django_pgbroker.domain.names import OUTBOX_QUEUE, OWN_JOB_TYPES, is_delivery
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.verb_report import MOST_NAMED, Refusal, RefusalKind, VerbReport
 from django_pgbroker.operations.action_runner import ActionRun
@@ -169,6 +169,8 @@ class JobChange:
             elif self.verb in _NOT_ON_FORWARDING_JOBS and (target := forwarding_target(job.job_type)):
                 why = f"forwarding job, change the job that it creates in database {target!r} instead"
                 refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, why))
+            elif self.options.get("queue") not in (None, OUTBOX_QUEUE) and is_delivery(job.job_type):
+                refusals.append(Refusal(job.id, RefusalKind.WRONG_STATE, f"only runs in queue {OUTBOX_QUEUE!r}"))
             elif job.state not in self.origins:
                 kind = RefusalKind.FINISHED if job.state.is_finished else RefusalKind.WRONG_STATE
                 refusals.append(Refusal(job.id, kind, describe_wrong_state(self.verb, job.state)))

@@ -1,7 +1,7 @@
 """The poll cycle: one short transaction that acknowledges finished jobs, releases their dependants and claims more."""
 
 from collections.abc import Callable, Collection, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from typing import NamedTuple
 
 import psycopg
@@ -177,10 +177,14 @@ def run_cycle(  # noqa: PLR0917
     return CycleReport(
         acknowledged=read_ack_report(*acknowledged),
         found=found,
-        woken_queues=[*told.queues, *(read_woken(woken) if woken else ())],
+        woken_queues=[*told.queues, *(read_woken(woken, partial(_claimed_ids, found)) if woken else ())],
         progressed=read_ack_report(progressed) if progressed else _NOTHING,
         untold=tuple(told.untold),
     )
+
+
+def _claimed_ids(found: Sequence[PollResult]) -> set[int]:
+    return {claim.id for each in found for claim in each.claims}
 
 
 def _split_successes(verdicts: Sequence[Verdict]) -> tuple[Sequence[Verdict], Sequence[Verdict]]:

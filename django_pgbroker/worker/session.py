@@ -13,6 +13,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.breakers import StoredBreaker
+from django_pgbroker.domain.names import OUTBOX_QUEUE, is_delivery
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.database_clock import DatabaseClock
@@ -200,6 +201,9 @@ def _make_pollers(options: WorkerOptions, directory: Directory, queue_ids: Mappi
     types_of: dict[tuple[str, ExecutorKind, int], list[int]] = {}
     for share in options.queues:
         for type_id, job_type in directory.job_types.items():
+            # Otherwise each destination would add a claim to every poll of every queue.
+            if is_delivery(job_type.name) and share.name != OUTBOX_QUEUE:
+                continue
             kind = options.kind_of(job_type, share.name)
             types_of.setdefault((share.name, kind, type_id if job_type.chunk else 0), []).append(type_id)
     if not types_of:

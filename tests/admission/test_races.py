@@ -10,7 +10,7 @@ from django_pgbroker.models import Job
 from django_pgbroker.store.acknowledge import acknowledge_jobs
 from django_pgbroker.store.limits.admission import read_woken, send_wake_parked_jobs
 from django_pgbroker.store.limits.keys import prune_limit_keys
-from django_pgbroker.worker.cycle import PollResult
+from django_pgbroker.worker.cycle import PollResult, run_cycle
 from tests.admission.claimers import keys_of
 from tests.maintenance.waiting import wait_until
 from tests.store.jobs import completed
@@ -153,3 +153,17 @@ def test_workers_that_free_and_claim_the_same_keys_never_deadlock_or_exceed_a_li
         list(pool.map(drain, workers))
 
     assert not Job.objects.exists()
+
+
+@pytest.mark.parametrize("batch", [1, 2])
+def test_other_workers_are_woken_only_for_sequence_jobs_that_the_cycle_left(declare, connect, batch):
+    job = declare(sequence_key="{account_id}")(work)
+    worker = connect()
+    job.enqueue_many({"account_id": number % 2} for number in range(4))
+    claims = worker.poll()
+    worker.poller.limits.expect_limited_jobs(0.0)
+
+    polls = [worker.poller.poll(batch, 0.0)]
+    report = run_cycle(worker.session, [*map(completed, claims)], polls, freed_keys=keys_of(claims))
+
+    assert (len(report.found[0]), report.woken_queues) == (batch, ["default"] if batch == 1 else [])

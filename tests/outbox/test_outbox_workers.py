@@ -6,7 +6,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from django.db import connection, transaction
 
-from django_pgbroker import outbox
+from django_pgbroker import move_jobs, outbox
 from tests.drills.conftest import crew
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import LONG_LEASE, SHORT_LEASE
@@ -83,3 +83,12 @@ def test_the_breaker_closes_although_the_oldest_message_keeps_failing(crew, endp
     endpoint.respond = lambda request: request.reply(200 if request.payload else 400)
 
     wait_until(lambda: crew.one("select count(*) from pgbroker.job") == 1, "the other messages are delivered")
+
+
+def test_a_message_stays_in_the_queue_that_its_worker_polls(crew, endpoint):
+    worker = crew.start_worker("--types", "pgbroker.outbox.orders").wait_until_ready()
+    with transaction.atomic():
+        handle = outbox.publish("orders", "hello")
+        assert move_jobs(handle.id, "default", actor="ops").refused == 1
+    handle.wait(60)
+    assert (endpoint.payloads, worker.lives) == (["hello"], True)

@@ -4,7 +4,7 @@ The statements of one transaction pass their results on in transaction-local set
 round trip. See docs/decisions/0032-limits-in-the-claim.md.
 """
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from typing import Any, NamedTuple
 
 import psycopg
@@ -42,9 +42,12 @@ def send_wake_parked_jobs(
     return gateway.send("wake_parked_jobs")
 
 
-def read_woken(cursor: psycopg.Cursor[Any]) -> dict[str, int]:
-    """Return the queues whose workers should poll, with the number of woken jobs."""
-    return dict(cursor.fetchall())
+def read_woken(cursor: psycopg.Cursor[Any], claimed_ids: Callable[[], set[int]] = set) -> dict[str, int]:
+    """Return the queues whose workers should poll, with the number of woken jobs.
+
+    Nobody needs to poll for the next jobs of sequences if the same transaction has claimed them.
+    """
+    return {queue: jobs for queue, jobs, ids in cursor.fetchall() if not (ids and claimed_ids().issuperset(ids))}
 
 
 def send_read_poll_status(gateway: Gateway, queue_id: int) -> psycopg.Cursor[Any]:

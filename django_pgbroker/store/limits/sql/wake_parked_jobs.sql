@@ -1,6 +1,7 @@
 -- purpose: make as many parked jobs pending as the held keys have room for, and set the time of each key's next token
 -- params:
--- returns: the name of each queue whose workers should poll, and how many of its jobs were woken
+-- returns: the name of each queue whose workers should poll, how many of its jobs were woken, and their IDs if the only
+--          reason to poll is that they are next in their sequences
 -- moves:   parked -> pending
 -- locks:   job rows, skipping rows that others hold; the transaction holds the keys
 -- index:   limit_key_pkey, job_parked
@@ -19,12 +20,12 @@ with held as materialized (
     ) as usage
 ),
 first_in_line as materialized (
-    select parked.id
+    select parked.id, is_sequence
     from held
     cross join lateral ({{ parked_jobs(held.id) }} limit held.jobs for no key update skip locked) as parked
     where not is_sequence
     union all
-    select head.id
+    select head.id, is_sequence
     from held
     cross join lateral (select id from pgbroker.job where job.id = head_id and parked_on = held.id for no key update skip locked) as head
     where is_sequence and jobs > 0
@@ -33,7 +34,7 @@ woken as (
     update pgbroker.job
     set {{ unpark }}
     where id = any (array(select id from first_in_line))
-    returning queue_id
+    returning queue_id, case when (select bool_and(is_sequence) from first_in_line) then id end as head_id
 ),
 timers as materialized (
     select
@@ -55,12 +56,14 @@ saved as (
     where queue_id is not null or old_wake_at is not null
     on conflict (id) do update set wake_at = excluded.wake_at, wake_queue_id = excluded.wake_queue_id
 )
-select (select name from pgbroker.queue where queue.id = queue_id), sum(jobs)::bigint
+select
+    (select name from pgbroker.queue where queue.id = queue_id), sum(jobs)::bigint,
+    case when count(head_id) = count(*) then array_agg(head_id) end
 from (
-    select queue_id, 1 as jobs from woken
+    select queue_id, 1 as jobs, head_id from woken
     union all
-    select queue_id, 0 from timers where queue_id <> old_queue_id
+    select queue_id, 0, null from timers where queue_id <> old_queue_id
     union all
-    select target_id, 0 from held where scope = {{ scope.queue }} and kind = {{ limit.concurrency }} and jobs > 0
+    select target_id, 0, null from held where scope = {{ scope.queue }} and kind = {{ limit.concurrency }} and jobs > 0
 ) as news
 group by queue_id
