@@ -25,6 +25,7 @@ def main() -> None:
         check_contents(wheel)
         python = install(wheel, workshop)
         try_tutorial(python, workshop)
+        try_outbox_extras(wheel, python)
 
 
 def build_wheel(workshop: Path) -> Path:
@@ -53,6 +54,18 @@ def install(wheel: Path, workshop: Path) -> Path:
     python = environment / "bin" / "python"
     bootstrap.run_uv(uv, "pip", "install", "--quiet", "--python", str(python), str(wheel), "psycopg[binary]")
     return python
+
+
+def try_outbox_extras(wheel: Path, python: Path) -> None:
+    """The test environment has packages that the extras may forget to require."""
+    uv = bootstrap.find_uv() or bootstrap.install_uv()
+    for extra, modules in {
+        "outbox": "kombu.transport.pyamqp, kombu.transport.redis, kombu.transport.SQS",
+        "kafka": "confluent_kafka",
+        "celery": "celery.app.amqp",
+    }.items():
+        bootstrap.run_uv(uv, "pip", "install", "--quiet", "--python", str(python), f"{wheel}[{extra}]")
+        subprocess.run([python, "-c", f"import {modules}"], check=True)
 
 
 def try_tutorial(python: Path, workshop: Path) -> None:
