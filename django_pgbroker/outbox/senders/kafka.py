@@ -54,7 +54,8 @@ class KafkaSender(Sender):
                     on_delivery=partial(report, message),
                 )
             except KafkaException as error:
-                if error.args[0].code() != KafkaError.MSG_SIZE_TOO_LARGE:
+                cause: KafkaError = error.args[0]
+                if cause.code() != KafkaError.MSG_SIZE_TOO_LARGE:
                     raise
                 yield message, Discard("The message is too large. Raise 'message.max.bytes' in 'options'.")
             except (TypeError, BufferError) as error:
