@@ -67,6 +67,7 @@ from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.stops import JobStopped, StopKind
 from django_pgbroker.domain.verb_report import Refusal, RefusalKind, VerbReport
+from django_pgbroker.domain.version import __version__ as __version__
 from django_pgbroker.domain.workflows.completion import at_least, share
 from django_pgbroker.domain.workflows.dependencies import Dependency
 from django_pgbroker.domain.workflows.dependency_states import GroupState

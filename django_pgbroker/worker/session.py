@@ -14,6 +14,7 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.executor_kinds import ExecutorKind
 from django_pgbroker.domain.failures.breakers import StoredBreaker
 from django_pgbroker.domain.names import OUTBOX_QUEUE, is_delivery
+from django_pgbroker.domain.version import __version__
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.runtime.database_clock import DatabaseClock
@@ -38,8 +39,6 @@ from django_pgbroker.tenancy import all_tenants
 from django_pgbroker.worker.fetching.poller import QueuePoller
 from django_pgbroker.worker.handlers.link import Directory
 from django_pgbroker.worker.options import WorkerOptions
-
-VERSION = "0.1.0"
 
 #: Statements take milliseconds. After this timeout the poll cycle is retried.
 _STATEMENT_TIMEOUT = "10s"
@@ -178,7 +177,7 @@ def open_session(options: WorkerOptions) -> Session:
         name=options.name,
         hostname=socket.gethostname(),
         process_id=os.getpid(),
-        version=VERSION,
+        version=__version__,
         queues={share.name: share.weight for share in options.queues},
         job_type_ids=type_ids.values(),
         concurrency=sum(options.capacity_of(kind) for kind in {poller.kind for poller in pollers}),
