@@ -4,9 +4,12 @@ import gc
 import signal
 
 import hypothesis
+import pytest
+from django.conf import settings
 
 pytest_plugins = [
     "tests.fixtures.parallel",
+    "tests.fixtures.extended",
     "tests.fixtures.server",
     "tests.fixtures.database",
     "tests.fixtures.schedules",
@@ -22,10 +25,18 @@ hypothesis.settings.load_profile("steady")
 
 
 def pytest_configure():
-    """A shell starts background commands with SIGINT ignored. The processes that tests interrupt would inherit that."""
+    # A shell starts background commands with SIGINT ignored. The processes that tests interrupt would inherit that.
     signal.signal(signal.SIGINT, signal.default_int_handler)
+    # The default hasher takes about a second per password. It is still needed to read the demo's password.
+    settings.PASSWORD_HASHERS = ["django.contrib.auth.hashers.MD5PasswordHasher", *settings.PASSWORD_HASHERS]
 
 
-def pytest_collection_finish():
+@pytest.hookimpl(wrapper=True)
+def pytest_collection():
     """Keep the collected tests out of garbage collection, where each full pass over them would pause all threads."""
-    gc.freeze()
+    gc.disable()
+    try:
+        return (yield)
+    finally:
+        gc.freeze()
+        gc.enable()

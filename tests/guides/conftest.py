@@ -4,7 +4,7 @@ from functools import partial
 import pytest
 
 from tests.fixtures.server import embedded_binaries
-from tests.versions.conftest import release  # noqa: F401
+from tests.versions.conftest import release, releases  # noqa: F401
 
 pytest.register_assert_rewrite("tests.guides.deployment")
 

@@ -34,8 +34,8 @@ CHECKSUMS = " union all ".join(
 LARGE_FILES = "select relfilenode from pg_class where relkind = 'r' and pg_relation_size(oid) > 1e7 order by 1"
 
 
-def test_dump_and_migrate_under_load_then_restore_the_old_dump_with_the_new_release(deploy, release):
-    site = deploy(package=release)
+def test_dump_and_migrate_under_load_then_restore_the_old_dump_with_the_new_release(deploy, releases):
+    site = deploy(package=releases["0.1.0"])
     site.db.sql(ADD_HISTORY)
     site.add_backlog(500_000)
     checksums, files = sorted(site.db.sql(CHECKSUMS)), site.db.sql(LARGE_FILES)
@@ -45,7 +45,7 @@ def test_dump_and_migrate_under_load_then_restore_the_old_dump_with_the_new_rele
     site.follow("backup", "Back up, restore and replicate")
 
     site.package = ROOT
-    site.follow("upgrade", "Upgrade")
+    site.follow("deploy", "Upgrade")
     site.wait_for_progress()
     assert site.finish() == set()
     assert (sorted(site.db.sql(CHECKSUMS)), site.db.sql(LARGE_FILES)) == (checksums, files)

@@ -1,8 +1,10 @@
-"""Follow docs/how-to/upgrade.md under load."""
+"""Follow the upgrade section of docs/how-to/deploy.md under load."""
+
+import re
 
 import pytest
 
-from tests.guides.deployment import ROOT, stop
+from tests.guides.deployment import ROOT, read_block, stop
 
 pytestmark = pytest.mark.drill
 
@@ -15,7 +17,7 @@ def test_upgrade_roll_back_and_migrate_again(deploy, release):
 
     def roll_out(package, heading):
         site.package = package
-        site.follow("upgrade", heading)
+        site.follow("deploy", heading)
         site.wait_for_progress()
         replacements = site.start_load()
         stop(*running)
@@ -25,10 +27,11 @@ def test_upgrade_roll_back_and_migrate_again(deploy, release):
     running = roll_out(ROOT, "Upgrade")
     assert [each for each in site.doctor().values() if each["level"] == "unseen"] == []
     running = roll_out(release, "Roll back")
-    assert site.doctor()["migrations"]["level"] == "warning"
+    is_schema_newer = site.db.sql(migrations) != released
+    assert site.doctor()["migrations"]["level"] == ("warning" if is_schema_newer else "ok")
 
     site.package = ROOT
-    site.follow("upgrade", "Roll back the schema")
+    site.run(re.sub(r"\d{4}$", released[-1][:4], read_block("deploy", "Roll back the schema", "console")))
     assert site.db.sql(migrations) == released
     site.wait_for_progress()
 

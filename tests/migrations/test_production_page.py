@@ -1,4 +1,4 @@
-"""What docs/how-to/run-in-production.md says of rights, connections and the list form, tried."""
+"""What docs/how-to/deploy.md says of rights, connections and the list form, tried."""
 
 import signal
 import time
@@ -11,9 +11,9 @@ from psycopg import sql
 
 from tests.migrations.conftest import ROOT, Database, Project, finish
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
-PAGE = (ROOT / "docs/how-to/run-in-production.md").read_text()
+PAGE = (ROOT / "docs/how-to/deploy.md").read_text()
 #: What release 0.1.0 documented.
 GRANTS = """
 grant usage on schema pgbroker to shop;

@@ -1,7 +1,8 @@
 """Databases of their own, which a role without any privilege owns."""
 
+import json
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
 from secrets import token_hex
@@ -13,14 +14,15 @@ from psycopg import sql
 
 from tests.drills.crew import Crew
 from tests.migrations.conftest import newest_params
+from tests.outbox.endpoint import serve
 from tests.scenarios.processes import LONG_LEASE
-from tests.versions.release import Shop, extract_release
+from tests.versions.release import RELEASES, Shop, extract_release
 
 __all__ = ["newest_params"]
 
 
-@pytest.fixture
-def owned_database(newest_params: dict[str, Any]) -> Iterator[dict[str, Any]]:
+@contextmanager
+def create_owned_database(newest_params: dict[str, Any]) -> Iterator[dict[str, Any]]:
     """An empty database as an entry of ``DATABASES``; its user owns it and is no superuser."""
     name = f"pgbroker_{token_hex(6)}"
     with psycopg.connect(**newest_params, dbname="postgres", autocommit=True) as connection:
@@ -35,22 +37,64 @@ def owned_database(newest_params: dict[str, Any]) -> Iterator[dict[str, Any]]:
 
 
 @pytest.fixture
-def owner_crew(owned_database: dict[str, Any]) -> Iterator[Crew]:
-    """Processes that work as the owner."""
-    crew = Crew(owned_database, LONG_LEASE)
+def owned_database(newest_params):
+    with create_owned_database(newest_params) as database:
+        yield database
+
+
+@contextmanager
+def closing_crew(database):
+    crew = Crew(database, LONG_LEASE)
     yield crew
     crew.end()
     crew.show()
 
 
+@pytest.fixture
+def owner_crew(owned_database):
+    """Processes that work as the owner."""
+    with closing_crew(owned_database) as crew:
+        yield crew
+
+
+@pytest.fixture
+def second_crew(newest_params):
+    """The same for a second database."""
+    with create_owned_database(newest_params) as database, closing_crew(database) as crew:
+        yield crew
+
+
 @pytest.fixture(scope="session")
-def release(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """A folder with the released package and its docs."""
-    return extract_release(tmp_path_factory.mktemp("release"))
+def releases(tmp_path_factory):
+    """For each released version, a folder with its package and docs."""
+    return {name: extract_release(commit, tmp_path_factory.mktemp("release")) for name, commit in RELEASES.items()}
+
+
+@pytest.fixture(params=RELEASES)
+def release(request, releases):
+    return releases[request.param]
 
 
 @pytest.fixture
 def shop(owned_database: dict[str, Any], tmp_path: Path) -> Iterator[Callable[[Path], Shop]]:
     """Return the shop project for a version of the package. All versions share one database and ``tmp_path``."""
+    environment = {"DJANGO_SETTINGS_MODULE": "shop.settings", "SHOP_DATABASE": json.dumps(owned_database)}
     with ExitStack() as cleanup:
-        yield partial(Shop, folder=tmp_path, database=owned_database, cleanup=cleanup)
+        yield partial(Shop, folder=tmp_path, environment=environment, cleanup=cleanup)
+
+
+@pytest.fixture
+def webhook():
+    with serve() as endpoint:
+        yield endpoint
+
+
+@pytest.fixture
+def billing(second_crew, webhook, shop):
+    """Like ``shop``, with the settings and jobs in ``billing/``."""
+    environment = shop.keywords["environment"] | {
+        "DJANGO_SETTINGS_MODULE": "billing.settings",
+        "BILLING_DATABASE": json.dumps(second_crew.database),
+        "BILLING_WEBHOOK": json.dumps(webhook.options),
+    }
+    return partial(shop, environment=environment)

@@ -1,6 +1,5 @@
 """Extract the released code from git, and run the shop project on any version of the package."""
 
-import json
 import os
 import subprocess
 import sys
@@ -10,20 +9,22 @@ from dataclasses import dataclass
 from io import BytesIO
 from pathlib import Path
 from tempfile import NamedTemporaryFile
-from typing import Any
 
 ROOT = Path(__file__).parents[2]
 
-#: The commit that the working tree must stay compatible with. Regenerate public_surface.txt when you change it.
-RELEASE = "66ddd3ad66adad04ef8cb53902bd8b7d65f2e966"
+#: The commits that the working tree must stay compatible with, oldest first.
+RELEASES = {
+    "0.1.0": "66ddd3ad66adad04ef8cb53902bd8b7d65f2e966",
+    "0.2.0": "f7e1eff0c1eddc53d9fc06c20f0270b10c30a2a8",
+}
 
 
-def extract_release(folder: Path) -> Path:
-    command = ["git", "archive", RELEASE, "django_pgbroker", "docs"]
+def extract_release(commit: str, folder: Path) -> Path:
+    command = ["git", "archive", commit, "django_pgbroker", "docs", "pyproject.toml"]
     git = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
     if git.returncode:
         raise RuntimeError(
-            f"Cannot read the released commit {RELEASE}: {git.stderr.decode().strip()}. "
+            f"Cannot read the released commit {commit}: {git.stderr.decode().strip()}. "
             "In a shallow clone, run `git fetch --unshallow`."
         )
     with tarfile.open(fileobj=BytesIO(git.stdout)) as archive:
@@ -55,7 +56,7 @@ class Shop:
 
     package: Path
     folder: Path
-    database: dict[str, Any]
+    environment: dict[str, str]
     cleanup: ExitStack
 
     def start(self, command: str) -> Process:
@@ -63,8 +64,7 @@ class Shop:
         environment = {
             **os.environ,
             "PYTHONPATH": f"{self.package}{os.pathsep}{Path(__file__).parent}",
-            "DJANGO_SETTINGS_MODULE": "shop.settings",
-            "SHOP_DATABASE": json.dumps(self.database),
+            **self.environment,
         }
         process = Process([sys.executable, "-u", "-m", *command.split()], self.folder, environment)
         self.cleanup.callback(process.close)

@@ -1,4 +1,4 @@
-"""A rolling upgrade from the release to the working tree loses no data and interrupts no worker or producer."""
+"""A rolling upgrade from each release to the working tree loses no data and interrupts no worker or producer."""
 
 import json
 import re
@@ -8,6 +8,7 @@ import pytest
 from django_pgbroker import JobState
 from tests.maintenance.waiting import wait_until
 from tests.versions.release import ROOT
+from tests.versions.stored_rows import assert_rows_kept, read_tables
 
 pytestmark = pytest.mark.slow
 
@@ -18,27 +19,10 @@ RESULTS = [
     "running since attempt 1", "snoozed",
 ]  # fmt: skip
 
-TABLES = """
-select array_agg(oid::regclass::text) from pg_class
-where relnamespace = 'pgbroker'::regnamespace and relkind in ('r', 'p') and not relispartition
-"""
-
 LIVE_COMPLETED = """
 select coalesce(array_agg(id order by id), '{}') from pgbroker.archived_job
 where result::text = '"live"' and attempt = 1
 """
-
-
-def read_tables(crew):
-    query = "select jsonb_agg(to_jsonb(each) - 'declared_at') from {} as each"  # every migrate updates declared_at
-    return {table: crew.one(query.format(table)) or [] for table in crew.one(TABLES)}
-
-
-def assert_rows_kept(before, after):
-    """New tables, rows and columns are allowed."""
-    for table, rows in before.items():
-        for row in rows:
-            assert any(row.items() <= other.items() for other in after[table]), f"{table} lost or changed {row}"
 
 
 def assert_finished(crew):
@@ -88,6 +72,7 @@ def test_an_upgrade_under_load_keeps_all_data_and_the_new_code_finishes_it(shop,
     assert_finished(owner_crew)
 
 
+@pytest.mark.extended(except_ids=["0.1.0-new", "0.2.0-new"])
 @pytest.mark.parametrize("producer", ["old", "new"])
 def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, owner_crew, producer):
     old, new = shop(release), shop(ROOT)
@@ -101,6 +86,7 @@ def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, own
     assert_finished(owner_crew)
 
 
+@pytest.mark.extended(except_ids=["0.1.0"])
 def test_new_code_can_check_stored_jobs_before_migrating(shop, release, owner_crew):
     shop(release).run("shop migrate populate")
 
@@ -112,8 +98,9 @@ def test_new_code_can_check_stored_jobs_before_migrating(shop, release, owner_cr
     assert report["problems"] == []
 
 
-def test_tags_survive_the_old_code(shop, release, owner_crew):
-    old, new = shop(release), shop(ROOT)
+@pytest.mark.extended
+def test_tags_survive_a_release_without_tags(shop, releases, owner_crew):
+    old, new = shop(releases["0.1.0"]), shop(ROOT)
     new.run("shop migrate enqueue_tagged")
     old.run("shop retry_and_redrive")
     new.run("shop check_tagged")

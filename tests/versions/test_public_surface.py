@@ -1,6 +1,6 @@
-"""The public surface of the release may grow but not shrink.
+"""The public surface of each release may grow but not shrink.
 
-To regenerate the snapshot, which always describes the released commit and never the working tree:
+A snapshot describes a released commit, never the working tree. To write the one for the latest release:
 
     UPDATE_SURFACE=1 .venv/bin/python -m pytest -m slow tests/versions/test_public_surface.py
 """
@@ -13,15 +13,15 @@ import pytest
 
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.test_health import ask, ports_of
-from tests.versions.release import ROOT
+from tests.versions.release import RELEASES, ROOT
 from tests.versions.shop.key_paths import keys
 
-pytestmark = [pytest.mark.oldest, pytest.mark.slow]
+pytestmark = pytest.mark.slow
 
-SNAPSHOT = Path(__file__).with_name("public_surface.txt")
+SNAPSHOTS = Path(__file__).with_name("public_surface")
 
 
-def read_surface(shop, crew):
+def read_surface(shop, billing, crew):
     log = shop.run("shop migrate populate hold")
     worker = shop.start("django pgbroker_worker --queues live --no-maintenance --health-port 0")
     wait_until(lambda: crew.one("select 1 from pgbroker.job_progress"), "a job reports progress")
@@ -29,12 +29,16 @@ def read_surface(shop, crew):
     shop.run("shop describe")
     lines = set((shop.folder / "surface.txt").read_text().splitlines())
 
+    wait_until(lambda: ask(ports_of(worker)[0], "/backlog")[0] == 200, "the backlog is known")
+    lines.update(keys("json /backlog ", ask(ports_of(worker)[0], "/backlog")[1]))
     worker.terminate()  # /readyz includes a reason only while it fails
     wait_until(lambda: "worker.draining" in worker.output, "the worker drains")
     for path in ("/livez", "/readyz", "/unknown"):
         lines.update(keys(f"json {path} ", ask(ports_of(worker)[0], path)[1]))
     (shop.folder / "stop").touch()
     assert worker.wait(60) == 0
+    billing.run("shop billing.migrate billing.describe")
+    lines.update((shop.folder / "surface.txt").read_text().splitlines())
     # Some job events have computed names, which a search of the source misses.
     return lines | {f"events {name}" for name in re.findall(r"\bjob\.\w+", log + worker.output)}
 
@@ -46,18 +50,20 @@ def breaking_changes(released, current):
     return sorted(removed + required)
 
 
-def test_the_released_surface_is_intact(shop, owner_crew, release):
+def test_the_released_surfaces_are_intact(shop, billing, owner_crew, releases):
     if os.environ.get("UPDATE_SURFACE"):
+        *_, (latest, release) = releases.items()
         page = (release / "docs/how-to/logging.md").read_text()
-        events = {f"events {name}" for name in re.findall(r"^\| `([\w.]+)` \|", page, re.MULTILINE)}
-        current = read_surface(shop(release), owner_crew)
+        events = {f"events {name}" for name in re.findall(r"^\| `(\w+\.\w+)` \|", page, re.MULTILINE)}
+        current = read_surface(shop(release), billing(release), owner_crew)
         lines = events | {line for line in current if not line.startswith("events ")}
-        SNAPSHOT.write_text("\n".join(sorted(lines)) + "\n")
+        (SNAPSHOTS / f"{latest}.txt").write_text("\n".join(sorted(lines)) + "\n")
     else:
-        current = read_surface(shop(ROOT), owner_crew)
+        current = read_surface(shop(ROOT), billing(ROOT), owner_crew)
 
-    changes = breaking_changes(set(SNAPSHOT.read_text().splitlines()), current)
-    assert not changes, "\n".join(changes)
+    for version in RELEASES:
+        changes = breaking_changes(set((SNAPSHOTS / f"{version}.txt").read_text().splitlines()), current)
+        assert not changes, "\n".join([f"Since {version}:", *changes])
 
 
 def test_only_removals_and_new_requirements_are_breaking():

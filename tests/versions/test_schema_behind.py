@@ -6,7 +6,7 @@ import pytest
 
 from tests.versions.release import ROOT
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 LATER = """
 from django.db import migrations

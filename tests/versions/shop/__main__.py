@@ -1,4 +1,4 @@
-"""Run functions of ``shop.steps`` in one process: ``python -m shop migrate populate``."""
+"""Run functions of ``shop.steps`` or ``billing.steps`` in one process: ``python -m shop migrate billing.park``."""
 
 import os
 import sys
@@ -11,5 +11,6 @@ import django_pgbroker
 
 assert Path(django_pgbroker.__file__).parents[1] == Path(os.environ["PYTHONPATH"].split(os.pathsep)[0])
 django.setup()
-for name in sys.argv[1:]:
-    getattr(import_module("shop.steps"), name)()
+for step in sys.argv[1:]:
+    app, _, name = step.rpartition(".")
+    getattr(import_module(f"{app or 'shop'}.steps"), name)()

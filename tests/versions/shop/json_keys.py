@@ -18,12 +18,15 @@ breakers list; breakers show type:shop.broken; errors list; errors show {error};
 jobs list; jobs list --finished; queues list; signals list; types list; types show shop.broken; workers list
 types show shop.suspect; schedules list; schedules show declared; schedules show due; schedules next; schedules sync
 schedules check --job shop.echo --arguments {arguments} --cron @daily --tz UTC
+check --dead-letters; dbroles check; export --tenant acme --output export.jsonl; holds list; reencrypt; reindex
+limits list; limits show shop.wait; holds release default --reason done
 """
 
 #: Run first, to give the reads more to show and the actions something to undo.
 SETUP = """
 breakers open type:shop.broken; errors mute {error}; errors quarantine {error}; errors note {error} text
 queues pause default; schedules disable declared; workers pause-queue live {worker}
+limits set shop.wait --concurrency 5; holds place default --reason audit
 """
 
 #: Run with --dry-run, so that each of them finds the same data.
@@ -40,20 +43,28 @@ schedules enable declared; schedules run-now due; schedules delete due
 schedules backfill due --from 2024-01-01T00:00Z --to 2024-01-01T00:02Z
 signals send paid; types quarantine shop.echo; types release shop.suspect
 workers drain {worker}; workers stop {worker}; workers set {worker} --concurrency 3
-workers resume-queue live {worker}
+workers resume-queue live {worker}; limits reset shop.wait; erase --tenant acme
 """
 
-#: Keys that are data or labels (worker names, table names), or that depend on what else runs on the server.
-UNSTABLE = re.compile(r"\[clocks]\.figures\.|\[sizes]\.figures\.(?!job\b)|figures\.(holders|waits|slots)\[|policies\.")
+#: Keys that are data or labels (worker names, table names), or that depend on what else runs on the server, or on
+#: whether a minute ends during the test.
+UNSTABLE = re.compile(
+    r"\[clocks]\.figures\.|\[sizes]\.figures\.(?!job\b)|figures\.(holders|waits|slots)\[|policies\."
+    r"|pgbroker\.schedule\.missed|occurrences\[]\.missed\."
+)
 
 
 def describe():
     for line in command_lines():
-        name = ":".join(word for word in line.split()[:2] if word[0].isalpha())
-        yield from (key for key in keys(f"json pgbroker_{name} ", run(line)) if not UNSTABLE.search(key))
+        yield from keys_of(line)
     # The benchmarks take too long to run here. They print these dataclasses.
     for report in dataclasses_with("server_version", "cpus"):
         yield from (f"json pgbroker_bench:{report.__name__} .{name}" for name in report.__dataclass_fields__)
+
+
+def keys_of(line, prefix=""):
+    name = ":".join(word for word in line.split()[:2] if word[0].isalpha())
+    return [key for key in keys(f"json {prefix}pgbroker_{name} ", run(line)) if not UNSTABLE.search(key)]
 
 
 def command_lines():

@@ -1,4 +1,4 @@
-"""Create and finish jobs. This code must run on both versions, so it uses only the released public API."""
+"""Create and finish jobs. This code must run on all versions, so it uses only the public API of 0.1.0."""
 
 import time
 from datetime import timedelta
@@ -11,7 +11,7 @@ import django_pgbroker as broker
 from django_pgbroker import JobFilter, JobState
 from django_pgbroker.models import Job, RunGroup, Schedule
 
-from . import jobs, json_keys, surface
+from . import jobs
 
 DAY = timedelta(days=1)
 
@@ -114,6 +114,8 @@ def finish():
 
 def describe():
     """Write the public surface to a file. Run ``populate`` first."""
+    from . import json_keys, surface  # They need at least 0.2.0.
+
     Path("surface.txt").write_text("\n".join({*surface.describe(), *json_keys.describe()}))
 
 

@@ -9,39 +9,58 @@ import inspect
 import pkgutil
 import re
 import sys
+import tomllib
 import typing
+from importlib import import_module
 from io import StringIO
 from pathlib import Path
 
 from django.contrib import admin
 from django.contrib.auth.models import Permission
 from django.core.management import BaseCommand, call_command, get_commands, load_command_class
+from django.db import connection
 from django.dispatch import Signal
 
 import django_pgbroker
-from django_pgbroker import middleware, signals
+from django_pgbroker import signals
 from django_pgbroker.domain import verbs
-
-from . import jobs
+from django_pgbroker.metrics.catalog import METRICS
+from django_pgbroker.urls import app_name, urlpatterns
 
 PACKAGE = "django_pgbroker"
 
 #: Users receive instances of these classes and never construct them.
-INTERNAL_CONSTRUCTORS = {"Chain", "Chord", "ChunkJob", "Group", "JobContext", "RunGroupHandle", "Signature"}
+INTERNAL_CONSTRUCTORS = {
+    "Chain", "Chord", "ChunkJob", "DeclaredJob", "EnqueuedJob", "FrozenClock", "Group", "GroupCounts", "GroupProgress",
+    "JobContext", "JobRun", "Producer", "RunGroupHandle", "Signature", "Step",
+}  # fmt: skip
+
+#: Documented names that are in no ``__all__`` of ``api()``.
+OTHER_NAMES = """
+admin.jobs_link admin.register_all middleware.tracing.TracingMiddleware worker.handlers.steps.Step
+operations.declared_job.DeclaredJob operations.declared_job.Producer
+domain.workflows.group_counts.GroupCounts domain.workflows.group_counts.GroupProgress
+"""
 
 
 def describe():
-    for category in (api, imports, settings, commands, urls, permissions, events, stored_names):
+    for category in (
+        api, imports, settings, commands, urls, permissions, events, stored_names, checks, metrics, sql, extras,
+    ):  # fmt: skip
         for line in category():
             yield f"{category.__name__} {line}"
 
 
 def api():
-    for prefix, module in (("", django_pgbroker), ("middleware.", middleware)):
-        for name in module.__all__:
-            value = getattr(module, name)
-            yield from (members if inspect.isclass(value) else signature)(prefix + name, value)
-    for name, value in (("@job", jobs.echo), ("@job.using()", jobs.echo.using())):
+    names = [*django_pgbroker.__all__, *OTHER_NAMES.split()]
+    for module in ("backend", "middleware", "outbox", "testing"):
+        names += (f"{module}.{name}" for name in pkgutil.resolve_name(f"{PACKAGE}.{module}").__all__)
+    for name in names:
+        module, _, attribute = f"{PACKAGE}.{name}".rpartition(".")
+        value = getattr(import_module(module), attribute)
+        yield from (members if inspect.isclass(value) else signature)(name, value)
+    echo = pkgutil.resolve_name("shop.jobs:echo")
+    for name, value in (("@job", echo), ("@job.using()", echo.using())):
         for method in ("enqueue", "aenqueue", "s", "using"):
             yield from signature(f"{name}.{method}", getattr(value, method))
     yield from signature("count_matching", pkgutil.resolve_name(f"{PACKAGE}.operations.job_changes.count_matching"))
@@ -58,7 +77,7 @@ def members(name, cls):
             yield f"{name}.code = {cls.code}"
     for key in own_names(cls):
         value = getattr(cls, key, None)
-        if key == "__init__" and name not in INTERNAL_CONSTRUCTORS:
+        if key == "__init__" and name.rpartition(".")[2] not in INTERNAL_CONSTRUCTORS:
             yield from signature(name, value)
         elif re.fullmatch(r"[^_].*|__(call|or|iter|len|getitem|a?enter|a?exit)__", key):
             is_method = inspect.isfunction(value) or inspect.ismethod(value)
@@ -120,6 +139,8 @@ def settings():
         yield from (field.name.upper() for field in dataclasses.fields(cls))
     for cls in dataclasses_with("ageing_seconds", "executor"):
         yield from (f"QUEUES.*.{field.name}" for field in dataclasses.fields(cls))
+    for cls in dataclasses_with("weight", "enqueue_rate"):
+        yield from (f"TENANTS.*.{field.name}" for field in dataclasses.fields(cls))
 
 
 def commands():
@@ -146,6 +167,7 @@ def arguments(name, parser, inherited):
 
 
 def urls():
+    yield from (f"{app_name}:{url.name} {url.pattern}" for url in urlpatterns)
     for model, model_admin in admin.site._registry.items():
         if model._meta.app_label == PACKAGE:
             for url in model_admin.urls:
@@ -159,8 +181,34 @@ def permissions():
 
 def events():
     """Yield every string literal that looks like an event name. The snapshot keeps the documented ones."""
+    return search_source(r'"([a-z_]+\.[a-z_]+)"')
+
+
+def checks():
+    return search_source(rf'"({PACKAGE}\.[EW]\d+)"')
+
+
+def search_source(pattern):
     for path in Path(django_pgbroker.__file__).parent.rglob("*.py"):
-        yield from re.findall(r'"([a-z_]+\.[a-z_]+)"', path.read_text(encoding="utf-8"))
+        yield from re.findall(pattern, path.read_text(encoding="utf-8"))
+
+
+def metrics():
+    for name, metric in METRICS.items():
+        yield f"pgbroker_{name} {metric.kind}"
+        yield from (f"pgbroker_{name} label {label}" for label in metric.labels.split())
+
+
+def sql():
+    with connection.cursor() as cursor:
+        cursor.execute("select pg_get_function_arguments('pgbroker.enqueue'::regproc)")
+        for position, parameter in enumerate(cursor.fetchone()[0].split(", ")):
+            yield f"pgbroker.enqueue position {position} {parameter}"
+
+
+def extras():
+    project = Path(django_pgbroker.__file__).parents[1] / "pyproject.toml"
+    return tomllib.loads(project.read_text())["project"]["optional-dependencies"]
 
 
 def stored_names():
