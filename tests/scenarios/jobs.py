@@ -157,3 +157,28 @@ def hopeless(left):
 @job("scenario.mended")
 def mended(left):
     """What failed before and works now."""
+
+
+@job("scenario.disconnect_worker", max_attempts=1)
+def disconnect_worker():
+    """Cut the worker's own connections just before returning."""
+    tell("begun")
+    wait_for_gate("outage")
+    execute(
+        "select pg_terminate_backend(pid, 30000) from pg_stat_activity"
+        " where datname = current_database() and application_name ~ '^pgbroker (worker|heartbeat) '"
+    )
+    return "kept"
+
+
+@job("scenario.until_interrupted", max_attempts=1)
+def until_interrupted(path):
+    """Run until interrupted, then create the file. The next run returns at once."""
+    if Path(path).exists():
+        return
+    tell("begun")
+    try:
+        for _ in range(LIMIT_SECONDS * 50):
+            time.sleep(0.02)
+    finally:
+        Path(path).touch()
