@@ -10,7 +10,33 @@ export PYTHON
 unexport PYTHONDONTWRITEBYTECODE
 export PYTHONPYCACHEPREFIX := $(CURDIR)/.tools/pycache
 
-.PHONY: help demo test test-slow lint docs drill bench soak stop clean environment
+PYTEST := $(RUN) -m pytest -n auto
+
+OLDEST_PYTHON ?= $(or $(wildcard .tools/python3.12/bin/python),python3.12)
+OLDEST_POSTGRES_BIN ?= /usr/lib/postgresql/15/bin
+OLDEST_PYTEST := .tools/oldest/bin/python -m pytest -n auto --postgres-bin="$(OLDEST_POSTGRES_BIN)"
+# The tests that depend most on the versions. `make drill-oldest` runs the others.
+OLDEST_IN_CI := $(addprefix tests/, \
+	admin/test_details.py admin/test_navigation.py admission/test_concurrency.py admission/test_sequences.py \
+	cases/test_b064_half_open.py databases/test_atomic_transactions.py databases/test_sessions.py \
+	management/test_doctor.py migrations/test_migrate.py models outbox/test_outbox_publish.py plans/test_hot_path.py \
+	primaries/test_forwarding.py scenarios/test_cut_connections.py store tasks/test_backend.py tasks/test_running.py \
+	tenancy/test_role_privileges.py tenancy/test_row_policies.py test_checks.py typed/test_jobs.py typed/test_values.py \
+	worker/test_timeouts.py)
+
+# The folders of each part of `make drill`. Split a part before it takes 20 minutes.
+DRILLS := admin bench faults guides histories plans scenarios
+DRILL_admin := tests/admin tests/limits
+DRILL_bench := tests/bench
+DRILL_faults := tests/drills tests/versions
+DRILL_guides := tests/guides tests/metrics
+DRILL_histories := tests/histories tests/tenancy
+DRILL_plans := tests/enqueue tests/maintenance tests/plans tests/store
+DRILL_scenarios := tests/cases tests/scenarios
+DRILL_other := $(foreach part,$(DRILLS),$(addprefix --ignore=,$(DRILL_$(part))))
+
+.PHONY: help demo test test-slow test-oldest lint docs drill bench soak stop clean
+.PHONY: environment oldest-environment compile-tests
 
 help: ## Show this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile
@@ -18,17 +44,37 @@ help: ## Show this list
 environment: ## Create or update .venv
 	@$(BOOT)
 
+# Once per environment. Otherwise each pytest process would compile the same thousands of modules at the same time.
+compile-tests: environment
+	@[ -e .venv/compiled ] || { $(RUN) -m pytest --collect-only >/dev/null 2>&1; touch .venv/compiled; }
+
+oldest-environment:
+	@$(BOOT) --python "$(OLDEST_PYTHON)" --venv .tools/oldest --requirements requirements/oldest.txt
+
 demo: environment ## Run the example project until Ctrl-C (options: ARGS=--once, ARGS="'/a folder' --once", PORT=8001)
 	@$(RUN) manage.py demo $(ARGS)
 
-test: environment ## Run the fast tests (to select tests: PYTEST_ARGS=tests/domain)
-	@$(RUN) -m pytest -n auto -m "not slow and not drill" $(PYTEST_ARGS)
+test: compile-tests ## Run the fast tests (to select tests: PYTEST_ARGS=tests/domain)
+	@$(PYTEST) -m "not slow and not drill" $(PYTEST_ARGS)
 
-test-slow: environment ## Run the tests that start processes or use large data sets
-	@$(RUN) -m pytest -n auto -m "slow and not drill" $(PYTEST_ARGS)
+test-slow: compile-tests ## Run the tests that start processes or use large data sets
+	@$(PYTEST) -m "slow and not drill" $(PYTEST_ARGS)
 
-drill: environment ## Run the long stress tests and all query plan tests (for longer random runs: DRILL_SECONDS=3600)
-	@$(RUN) -m pytest -n auto -m drill -o faulthandler_timeout=0 $(PYTEST_ARGS)
+test-oldest: oldest-environment ## Run the core tests on the oldest supported Python, Django, psycopg and PostgreSQL
+	@$(OLDEST_PYTEST) -m "(not slow or oldest) and not drill" $(OLDEST_IN_CI) $(PYTEST_ARGS)
+
+drill: ## Run all drills, or one part with `make drill-PART` (for longer random runs: DRILL_SECONDS=3600)
+	@$(MAKE) --no-print-directory --keep-going $(DRILLS:%=drill-%) drill-other drill-extended drill-oldest
+
+$(DRILLS:%=drill-%) drill-other: drill-%: compile-tests
+	@$(PYTEST) -m "drill and not extended" -o faulthandler_timeout=0 $(DRILL_$*) $(PYTEST_ARGS)
+
+drill-extended: compile-tests
+	@$(PYTEST) -m "drill and extended" $(PYTEST_ARGS)
+
+drill-oldest: oldest-environment
+	@$(OLDEST_PYTEST) -m "(not slow and not drill) or (oldest and (extended or not drill))" \
+		$(addprefix --ignore=,$(OLDEST_IN_CI)) $(PYTEST_ARGS)
 
 bench: ## Compare speed with other job queues, in about 15 minutes (options: ARGS=--help)
 	@$(BOOT) --venv .tools/bench/venv --requirements requirements/bench.txt

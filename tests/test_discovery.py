@@ -67,7 +67,7 @@ def test_every_job_is_either_found_or_reported(start, modules, found, reported):
     assert done.stdout.splitlines() == [found, reported], done.stderr
 
 
-@pytest.mark.slow
+@pytest.mark.extended
 def test_a_wrong_path_names_the_setting(start):
     assert "JOB_MODULES" in start("shop.nothing").stderr.splitlines()[-1]
 

@@ -17,7 +17,7 @@ from django_pgbroker.models import Job, Queue, StatMinute
 from tests import factories
 from tests.admin.screens import MODELS, detail_url, list_url
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 
 URL = "/admin/django_pgbroker/"
 

@@ -184,17 +184,17 @@ def read_all_pages(browser: Client, text: str) -> dict[str, str]:
     return pages
 
 
-@pytest.mark.parametrize("text", HOSTILE)
-def test_hostile_text_adds_no_element_no_attribute_and_no_link(operator: Client, text: str):
+def test_hostile_text_adds_no_element_no_attribute_and_no_link(operator: Client):
     harmless = {name: Markup(page) for name, page in read_all_pages(operator, "plain words").items()}
 
-    for name, page in read_all_pages(operator, text).items():
-        markup = Markup(page)
-        assert markup.elements == harmless[name].elements, name
-        # in a query of our own it is a value, and encoded
-        elsewhere = [target.partition("?")[0] for target in markup.targets]
-        assert not [target for target in elsewhere if "evil" in target or target.startswith("javascript")], name
-        assert escape(text) in page.replace("<wbr>", ""), name
+    for text in HOSTILE:
+        for name, page in read_all_pages(operator, text).items():
+            markup = Markup(page)
+            assert markup.elements == harmless[name].elements, (name, text)
+            # in a query of our own it is a value, and encoded
+            elsewhere = [target.partition("?")[0] for target in markup.targets]
+            assert not [each for each in elsewhere if "evil" in each or each.startswith("javascript")], (name, text)
+            assert escape(text) in page.replace("<wbr>", ""), (name, text)
 
 
 def test_the_names_are_really_on_the_pages(operator: Client):

@@ -28,7 +28,7 @@ from tests import factories
 from tests.admin.screens import detail_url, levels_of, list_url
 from tests.factories import ArchivedJobFactory, ExecutionFactory, JobFactory
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 
 KEY = UUID("0b5c9a3e-6f1d-4c57-9a41-7d2f8e1b3c60")
 
@@ -384,6 +384,7 @@ def test_large_payloads_shorten_a_batch(operator, short_scans):
     assert walk(operator, q="n=1") == newest_first(*jobs)
 
 
+@pytest.mark.extended
 def test_odd_input_never_fails(operator):
     in_each_table()
     for query in [

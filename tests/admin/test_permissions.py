@@ -55,6 +55,7 @@ def test_holders_of_every_permission_of_a_model_still_change_nothing(staff_with:
     refuse_all_writing(browser, model)
 
 
+@pytest.mark.extended(except_ids=["job", "schedule"])
 @pytest.mark.parametrize("model", MODELS)
 def test_a_superuser_changes_nothing_either(operator: Client, model: str):
     refuse_all_writing(operator, model)

@@ -14,7 +14,7 @@ from tests import factories
 from tests.admin.screens import detail_url, heading_of, list_url, make_row, sections_of
 from tests.admin.test_same_fields import run
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 
 ERROR = "Refused in shop.charge"
 

@@ -17,7 +17,7 @@ from tests import factories
 from tests.admin.screens import detail_url, list_url, notices_in, sections_of
 from tests.messages import mentions, numbers_in
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 
 
 @pytest.fixture

@@ -15,7 +15,7 @@ from tests.admin.schedules import CREATE, act, make, send, text_of
 from tests.admin.screens import detail_url, heading_of, list_url, notices_in, sections_of
 from tests.messages import mentions, numbers_in
 
-pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
+pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts"), pytest.mark.slow, pytest.mark.oldest]
 
 
 def test_one_is_disabled_with_a_reason_enabled_run_and_deleted(operator: Client):

@@ -21,7 +21,7 @@ from tests.worker.workers import quick_settings, start
 
 __all__ = ["gate", "gateway", "quick_settings", "rows", "start"]
 
-pytestmark = pytest.mark.usefixtures("broker_database")
+pytestmark = [pytest.mark.usefixtures("broker_database"), pytest.mark.slow, pytest.mark.oldest]
 
 BACKLOG = Job.objects.filter(job_type__name="tests.backlog")
 OUT_OF_ORDER = BACKLOG.exclude(claim_order=F("available_at"))

@@ -26,7 +26,7 @@ from tests.admin.screens import detail_url, heading_of, levels_of, list_url, not
 from tests.admin.test_paging import archive
 from tests.messages import mentions, numbers_in
 
-pytestmark = pytest.mark.django_db
+pytestmark = [pytest.mark.django_db, pytest.mark.slow, pytest.mark.oldest]
 
 
 def verb_url(model: str, row: Any, verb: str) -> str:

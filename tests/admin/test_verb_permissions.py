@@ -52,6 +52,9 @@ def test_every_verb_has_an_address_on_a_screen():
     assert {address.verb for address in ADDRESSES} == set(VERBS) - {SYNC_SCHEDULE, REENCRYPT_JOB}
 
 
+@pytest.mark.extended(
+    except_ids=["deadletter-job.redrive-list", "worker-worker.drain-one", "schedule-schedule.backfill-one"]
+)
 @each_address
 def test_only_a_post_by_staff_with_a_csrf_token_changes_anything(operator: Client, address: Address):
     row = address.make_row()
@@ -111,6 +114,7 @@ def test_exactly_the_two_permissions_do_it_and_the_audit_names_the_user(
     assert entry.actor == f"staff-{'-'.join(permissions)}"
 
 
+@pytest.mark.extended(except_ids=["job-job.retry-list", "job-job.move-one", "rungroup-run_group.redrive-one"])
 @each_address
 @pytest.mark.usefixtures("receipts")
 def test_a_button_stands_where_the_verb_may_be_done_and_only_there(staff_with: Callable[..., Client], address: Address):

@@ -12,7 +12,7 @@ from django_pgbroker.models import Job
 from tests.admission.claimers import ids, override
 from tests.store.jobs import completed
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 FAIR = {"default": {"fair": True}, "other": {}}
 

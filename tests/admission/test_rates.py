@@ -40,6 +40,7 @@ def test_jobs_wait_for_their_token_without_using_an_attempt(declare, connect, at
     assert third.status() is JobState.PARKED
 
 
+@pytest.mark.extended(except_ids=["10-4-0.11"])
 @pytest.mark.parametrize(("limit", "burst", "step"), [(5, 1, 0.013), (100, 1, 0.017), (10, 4, 0.11)])
 def test_no_period_has_too_many_starts_and_late_polls_lose_few(declare, connect, at, *, limit, burst, step):
     job = declare(rate_limit=RateLimit(limit, per=1, burst=burst))(call)

@@ -10,7 +10,7 @@ from django_pgbroker.domain.schedules.schedule_spec import read_schedule
 from django_pgbroker.domain.workflows.dependency_states import CompletionPolicy
 from tests import factories
 
-pytestmark = [pytest.mark.slow, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
+pytestmark = [pytest.mark.extended, pytest.mark.browser, pytest.mark.django_db(transaction=True)]
 
 DESK, PHONE = {"width": 1280, "height": 900}, {"width": 390, "height": 844}
 

@@ -39,6 +39,7 @@ def test_a_bulk_action_runs(page: Page):
     assert list(Job.objects.all()) == [kept]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("chosen", "system"), [("light", "dark"), ("dark", "light")])
 def test_inputs_and_badges_follow_the_chosen_mode(page: Page, chosen, system):
     factories.ScheduleFactory()
@@ -57,6 +58,7 @@ def test_inputs_and_badges_follow_the_chosen_mode(page: Page, chosen, system):
         assert abs(brightness(field, "color") - background) > 0.5
 
 
+@pytest.mark.extended
 def test_filters_open_by_keyboard(page: Page):
     factories.ErrorGroupFactory()
     page.goto("errorgroup/")

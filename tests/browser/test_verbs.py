@@ -35,6 +35,7 @@ def expect_message(page: Page, value: object) -> None:
     expect(page.locator(".messagelist .success")).to_contain_text(re.compile(rf"\b{value}\b"))
 
 
+@pytest.mark.extended
 def test_a_queue_is_paused_with_a_reason_and_resumed(page: Page):
     queue = factories.QueueFactory(name="mail")
     page.goto("queue/")
@@ -54,6 +55,7 @@ def test_a_queue_is_paused_with_a_reason_and_resumed(page: Page):
     assert [entry.action for entry in AuditEntry.objects.order_by("id")] == ["queue.pause", "queue.resume"]
 
 
+@pytest.mark.extended
 def test_dead_letters_are_retried_and_redriven(page: Page):
     one, two = factories.ArchivedJobFactory.create_batch(2, dead=True)
     page.goto(f"deadletter/{one.pk}/change/")
@@ -72,6 +74,7 @@ def test_dead_letters_are_retried_and_redriven(page: Page):
     assert jobs[two.pk].max_attempts - jobs[two.pk].attempt == 1
 
 
+@pytest.mark.extended
 def test_a_cancel_needs_its_reason(page: Page):
     waiting = factories.JobFactory()
     page.goto(f"job/{waiting.pk}/change/")
@@ -86,6 +89,7 @@ def test_a_cancel_needs_its_reason(page: Page):
     assert mentions(ArchivedJob.objects.get().reason, "root", "ordered twice")
 
 
+@pytest.mark.extended
 def test_going_back_from_a_question_does_nothing(page: Page):
     waiting = factories.JobFactory()
     page.goto(f"job/{waiting.pk}/change/")
@@ -111,6 +115,7 @@ def test_a_selection_is_discarded(page: Page):
     assert [each.pk for each in ArchivedJob.objects.filter(state=JobState.DEAD)] == [dead[2].pk]
 
 
+@pytest.mark.extended
 def test_all_that_match_a_filter_are_moved(page: Page):
     factories.QueueFactory(name="slow")
     mail = factories.QueueFactory(name="mail")
@@ -136,6 +141,7 @@ def receipts() -> Any:
     registry.forget("shop.print_receipt")
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("receipts")
 def test_a_job_is_enqueued_by_a_form_that_names_its_mistakes(page: Page):
     page.goto("job/")

@@ -140,6 +140,7 @@ def test_b026_two_schedulers_released_at_one_instant_make_one_job_a_week(schedul
     assert schedules.state(schedule, "next_run_at") == due + 8 * WEEK
 
 
+@pytest.mark.extended
 def test_b027_three_schedulers_of_one_host_that_are_killed_and_started_again_make_ten_jobs_in_ten_minutes(schedules):
     begin = datetime(2026, 3, 2, 9, tzinfo=UTC)
     schedules.set_clock(begin - MINUTE)
@@ -166,6 +167,7 @@ def test_b027_three_schedulers_of_one_host_that_are_killed_and_started_again_mak
     assert schedules.rows.one("select count(*) from pgbroker.job") == 10
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("drift", [-30, 30])
 def test_b028_the_clock_of_a_process_has_no_say_whether_it_is_fast_or_slow(schedules, drift):
     """The database's clock is moved against that of the process, which is the same thing; it alone counts."""

@@ -53,6 +53,7 @@ def test_b037_what_was_committed_runs_or_goes_back_and_the_worker_ends_well(stor
         assert story.count("done") == Execution.objects.count()
 
 
+@pytest.mark.extended
 def test_b037_a_worker_that_goes_while_the_database_is_silent_leaves_the_job_to_its_lease(story, proxy, start_process):
     """Its next connection is silent too, so nobody learns what was committed; another worker takes the job."""
     with start_through(proxy, **SELDOM, **SHORT_LEASE, DRAIN_SECONDS=0.2) as worker:

@@ -13,6 +13,7 @@ from tests.scenarios.processes import SHORT_LEASE
 pytestmark = pytest.mark.slow
 
 
+@pytest.mark.extended
 def test_b038_a_job_comes_back_although_its_dead_worker_seems_to_live_under_the_same_name(start_process, story, rows):
     """The row of the dead one even beats: recovery asks the lease of the job and nobody else."""
     first = start_process("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE)

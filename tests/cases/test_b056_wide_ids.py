@@ -25,6 +25,7 @@ def wide(rows):
     rows.run("select setval('pgbroker.lease_token_seq', %s)", token)
 
 
+@pytest.mark.extended
 def test_b056_workers_that_complete_fail_and_die_and_the_pages_about_it(wide, start_process, story, rows, operator):
     workers = [start_process("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]
     for worker in workers:

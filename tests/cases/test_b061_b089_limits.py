@@ -12,7 +12,7 @@ from tests.scenarios.processes import SHORT_LEASE
 
 __all__ = ["limited", "start_limited"]
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 
 def are_completed(handles):

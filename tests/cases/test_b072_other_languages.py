@@ -147,6 +147,7 @@ def decisions_on_texts(source: str) -> Iterator[str]:
         yield from (ast.unparse(node) for part in parts if _is_message(part, errors))
 
 
+@pytest.mark.extended
 def test_b072_nothing_is_decided_by_the_text_of_an_error():
     for path in sorted(PACKAGE.rglob("*.py")):
         assert list(decisions_on_texts(path.read_text())) == [], path

@@ -44,6 +44,7 @@ def connect_as_worker(request, roles, settings, bounce):
     run_sql("drop table invoice")
 
 
+@pytest.mark.extended(except_ids=["pgbouncer"])
 def test_b087_no_tenant_survives_its_job(connect_as_worker, declare, run_until_empty):
     seen = []
 

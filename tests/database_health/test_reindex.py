@@ -26,7 +26,7 @@ from tests.maintenance.waiting import wait_until
 from tests.migrations.conftest import as_alias
 from tests.tenancy.roles import run_sql
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 BLOATED = ["job_claim", "job_payload_pkey", "job_pkey"]
 

@@ -78,6 +78,7 @@ def test_every_command_is_covered():
     assert running("migrate", "pgbroker_worker", "pgbroker_scheduler", "pgbroker_reaper") == list(SERVICES)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", cases("migrate"))
 def test_migrate_creates_the_tables(project, name):
     project.run(*SERVICES[name].command[1:])

@@ -39,6 +39,7 @@ def walked(walker: Walker, year: int) -> list[datetime]:
     return walker.between(datetime(year, 1, 1, tzinfo=UTC), datetime(year + 1, 1, 1, tzinfo=UTC))
 
 
+@pytest.mark.extended(except_ids=["Australia/Lord_Howe"])
 @pytest.mark.parametrize("zone", YEARS)
 def test_an_hourly_schedule_runs_every_hour_of_real_time(zone):
     year = YEARS[zone]
@@ -50,6 +51,7 @@ def test_an_hourly_schedule_runs_every_hour_of_real_time(zone):
     assert len(runs) == (8759 if zone == "Australia/Lord_Howe" else 8760)
 
 
+@pytest.mark.extended(except_ids=["skip-first-America/Santiago", "skip-first-Pacific/Apia"])
 @pytest.mark.parametrize("zone", YEARS)
 @pytest.mark.parametrize(("missing", "repeated"), POLICIES)
 def test_a_night_schedule_runs_as_often_as_its_policies_say(zone, missing, repeated):

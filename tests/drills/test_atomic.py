@@ -44,6 +44,7 @@ def check_each_once(crew, handles):
         assert connection.execute(completed, [ids]).fetchone()[0] == len(ids)
 
 
+@pytest.mark.extended(except_ids=["closing"])
 @pytest.mark.parametrize("point", crash_points.ATOMIC_POINTS)
 def test_a_worker_killed_at_any_step_pays_exactly_once(crew, point):
     doomed = crew.start_worker("--concurrency", "2", "--no-maintenance", crash=f"{point}:3")
@@ -83,6 +84,7 @@ def proxy(crew):
     made.close()
 
 
+@pytest.mark.extended
 def test_connections_cut_while_the_server_commits_leave_the_outcome_unknown_and_pay_exactly_once(crew, proxy):
     """The commit goes on in the server; the worker hears nothing, judges it failed, and the fence refuses that."""
     crew.run(IN_COMMIT)

@@ -59,6 +59,7 @@ def test_workers_killed_at_each_step_lose_nothing_and_complete_nothing_twice(cre
     assert done in lost_claims(crew, doomed[crash_points.ACKNOWLEDGING].pid)
 
 
+@pytest.mark.extended
 def test_a_reaper_killed_in_mid_sweep_has_taken_nothing_back(crew):
     doomed = crew.start_worker("--concurrency", "4", "--no-maintenance", crash=f"{crash_points.HANDLER}:1")
     wait_until(lambda: doomed.says("worker.started"), "it is ready", 30)
@@ -76,6 +77,7 @@ def test_a_reaper_killed_in_mid_sweep_has_taken_nothing_back(crew):
     assert crew.one("select count(*) from pgbroker.execution where outcome = 6") == running
 
 
+@pytest.mark.extended
 def test_a_killed_child_fails_its_job_and_a_child_left_behind_holds_nothing_up(crew):
     handles = [job.enqueue() for job in (jobs.lose_a_child, jobs.leave_a_child)]
     crew.job_ids += [handle.id for handle in handles]

@@ -123,6 +123,7 @@ def start_again_where_it_gave_up(crew: Crew, proxy: Proxy, far: ManageProcess) -
     return start_far(crew, proxy)
 
 
+@pytest.mark.extended
 def test_a_worker_behind_a_network_that_swallows_everything_loses_its_jobs_and_gives_up_or_works_on(crew, proxy):
     far = start_far(crew, proxy)
     near = crew.start_worker("--concurrency", "4").wait_until_ready()

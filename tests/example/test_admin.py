@@ -10,6 +10,7 @@ from example_project.documents.models import Batch, Document
 from example_project.documents.summary import open_folders
 
 
+@pytest.mark.extended(except_ids=["document"])
 @pytest.mark.parametrize("model", ["batch", "document", "catalogueentry"])
 def test_a_screen_lists_and_shows_what_the_jobs_wrote_and_changes_nothing(admin_client: Client, model: str) -> None:
     batch, paths = Batch.objects.create(folder="/somewhere"), (Path("/somewhere/<b>one</b>.py"),)

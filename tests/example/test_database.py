@@ -12,7 +12,7 @@ from tests.shell.clones import Clone
 
 from .demo_process import Demo
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 RUNS_ON = "Ctrl-C"
 

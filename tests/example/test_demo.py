@@ -88,6 +88,7 @@ def check_comparison_finds_every_falsified_row(folder: Path) -> None:
     assert compare(batch, paths) == whole
 
 
+@pytest.mark.extended
 def test_the_admin_opens_with_the_printed_password_until_ctrl_c_ends_everything(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)
@@ -116,6 +117,7 @@ def check_schedules_run() -> None:
     assert looks.get().result == {"unchanged": 10, "changed": 0, "gone": 0}
 
 
+@pytest.mark.extended
 def test_a_killed_demo_leaves_no_process(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)
@@ -127,6 +129,7 @@ def test_a_killed_demo_leaves_no_process(demo: StartDemo, folder: Path) -> None:
     all_gone(family)
 
 
+@pytest.mark.extended
 def test_the_demo_ends_when_its_worker_does_and_shows_why(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)

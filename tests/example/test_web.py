@@ -11,7 +11,7 @@ from example_project.documents.children import Children
 from example_project.documents.web import ANY, HOST, PortTaken, answers, choose_port, is_free, start_web_server
 from tests.ports import reserved_port
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 
 @pytest.fixture

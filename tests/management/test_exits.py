@@ -34,6 +34,7 @@ def manage(*arguments: str, **options: object) -> subprocess.CompletedProcess[st
     )
 
 
+@pytest.mark.extended
 def test_every_status_means_what_the_help_says():
     job, other = factories.JobFactory(), factories.JobFactory()
     make_user("ada")
@@ -69,6 +70,7 @@ def test_without_a_subcommand_the_usage_is_told():
     assert "SUBCOMMAND" in ran.stderr
 
 
+@pytest.mark.extended
 def test_a_database_that_is_away_is_an_error_in_words():
     for command in (["pgbroker_jobs", "list"], ["pgbroker_audit"], ["pgbroker_redrive", "7"]):
         with socket.socket() as reserved:
@@ -79,6 +81,7 @@ def test_a_database_that_is_away_is_an_error_in_words():
         assert "127.0.0.1" in ran.stderr
 
 
+@pytest.mark.extended
 def test_a_reader_that_has_seen_enough_ends_the_command_quietly():
     """The listing is longer than the buffer of a pipe."""
     for _ in range(60):

@@ -64,6 +64,7 @@ def test_it_says_what_it_starts(start):
     assert sum(mentions(line, 3, "a", "b", "connections") for line in supervisor.lines) == 1
 
 
+@pytest.mark.extended
 def test_where_setproctitle_is_installed_the_title_of_each_process_says_what_it_does(start, tmp_path):
     """The package itself is not needed here: what it is given is told instead."""
     (tmp_path / "setproctitle.py").write_text("def setproctitle(title):\n    print('TITLE', title, flush=True)\n")

@@ -72,6 +72,7 @@ def test_it_works_until_a_signal_stops_it_with_status_zero(rows, number):
     assert mentions(output.splitlines()[-1].lower(), "reaper", "stopped")
 
 
+@pytest.mark.extended
 def test_a_killed_reaper_leaves_its_duties_to_the_next_one(rows):
     with manage("pgbroker_reaper") as process:
         connected = (

@@ -130,6 +130,7 @@ def test_it_draws_within_the_terminal_again_and_again_and_gives_it_back_on_ctrl_
     assert max(map(len, lines)) <= 80
 
 
+@pytest.mark.extended
 def test_sigterm_gives_the_terminal_back_too(broker):
     with watching() as screen:
         screen.wait_for("1,234")
@@ -172,6 +173,7 @@ def test_a_database_that_goes_away_and_comes_back_is_told_and_survived(broker):
         assert screen.end() == 0
 
 
+@pytest.mark.extended
 def test_a_database_that_is_away_at_the_start_is_an_ordinary_error(broker):
     with nobody_may_connect(), watching() as screen:
         screen.wait_for("CommandError")
@@ -292,6 +294,7 @@ def test_an_interval_that_is_none_is_refused(seconds):
         call_command("pgbroker_status", f"--watch={seconds}", stdout=Terminal())
 
 
+@pytest.mark.extended
 def test_without_rich_only_the_board_is_missing_and_the_remedy_is_named(broker_database):
     program = (
         "import sys; sys.modules['rich'] = None; sys.stdout.isatty = lambda: True;"

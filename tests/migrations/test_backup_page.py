@@ -137,6 +137,7 @@ def test_plain_and_parallel_restores_work_in_an_empty_and_an_existing_database(m
         assert copy.claim().id == job_id
 
 
+@pytest.mark.extended
 def test_installations_differ_in_the_key_of_jobs_with_the_same_id_and_time(make_shop):
     keys = set()
     for shop in (make_shop(), make_shop()):
@@ -171,6 +172,7 @@ def subscribe(make_shop):
         subscriber.run("drop subscription shop")
 
 
+@pytest.mark.extended
 def test_the_remedy_for_a_stopped_subscriber_survives_new_partitions(make_shop, subscribe):
     shop = make_shop()
     shop.run("create publication shop for all tables")

@@ -62,7 +62,7 @@ assert Job.objects.get().pk == waiting.id
 call_command("pgbroker_status")
 
 browser = Client()
-browser.force_login(User.objects.create_superuser("root", password="x"))
+browser.force_login(User.objects.create_superuser("root"))
 def read(path):
     response = browser.get(f"/admin/django_pgbroker/{path}")
     assert response.status_code == 200, (path, response.status_code)
@@ -114,6 +114,7 @@ def second(newest_params: dict[str, object]):
         yield made
 
 
+@pytest.mark.extended
 def test_all_of_it_finds_the_broker_beside_a_default_database_with_empty_tables_of_its_own(
     project: Project, second: Database, tmp_path: Path
 ) -> None:

@@ -40,6 +40,7 @@ def test_migrate_goes_forwards_backwards_and_forwards_again(database: Database) 
     assert database.tables() == TABLES
 
 
+@pytest.mark.extended
 def test_three_migrates_at_once_all_succeed(project: Project) -> None:
     project.apps = ["django.contrib.contenttypes", "django.contrib.auth", "django_pgbroker"]
     project.configure()

@@ -52,6 +52,7 @@ def test_the_test_databases_of_both_kinds_are_built(project: Project) -> None:
     assert "in sqlite: ['django_content_type', 'django_migrations']" in shown
 
 
+@pytest.mark.extended
 def test_the_test_databases_of_both_kinds_are_built_without_migrations(project: Project) -> None:
     project.apps = ["django.contrib.contenttypes", "django_pgbroker"]
     project.configure(

@@ -133,6 +133,7 @@ def create_shop(project, more_settings=""):
         (project.folder / f"shop/{name}.py").write_text(text)
 
 
+@pytest.mark.extended
 def test_on_windows_everything_works_except_the_worker_which_says_so(project):
     create_shop(project)
 
@@ -142,6 +143,7 @@ def test_on_windows_everything_works_except_the_worker_which_says_so(project):
     assert "Traceback" not in shown
 
 
+@pytest.mark.extended
 def test_on_macos_a_refused_memory_limit_is_a_warning(project):
     create_shop(project, MACOS)
 

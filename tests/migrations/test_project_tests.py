@@ -79,6 +79,7 @@ def shop(project):
     return project
 
 
+@pytest.mark.extended
 def test_the_examples_pass_in_parallel(shop):
     assert f"Ran {PAGE.count('    def test_')} tests" in shop.run("-m", "django", "test", "--noinput", "--parallel=2")
 
@@ -89,6 +90,7 @@ def test_the_examples_pass_with_pytest_and_the_plugin_cleans_up(shop):
     assert f"{PAGE.count('def test_') + 6} passed" in shop.run(*PYTEST_DJANGO)
 
 
+@pytest.mark.extended
 def test_jobs_in_another_database_than_the_data(project):
     project.apps += ["django.contrib.contenttypes", "django.contrib.auth"]
     project.configure(default=SQLITE, jobs=project.database.settings())
@@ -99,6 +101,7 @@ def test_jobs_in_another_database_than_the_data(project):
     assert "Ran 2 tests" in project.run("-m", "django", "test", "--noinput")
 
 
+@pytest.mark.extended
 def test_the_plugin_ignores_a_project_that_is_tested_on_sqlite(project):
     project.configure(default=SQLITE)
     (project.folder / "test_other.py").write_text("def test_other(transactional_db): pass")

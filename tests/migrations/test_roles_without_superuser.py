@@ -137,6 +137,7 @@ def test_a_later_migration_sees_all_rows_and_protects_its_table(site, settings, 
     assert site.run("table pgbroker.later") == 0
 
 
+@pytest.mark.extended(except_ids=["True"])
 @pytest.mark.parametrize("has_roles", [True, False])
 def test_dump_and_restore(site, has_roles):
     site.apply()

@@ -44,6 +44,7 @@ def test_b091_a_slow_transaction_is_neither_skipped_nor_waited_for(crew, endpoin
             assert endpoint.payloads == (["fast", "slow"] if commits else ["fast"])
 
 
+@pytest.mark.extended
 def test_two_workers_keep_each_key_in_order(crew, endpoint):
     for worker in [crew.start_worker(), crew.start_worker()]:
         worker.wait_until_ready()
@@ -73,6 +74,7 @@ def test_a_killed_workers_message_is_sent_again_before_the_next(crew, endpoint):
     assert endpoint.ids[0] == endpoint.ids[1]
 
 
+@pytest.mark.extended
 def test_the_breaker_closes_although_the_oldest_message_keeps_failing(crew, endpoint):
     endpoint.respond = lambda request: request.reply(503)
     for number in range(10):
@@ -85,6 +87,7 @@ def test_the_breaker_closes_although_the_oldest_message_keeps_failing(crew, endp
     wait_until(lambda: crew.one("select count(*) from pgbroker.job") == 1, "the other messages are delivered")
 
 
+@pytest.mark.extended
 def test_a_message_stays_in_the_queue_that_its_worker_polls(crew, endpoint):
     worker = crew.start_worker("--types", "pgbroker.outbox.orders").wait_until_ready()
     with transaction.atomic():

@@ -18,7 +18,7 @@ from tests.admin.screens import list_url
 from tests.management.commands import Typed, run
 from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, EVE, LARGE, erase
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 either_selector = pytest.mark.parametrize("selector", [BY_TENANT, BY_MATCH], ids=["tenant", "match"])
 
 COLUMNS = """
@@ -93,6 +93,7 @@ def test_erasing_the_only_tenant_empties_the_tables(shop, settings, admin_client
         assert admin_client.get(f"/admin/django_pgbroker/{page}", follow=True).status_code == 200
 
 
+@pytest.mark.extended(except_ids=["match"])
 @either_selector
 def test_a_dry_run_counts_the_same_rows_and_changes_nothing(shop, selector):
     shop.plant("acme", ADA)
@@ -102,6 +103,7 @@ def test_a_dry_run_counts_the_same_rows_and_changes_nothing(shop, selector):
     assert planned.json == erase(*selector).json | {"is_dry_run": True}
 
 
+@pytest.mark.extended(except_ids=["tenant"])
 @either_selector
 def test_the_same_command_finishes_if_it_is_interrupted_after_every_change(shop, selector, monkeypatch):
     commit = Erasure._commit

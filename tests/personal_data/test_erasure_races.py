@@ -28,7 +28,7 @@ from tests.maintenance.waiting import wait_until
 from tests.management.processes import PROJECT, database_url
 from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, LARGE, erase, hold
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 
 @contextmanager
@@ -181,7 +181,6 @@ def test_a_hold_waits_for_the_current_batch_and_stops_the_next(shop, monkeypatch
     assert models.ArchivedJob.objects.count() == models.Execution.objects.count() == 2
 
 
-@pytest.mark.slow
 def test_two_erasures_and_a_busy_worker(shop, start, monkeypatch):
     monkeypatch.setattr(selection, "BATCH", 10)
     with broker.run_group("everyone") as group:
@@ -201,7 +200,6 @@ def test_two_erasures_and_a_busy_worker(shop, start, monkeypatch):
     assert group.progress().is_finished
 
 
-@pytest.mark.slow
 def test_an_erasure_that_is_killed_inside_a_batch_can_be_repeated(shop, rows, rival):
     broker.enqueue_many([shop.echo.using(tags=[ADA]).s(ADA)] * (2 * selection.BATCH))
     command = [sys.executable, "manage.py", "pgbroker_erase", *BY_MATCH, "--yes"]

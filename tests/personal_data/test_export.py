@@ -10,7 +10,7 @@ from tests.management.commands import run
 from tests.personal_data.planting import ADA, BOB, BY_MATCH, BY_TENANT, LARGE
 from tests.personal_data.test_erasure_races import elsewhere
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 
 def rows_of(lines, table):

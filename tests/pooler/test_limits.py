@@ -10,7 +10,7 @@ from tests.scenarios.limited.workload import ARGUMENTS, SETTINGS, Workload
 
 __all__ = ["limited", "start_limited"]
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 
 def test_limits_hold_through_pgbouncer(bouncer, limited, start_limited, story, tmp_path):

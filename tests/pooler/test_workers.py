@@ -94,6 +94,7 @@ def test_b055_a_worker_that_cannot_listen_says_so_once_and_finds_jobs_by_polling
     assert_none_says([worker], *FAULTS)
 
 
+@pytest.mark.extended
 def test_a_drain_lets_what_runs_finish_and_hands_back_what_has_not_begun(bouncer, start, story):
     worker = start(bouncer, "--concurrency", "1")
     first = story.enqueue(jobs.gated, gate="open")
@@ -107,6 +108,7 @@ def test_a_drain_lets_what_runs_finish_and_hands_back_what_has_not_begun(bouncer
     assert {each.status() for each in others} == {JobState.PENDING}
 
 
+@pytest.mark.extended
 def test_a_second_signal_hands_everything_back_at_once(bouncer, start, story):
     worker = start(bouncer, "--concurrency", "1")
     handle = story.enqueue(jobs.stubborn)
@@ -119,6 +121,7 @@ def test_a_second_signal_hands_everything_back_at_once(bouncer, start, story):
     assert outcomes(handle) == [Outcome.INTERRUPTED]
 
 
+@pytest.mark.extended
 def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, story):
     for worker in [start(bouncer, "--concurrency", "1", wait=False, **SHORT_LEASE) for _ in range(2)]:
         worker.wait_until_ready()
@@ -127,6 +130,7 @@ def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, story):
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
+@pytest.mark.extended
 def test_a_pooler_that_is_killed_and_comes_back_under_load_loses_nothing(bouncer, start, story):
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(2)]
     for worker in workers:
@@ -160,6 +164,7 @@ def test_server_connections_that_are_killed_behind_the_pooler_lose_nothing(bounc
     assert worker.lives
 
 
+@pytest.mark.extended
 def test_three_workers_with_one_server_connection_between_them_wait_for_each_other_and_go_on(bounce, start, story):
     bouncer = bounce(1)
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(3)]
@@ -184,6 +189,7 @@ def test_another_client_that_spoils_the_server_connections_disturbs_nothing(boun
     assert_none_says([worker], *FAULTS)
 
 
+@pytest.mark.extended
 def test_a_fresh_database_is_migrated_through_it_and_the_doctor_sees_all_of_it(bouncer, rows):
     rows.run("drop database if exists pgbroker_pooled")
     rows.run("create database pgbroker_pooled")

@@ -16,6 +16,8 @@ from tests.primaries.test_primaries_commands import ALIASES, outage, report, sto
 
 __all__ = ["report", "stored"]
 
+pytestmark = pytest.mark.slow
+
 ROOT = "/admin/django_pgbroker/"
 CONFIRMED = {"confirmed": "1", "reason": "test", "_submission": "token"}
 

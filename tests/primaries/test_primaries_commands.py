@@ -17,6 +17,8 @@ from django_pgbroker.registry import registry
 from tests.ports import reserved_port
 from tests.primaries.conftest import MAPPED
 
+pytestmark = pytest.mark.slow
+
 ALIASES = ["default", "jobs"]
 
 

@@ -40,6 +40,7 @@ def completed(alias):
     return ArchivedJob.objects.using(alias).filter(job_type__name="primaries.bounce", state=JobState.COMPLETED)
 
 
+@pytest.mark.extended
 def test_one_command_empties_all_databases(bounce, worker):
     bounce.enqueue(["default", "reports"])
     process = worker("--until-empty")
@@ -65,6 +66,7 @@ def test_a_worker_killed_between_the_two_commits_creates_no_duplicates(bounce, w
     assert sorted(job.arguments["number"] for job in completed("jobs")) == list(range(50))
 
 
+@pytest.mark.extended
 def test_jobs_wait_out_an_outage_of_their_database(bounce, worker, jobs_database_name):
     connections["jobs"].close()
     run_on_server(f'alter database "{jobs_database_name}" allow_connections false')

@@ -8,7 +8,7 @@ from django_pgbroker.store.retention import find_detached_partitions
 from tests.management.commands import run
 from tests.personal_data.planting import ADA, BY_MATCH, erase
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 
 @pytest.fixture

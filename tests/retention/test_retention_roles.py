@@ -14,7 +14,7 @@ from tests.tenancy.roles import applied_roles, roles, run_sql
 
 __all__ = ["applied_roles", "roles"]
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 
 @pytest.fixture(autouse=True)

@@ -16,7 +16,7 @@ from tests.management.commands import run
 from tests.personal_data.planting import ADA, LARGE
 from tests.retention.history import EVERY_OUTCOME, SHORTEST, kept, maintain
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 WEEK = timedelta(days=7)
 

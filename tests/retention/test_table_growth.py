@@ -1,8 +1,12 @@
 """Every table has a rule that limits its size. Add a new table here and to docs/how-to/retention.md."""
 
+import pytest
+
 from django_pgbroker.maintenance.duties import DUTIES
 from tests.personal_data.planting import ADA
 from tests.retention.history import maintain
+
+pytestmark = pytest.mark.slow
 
 #: The maintenance task that deletes the table's rows.
 PRUNED_BY = {

@@ -7,7 +7,7 @@ from django_pgbroker.models import Breaker, BreakerChange, Execution, Job
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import SHORT_LEASE
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 OPEN, HALF_OPEN, CLOSED = 1, 2, 0
 

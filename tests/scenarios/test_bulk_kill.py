@@ -12,7 +12,7 @@ from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 COUNT = 4_000
 KILLS = 3

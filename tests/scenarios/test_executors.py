@@ -49,6 +49,7 @@ def outcomes(handle):
     return [Outcome(execution.outcome) for execution in found]
 
 
+@pytest.mark.extended
 def test_a_child_that_is_killed_costs_the_job_in_it_an_attempt_and_a_hundred_others_nothing(
     start_worker, story, executor_jobs
 ):
@@ -72,6 +73,7 @@ def test_a_child_that_is_killed_costs_the_job_in_it_an_attempt_and_a_hundred_oth
     assert worker.lives
 
 
+@pytest.mark.extended
 def test_a_child_that_is_killed_from_outside_is_replaced_while_the_job_runs_again(start_worker, story):
     worker = start_worker("children", "--child-processes", "1")
     handle = story.enqueue(jobs.gated.using(queue="children"), gate="open")
@@ -98,6 +100,7 @@ def test_a_worker_that_is_killed_leaves_no_child_behind_not_even_a_busy_one(star
     wait_until(lambda: not any(map(lives, children)), "all are gone")
 
 
+@pytest.mark.extended(except_ids=["children-wait_for_word"])
 @pytest.mark.parametrize(
     ("queue", "name"), [("children", "wait_for_word"), ("loop", "wait_for_word_async"), ("threads", "wait_for_word")]
 )
@@ -114,6 +117,7 @@ def test_a_drain_reaches_the_handlers_of_every_executor(start_worker, story, que
     assert handle.status() is JobState.PENDING
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("queue", ["children", "loop"])
 def test_a_drain_that_is_over_hands_back_what_still_runs(start_worker, story, queue, executor_jobs):
     worker = start_worker(queue, DRAIN_SECONDS=0.5)
@@ -139,6 +143,7 @@ WAYS = [
 ]  # fmt: skip
 
 
+@pytest.mark.extended(except_ids=["timed out"])
 @pytest.mark.parametrize("stop", ["timed out", "cancelled"])
 def test_whatever_a_handler_is_busy_with_it_ends_within_the_grace_and_the_worker_goes_on(
     start_worker, story, rows, stop, executor_jobs
@@ -171,6 +176,7 @@ def test_whatever_a_handler_is_busy_with_it_ends_within_the_grace_and_the_worker
     wait_until(lambda: not rows.one(sleeping), "the statements are cancelled")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("ends", ["returns", "raises"])
 def test_a_fork_that_comes_back_from_its_handler_ends_and_records_nothing(start_worker, story, ends, executor_jobs):
     worker = start_worker("loop,threads,children", "--concurrency", "1", "--child-processes", "1")

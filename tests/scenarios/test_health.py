@@ -78,6 +78,7 @@ def test_a_port_that_is_taken_is_told_at_the_start(start, processes):
     assert not worker.says("worker.started")
 
 
+@pytest.mark.extended
 def test_each_of_several_processes_has_a_port_of_its_own(start):
     first = free_pair_of_ports()
     supervisor = start("--processes", "2", "--health-port", str(first), wait=False).wait_until_ready(2)

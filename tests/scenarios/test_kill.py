@@ -41,6 +41,7 @@ def start_three(start, request):
     return start_three
 
 
+@pytest.mark.extended(except_ids=["processes"])
 def test_the_jobs_of_killed_workers_complete_elsewhere_within_lease_and_sweep(start_three, story, rows):
     """One of them leaves its presence row behind, of the other even that is gone."""
     count_living = start_three()
@@ -60,6 +61,7 @@ def test_the_jobs_of_killed_workers_complete_elsewhere_within_lease_and_sweep(st
         assert lost.finished_at >= lost.leased_at + timedelta(seconds=SHORT_LEASE["LEASE_SECONDS"])
 
 
+@pytest.mark.extended
 def test_the_verdict_of_a_zombie_is_refused_and_the_zombie_lives_on(start, story, rows):
     zombie = start("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE, wait=False)
     other = start("--concurrency", "1", wait=False)

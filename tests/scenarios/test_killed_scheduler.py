@@ -87,6 +87,7 @@ def forget(schedules, due):
     schedules.rows.run("delete from pgbroker.queue where name = 'new'")
 
 
+@pytest.mark.extended
 def test_killed_after_any_word_to_the_server_a_scheduler_leaves_each_occurrence_to_be_made_once(schedules, due):
     lasts = []
     for last in count(1):
@@ -104,6 +105,7 @@ def test_killed_after_any_word_to_the_server_a_scheduler_leaves_each_occurrence_
     assert last > 25
 
 
+@pytest.mark.extended
 def test_a_connection_that_is_cut_after_any_word_loses_and_doubles_nothing(schedules, due):
     for last in count(1):
         forget(schedules, due)

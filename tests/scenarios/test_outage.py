@@ -20,6 +20,8 @@ ENQUEUE = "from django_pgbroker import enqueue; print('job', enqueue('scenario.h
 def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clone]:
     clone = Clone(tmp_path_factory.mktemp("outage") / "server")
     clone.attach()
+    migrate = ManageProcess(("migrate", "--verbosity", "0"), {}, database_of(clone))
+    assert migrate.wait(60) == 0, migrate.output
     yield clone
     clone.remove()
 
@@ -40,10 +42,9 @@ def ask(server, text):
         return row[0] if row else None
 
 
+@pytest.mark.extended
 def test_workers_outlive_an_outage_answer_signals_in_it_and_then_take_the_next_job(server):
     database = database_of(server)
-    migrate = ManageProcess(("migrate", "--verbosity", "0"), {}, database)
-    assert migrate.wait(60) == 0, migrate.output
     leaver, stayer = (ManageProcess(("pgbroker_worker", "--concurrency", "2"), {}, database) for _ in range(2))
     try:
         for worker in (leaver, stayer):

@@ -77,6 +77,7 @@ def test_sigterm_drains_all_processes_under_load(supervise, story):
     assert not supervisor.says("supervisor.worker_restarted")
 
 
+@pytest.mark.extended
 def test_a_service_manager_that_signals_all_processes_at_once_aborts_nothing(supervise, story):
     supervisor = supervise(2, "--concurrency", "1")
     handles = [story.enqueue(jobs.gated, gate="open") for _ in range(2)]
@@ -94,6 +95,7 @@ def test_a_service_manager_that_signals_all_processes_at_once_aborts_nothing(sup
     assert stop_reasons() == ["stopped"] * 2
 
 
+@pytest.mark.extended
 def test_ctrl_c_twice_hands_everything_back_at_once(supervise, story):
     supervisor = supervise(2, "--concurrency", "1")
     handles = [story.enqueue(jobs.stubborn) for _ in range(2)]
@@ -108,6 +110,7 @@ def test_ctrl_c_twice_hands_everything_back_at_once(supervise, story):
     assert set(left.values_list("state", "attempt")) == {(JobState.PENDING, 0)}
 
 
+@pytest.mark.extended
 def test_processes_whose_supervisor_was_killed_drain_and_are_gone(supervise, story):
     supervisor = supervise(2, "--concurrency", "1")
     handle = story.enqueue(jobs.gated, gate="open")
@@ -140,6 +143,7 @@ def test_a_process_that_is_ordered_away_stays_away_and_without_any_the_superviso
     assert not supervisor.says("supervisor.worker_restarted")
 
 
+@pytest.mark.extended
 def test_a_process_that_somebody_drains_by_a_signal_is_followed_by_another(supervise, story):
     supervisor = supervise(1)
     os.kill(workers()[0].process_id, signal.SIGTERM)
@@ -149,6 +153,7 @@ def test_a_process_that_somebody_drains_by_a_signal_is_followed_by_another(super
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it works", seconds=SECONDS)
 
 
+@pytest.mark.extended
 def test_until_empty_ends_when_every_process_has_nothing_left(start, story):
     handles = [story.enqueue(jobs.quick) for _ in range(30)]
     supervisor = start("--processes", "2", "--until-empty", wait=False)
@@ -158,6 +163,7 @@ def test_until_empty_ends_when_every_process_has_nothing_left(start, story):
     assert not supervisor.says("supervisor.worker_restarted")
 
 
+@pytest.mark.extended
 def test_only_the_first_two_processes_run_the_duties(supervise, rows):
     """A standby, should the first be killed, and no more connections than that."""
     supervise(3)

@@ -39,6 +39,7 @@ def test_what_still_runs_beside_the_last_job_is_waited_for(start, story):
     assert (first.status(), third.status()) == (JobState.COMPLETED, JobState.PENDING)
 
 
+@pytest.mark.extended
 def test_the_supervisor_starts_a_fresh_process_at_once(start, story):
     handles = [story.enqueue(jobs.quick) for _ in range(6)]
     supervisor = start("--processes", "1", "--concurrency", "1", "--max-jobs", "2", wait=False)

@@ -12,7 +12,7 @@ from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 #: What the memory of a worker may grow by between a tenth of the work and its end.
 MOST_GROWTH_MB = 24

@@ -104,6 +104,7 @@ def run_word(declare):
     return run_word
 
 
+@pytest.mark.extended
 def test_edited_code_runs_after_a_moment_and_broken_code_is_waited_out(project, run_word):
     worker = project.start()
     project.wait_for_worker(1)

@@ -44,6 +44,7 @@ def test_a_job_of_many_steps_survives_deploys_and_runs_each_step_once(start, sto
     assert not JobStep.objects.exists()
 
 
+@pytest.mark.extended
 def test_a_worker_that_is_killed_in_a_step_has_only_this_step_done_again(start, story):
     for number in range(4):
         story.open(f"step {number}")
@@ -59,6 +60,7 @@ def test_a_worker_that_is_killed_in_a_step_has_only_this_step_done_again(start, 
     assert ArchivedJob.objects.get(pk=handle.id).deaths == 1
 
 
+@pytest.mark.extended
 def test_rows_that_are_written_with_the_cursor_are_there_exactly_once(start, story):
     handle = story.enqueue(jobs.import_rows, rows=12, dies_at=7)
     first = start("--concurrency", "1", settings=SHORT_LEASE, wait=False)

@@ -38,6 +38,7 @@ def run(job_id, keys):
     return done.returncode, done.stdout
 
 
+@pytest.mark.extended
 def test_a_breakpoint_stops_in_the_handler_and_goes_on_for_longer_than_the_lease_and_the_time_out(story):
     handle = story.enqueue(jobs.debugged)
     pause = SHORT_LEASE["LEASE_SECONDS"] + 1

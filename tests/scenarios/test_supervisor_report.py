@@ -6,7 +6,7 @@ from tests.maintenance.waiting import wait_until
 from tests.scenarios import jobs
 from tests.scenarios.processes import ManageProcess, database_of_this_run
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 
 def test_a_supervisor_reports_once_and_child_processes_log_their_jobs(story):

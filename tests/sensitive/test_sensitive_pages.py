@@ -13,7 +13,7 @@ from django_pgbroker.testing import run_jobs
 from tests.sensitive.keys import CARD, MARKER, NEW
 from tests.sensitive.leaks import command
 
-pytestmark = pytest.mark.usefixtures("broker_database")
+pytestmark = [pytest.mark.usefixtures("broker_database"), pytest.mark.slow]
 
 ADMIN = "/admin/django_pgbroker/"
 SUBMIT = {CONFIRMED: "1", "reason": "ticket"}

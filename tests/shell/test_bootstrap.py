@@ -87,6 +87,7 @@ def test_the_environment_runs_and_a_second_call_does_nothing(clone: Path, uv: st
     assert (clone / ".venv/bootstrap.json").stat().st_mtime_ns == built
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("change", ["the requirements change", "the clone moves", "the interpreter is gone"])
 def test_the_environment_is_built_again_when(change: str, clone: Path, uv: str) -> None:
     assert call(clone, uv).returncode == 0

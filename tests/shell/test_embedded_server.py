@@ -75,6 +75,7 @@ def test_a_killed_server_starts_again_although_its_backends_and_its_pid_file_are
     assert clone.server not in (None, killed)
 
 
+@pytest.mark.extended
 def test_a_pid_file_that_names_a_stranger_neither_stops_the_start_nor_harms_the_stranger(clone: Clone) -> None:
     clone.attach().leave()
     wait_until(lambda: clone.server is None)
@@ -95,6 +96,7 @@ def test_a_pid_file_that_names_a_stranger_neither_stops_the_start_nor_harms_the_
         stranger.wait()
 
 
+@pytest.mark.extended
 def test_a_starter_killed_while_it_makes_the_data_does_not_spoil_the_next_start(new_clone: Clone) -> None:
     unlucky = new_clone.start_to_attach()
     wait_until(lambda: list(new_clone.place.home.glob("unfinished-*/PG_VERSION")))
@@ -104,6 +106,7 @@ def test_a_starter_killed_while_it_makes_the_data_does_not_spoil_the_next_start(
     assert new_clone.attach().ask("select 1") == "1"
 
 
+@pytest.mark.extended
 def test_stop_works_under_a_user_and_the_next_start_finds_the_data(clone: Clone) -> None:
     assert clone.attach().ask("create table kept as select 7 as number; select 1") == "1"
 
@@ -127,6 +130,7 @@ def test_the_server_is_closed_to_others_and_keeps_its_default_durability(clone: 
     )
 
 
+@pytest.mark.extended
 @pytest.mark.skipif(not as_root(), reason="only root's servers live outside their clones")
 def test_as_root_the_server_runs_unprivileged_and_goes_when_its_clone_is_gone(new_clone: Clone, clone: Clone) -> None:
     user = new_clone.attach()
@@ -159,6 +163,7 @@ def test_a_socket_folder_that_somebody_else_laid_out_is_refused(tmp_path: Path) 
         make_private_folder(trap)
 
 
+@pytest.mark.extended
 def test_stop_and_remove_say_what_they_did(new_clone: Clone, capfd: pytest.CaptureFixture[str]) -> None:
     new_clone.command("stop")
     user = new_clone.attach()

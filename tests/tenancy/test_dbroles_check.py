@@ -15,7 +15,7 @@ from django_pgbroker.operations.database_roles import apply_roles
 from tests.maintenance.waiting import wait_until
 from tests.tenancy.roles import run_sql
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 REPAIRED = [
     ("revoke insert on job from P_producer", "missing_grant", "P_producer INSERT job"),

@@ -20,7 +20,7 @@ from tests.worker.handlers import declare
 
 __all__ = ["declare"]
 
-pytestmark = pytest.mark.oldest
+pytestmark = [pytest.mark.oldest, pytest.mark.slow]
 
 HOME = "/admin/django_pgbroker/"
 JOBS = {"acme": 1, "globex": 3}
@@ -76,13 +76,14 @@ def data(work):
     broker.note_error(models.ErrorGroup.objects.get().pk, "Ask globex", actor="globex")
 
 
-def crawl(client):
-    """Follow every link, with at most one query parameter, and return the pages by URL."""
+def crawl(client, kind_of):
+    """Follow one link of each kind, with at most one query parameter, and return the pages by URL."""
     searches = ("shared", "tag:shared", "lobe", "error:bill", "type:work")
-    pages, waiting = {}, [HOME, *(f"{list_url('job')}?q={term}" for term in searches)]
+    pages, seen, waiting = {}, set(), [HOME, *(f"{list_url('job')}?q={term}" for term in searches)]
     while waiting:
-        if (url := waiting.pop()) in pages:
+        if (kind := kind_of(url := waiting.pop())) in seen:
             continue
+        seen.add(kind)
         response = client.get(url, follow=True)
         assert response.status_code == 200, url
         pages[url] = response.text
@@ -93,11 +94,16 @@ def crawl(client):
     return pages
 
 
-@pytest.mark.slow
-def test_no_page_shows_another_tenant(data, roles):
+def without_values(url):
+    """Links are of one kind if they differ only in IDs and filter values. Each search and detail page is its own kind."""
+    return url if "?q=" in url or url.endswith("/change/") else re.sub(r"\d+|=.*", "", url)
+
+
+@pytest.mark.parametrize("kind_of", [without_values, pytest.param(str, marks=pytest.mark.extended, id="every link")])
+def test_no_page_shows_another_tenant(data, roles, kind_of):
     client = staff("acme")
     with roles.login("operator"):
-        pages = crawl(client)
+        pages = crawl(client, kind_of)
 
     assert [url for url, text in pages.items() if "globex" in text] == []
     with_own = {url.split("/")[3] for url, text in pages.items() if "acme" in text and url.endswith("/change/")}

@@ -8,7 +8,7 @@ from django.db import connection
 
 from tests.scenarios.processes import ManageProcess, database_of_this_run
 
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 pytest.importorskip("django_tenants")
 
 KINDS = ["thread", "atomic", "process", "async"]

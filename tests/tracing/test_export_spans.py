@@ -11,7 +11,7 @@ from tests.migrations.conftest import ROOT, SECONDS
 from tests.ports import reserved_port
 
 otlp = pytest.importorskip("opentelemetry.proto.collector.trace.v1.trace_service_pb2")
-pytestmark = pytest.mark.slow
+pytestmark = pytest.mark.extended
 
 SETTINGS, APPS = re.findall(r"```python\n(.*?)```", (ROOT / "docs/how-to/tracing.md").read_text(), re.DOTALL)
 JOBS = """

@@ -67,6 +67,7 @@ def test_failures_in_a_row_open_the_breaker_and_what_it_guards_waits_without_a_l
     assert set(Job.objects.values_list("attempt", flat=True)) == {0}
 
 
+@pytest.mark.extended(except_ids=["{}", "{'sequence_key': 'all'}"])
 @pytest.mark.parametrize(
     "options", [{}, {"sequence_key": "all"}, {"concurrency": 1}, {"rate_limit": RateLimit(20, per=1, burst=1)}], ids=str
 )

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.slow
 __all__ = ["make_trial", "trial"]
 
 
+@pytest.mark.extended(except_ids=["sql-stop3", "python-stop1"])
 @pytest.mark.parametrize(("how", "stop"), [*((how, CANCELLED) for how in child_jobs.BUSY), ("sql", TIMED_OUT)])
 def test_a_busy_handler_ends_at_the_first_call_and_its_child_goes_on(trial, rows, how, stop):
     trial.give("busy", 1, path=str(trial.path), how=how)
@@ -52,6 +53,7 @@ def test_a_call_for_one_job_does_not_reach_another(trial):
     assert (verdict.job_id, verdict.outcome) == (2, Outcome.INTERRUPTED)
 
 
+@pytest.mark.extended(except_ids=["swallow"])
 @pytest.mark.parametrize("name", ["swallow", "hash"])
 def test_a_handler_that_does_not_end_is_given_up_with_its_child_and_others_lose_nothing(trial, name, rows):
     trial.give("nothing", *range(100, 300))

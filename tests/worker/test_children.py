@@ -49,6 +49,7 @@ def test_results_and_errors_come_back_as_from_a_thread(trial):
     assert opened.error.error_class.endswith("OpenTransaction")
 
 
+@pytest.mark.extended
 def test_thousands_of_jobs_are_shared_by_all_children_and_each_is_run_once(make_trial):
     trial = make_trial(3)
     trial.give("pid", *range(1, 3001))
@@ -61,6 +62,7 @@ def test_thousands_of_jobs_are_shared_by_all_children_and_each_is_run_once(make_
     wait_until(lambda: trial.pool.backlog_size == 0 and not trial.pool.running_ids(), "nothing waits or runs")
 
 
+@pytest.mark.extended
 def test_arguments_of_megabytes_pass(make_trial):
     trial = make_trial(2)
     text = "x" * 1_000_000
@@ -113,6 +115,7 @@ def test_what_has_not_begun_comes_back_from_the_pool_and_from_the_child(trial, t
 # -------------------------------------------------------------------------------------------- deaths
 
 
+@pytest.mark.extended(except_ids=["segfault-SIGSEGV"])
 @pytest.mark.parametrize(
     ("how", "cause"),
     [
@@ -143,6 +146,7 @@ def test_a_child_that_dies_costs_its_own_job_an_attempt_and_no_other(make_trial,
     assert trial.take()[0].outcome is Outcome.COMPLETED
 
 
+@pytest.mark.extended
 def test_a_job_without_attempts_left_is_dead_with_its_child(trial):
     trial.give("end", 1, path=str(trial.path), how="kill", columns={"max_attempts": 1})
 
@@ -158,6 +162,7 @@ def test_an_idle_child_that_is_killed_is_replaced_and_costs_nothing(trial, caplo
     assert "child.died" in caplog.text
 
 
+@pytest.mark.extended
 def test_a_dead_child_is_noticed_although_a_fork_of_its_handler_lives_on(trial):
     verdict = trial.run("leave_fork")
 
@@ -166,6 +171,7 @@ def test_a_dead_child_is_noticed_although_a_fork_of_its_handler_lives_on(trial):
     assert trial.run("nothing").outcome is Outcome.COMPLETED
 
 
+@pytest.mark.extended
 def test_a_handler_that_forks_and_uses_the_orm_keeps_its_connection(trial):
     backends = {trial.run("fork").result for _ in range(20)}
 
@@ -199,6 +205,7 @@ def test_a_child_is_replaced_after_its_most_jobs_and_each_verdict_arrives(make_t
     assert "child.died" not in caplog.text
 
 
+@pytest.mark.extended
 def test_a_child_is_replaced_although_a_thread_of_a_handler_lives_on(make_trial):
     trial = make_trial(1, max_jobs=1)
 
