@@ -70,7 +70,7 @@ $(DRILLS:%=drill-%) drill-other: drill-%: compile-tests
 	@$(PYTEST) -m "drill and not extended" -o faulthandler_timeout=0 $(DRILL_$*) $(PYTEST_ARGS)
 
 drill-extended: compile-tests
-	@$(PYTEST) -m "drill and extended" $(PYTEST_ARGS)
+	@$(PYTEST) -m "drill and extended" -o faulthandler_timeout=600 $(PYTEST_ARGS)
 
 drill-oldest: oldest-environment
 	@$(OLDEST_PYTEST) -m "(not slow and not drill) or (oldest and (extended or not drill))" \

@@ -39,8 +39,10 @@ def manage(project):
 
 
 def cases(*commands):
-    """The Kubernetes files use all four commands. The other platforms' variants run as drills."""
-    return [pytest.param(name, marks=() if "kubernetes" in name else pytest.mark.drill) for name in running(*commands)]
+    """The Kubernetes files use all four commands. The other platforms' variants are extended tests."""
+    return [
+        pytest.param(name, marks=() if "kubernetes" in name else pytest.mark.extended) for name in running(*commands)
+    ]
 
 
 def request(port, path):
@@ -78,7 +80,6 @@ def test_every_command_is_covered():
     assert running("migrate", "pgbroker_worker", "pgbroker_scheduler", "pgbroker_reaper") == list(SERVICES)
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("name", cases("migrate"))
 def test_migrate_creates_the_tables(project, name):
     project.run(*SERVICES[name].command[1:])

@@ -42,7 +42,6 @@ def test_a_database_that_is_stopped_ends_the_demo_with_one_line(
     assert "database" in line
 
 
-@pytest.mark.drill
 def test_a_database_that_is_stopped_while_files_are_fed_ends_the_demo_with_the_same_line(
     demo: StartDemo, own_server: Clone
 ) -> None:

@@ -12,8 +12,6 @@ from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters
 
-pytestmark = pytest.mark.extended
-
 #: What the memory of a worker may grow by between a tenth of the work and its end.
 MOST_GROWTH_MB = 24
 
@@ -25,7 +23,8 @@ def resident_mb(pid):
 
 
 @pytest.mark.parametrize(
-    ("count", "per_second"), [(20_000, 5_000), pytest.param(1_000_000, 10_000, marks=pytest.mark.drill)]
+    ("count", "per_second"),
+    [pytest.param(20_000, 5_000, marks=pytest.mark.extended), pytest.param(1_000_000, 10_000, marks=pytest.mark.drill)],
 )
 def test_many_dead_letters_are_redriven_at_a_pace_with_flat_memory(start, rows, count, per_second):
     for _ in range(count // 10_000):  # One large insert can exceed the statement timeout.

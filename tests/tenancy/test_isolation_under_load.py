@@ -85,7 +85,7 @@ def test_the_triggers_count_foreign_writes(start, writer, violations):
 
 
 @pytest.mark.parametrize(
-    "operations", [pytest.param(1_500, marks=pytest.mark.slow), pytest.param(1_000_000, marks=pytest.mark.extended)]
+    "operations", [pytest.param(1_500, marks=pytest.mark.slow), pytest.param(1_000_000, marks=pytest.mark.drill)]
 )
 def test_no_foreign_row_is_read_or_changed(start, operations):
     workers = [start("worker", "pgbroker_worker", "--concurrency=3").wait_until_ready() for _ in range(2)]

@@ -95,7 +95,7 @@ def crawl(client, kind_of):
 
 
 def without_values(url):
-    """Links are of one kind if they differ only in IDs and filter values. Each search and detail page is its own kind."""
+    """Except for searches and detail pages, links that differ only in IDs and filter values are of one kind."""
     return url if "?q=" in url or url.endswith("/change/") else re.sub(r"\d+|=.*", "", url)
 
 

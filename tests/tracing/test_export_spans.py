@@ -81,7 +81,7 @@ def shop(project, exported):
     return project
 
 
-@pytest.mark.parametrize("max_jobs", [None, pytest.param(1, marks=pytest.mark.drill)])
+@pytest.mark.parametrize("max_jobs", [None, 1])
 def test_every_process_exports_its_spans_before_it_exits(shop, exported, monkeypatch, max_jobs):
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "600000")
     (shop.folder / "shop/apps.py").write_text(APPS.replace("Provider()", "Provider(shutdown_on_exit=False)"))
@@ -101,7 +101,7 @@ def test_every_process_exports_its_spans_before_it_exits(shop, exported, monkeyp
         assert re.search(f"{event}: .*{fields}", output)
 
 
-@pytest.mark.parametrize("state", [pytest.param("dead", marks=pytest.mark.drill), "hanging"])
+@pytest.mark.parametrize("state", ["dead", "hanging"])
 def test_a_broken_collector_blocks_neither_jobs_nor_the_exit(shop, monkeypatch, state):
     """An export outlasts the test's timeout, and the SDK's own shutdown would wait for it."""
     monkeypatch.setenv("OTEL_BSP_SCHEDULE_DELAY", "1")
