@@ -3,6 +3,7 @@
 PYTHON ?=
 ARGS ?=
 PYTEST_ARGS ?=
+MARKERS := not slow and not drill
 BOOT := python3 tools/bootstrap.py
 RUN := .venv/bin/python
 export PYTHON
@@ -55,7 +56,7 @@ demo: environment ## Run the example project until Ctrl-C (options: ARGS=--once,
 	@$(RUN) manage.py demo $(ARGS)
 
 test: compile-tests ## Run the fast tests (to select tests: PYTEST_ARGS=tests/domain)
-	@$(PYTEST) -m "not slow and not drill" $(PYTEST_ARGS)
+	@$(PYTEST) -m "$(MARKERS)" $(PYTEST_ARGS)
 
 test-slow: compile-tests ## Run the tests that start processes or use large data sets
 	@$(PYTEST) -m "slow and not drill" $(PYTEST_ARGS)

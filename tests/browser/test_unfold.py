@@ -26,6 +26,7 @@ def brightness(element: Locator, name: str) -> float:
     return float(element.evaluate(script, name))
 
 
+@pytest.mark.extended
 def test_a_bulk_action_runs(page: Page):
     cancelled, kept = factories.JobFactory.create_batch(2)
     page.goto("job/")

@@ -187,6 +187,7 @@ def test_a_schedule_is_looked_at_before_it_is_created(page: Page):
     assert Schedule.objects.get().definition["expires"] == 7_200
 
 
+@pytest.mark.extended
 @pytest.mark.usefixtures("receipts")
 def test_text_that_looks_like_code_stays_text(page: Page):
     dead = factories.ArchivedJobFactory(

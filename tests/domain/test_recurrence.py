@@ -53,6 +53,7 @@ def test_next_previous_and_between_give_what_the_walker_finds(expression, place,
     assert recurrence.matches(instant) is (instant in found)
 
 
+@pytest.mark.extended
 @BOUNDED
 @given(expression=expressions_of_few_times, place=zones_and_instants(), policies=policies)
 def test_a_year_of_any_expression_is_the_walkers_year_forward_and_backward(expression, place, policies):

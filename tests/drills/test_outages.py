@@ -56,6 +56,7 @@ def finish(crew: Crew, producers: list, seconds: float = 60) -> None:
     crew.check()
 
 
+@pytest.mark.extended
 def test_a_server_that_stops_fast_and_then_at_once_and_comes_back_loses_no_confirmed_job(server_crew, server):
     server_crew.settings = LONG_LEASE  # a worker exits if an outage outlasts its leases
     producers = start_at_work(server_crew, 200, workers=2)

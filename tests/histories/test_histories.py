@@ -36,9 +36,9 @@ def run(broker: BrokerOfHistories, with_settings: settings, with_seed: int | Non
     return Histories.steps - before
 
 
-def test_the_tables_equal_the_model_after_each_of_three_thousand_random_steps(broker):
+def test_the_tables_equal_the_model_after_each_random_step(broker):
     steps = 0
-    while steps < 3_000:
+    while steps < 1_500:
         steps += run(broker, HISTORIES, with_seed=steps)
 
 

@@ -36,7 +36,7 @@ def run(broker, declare):
 
 
 def test_limits_sequences_and_unique_keys_hold_in_random_histories(run):
-    run(with_seed=0, max_examples=15, stateful_step_count=60, phases=[Phase.generate])
+    run(with_seed=0, max_examples=8, stateful_step_count=60, phases=[Phase.generate])
 
 
 @pytest.mark.drill

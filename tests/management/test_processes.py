@@ -55,6 +55,7 @@ def test_a_process_that_cannot_start_is_tried_again_with_a_growing_wait(start):
     assert not supervisor.says("worker.started")
 
 
+@pytest.mark.extended
 def test_it_says_what_it_starts(start):
     supervisor = start("--processes", "2", "--concurrency", "3", "--queues", "a,b", "--strict", "--until-empty")
     assert supervisor.wait(60) == 0

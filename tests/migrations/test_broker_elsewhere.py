@@ -99,6 +99,7 @@ def build(project: Project, default: dict[str, object], folder: Path) -> None:
     (folder / "shop" / "jobs.py").write_text(JOBS)
 
 
+@pytest.mark.extended
 def test_all_of_it_finds_the_broker_beside_a_default_database_that_is_sqlite(project: Project, tmp_path: Path) -> None:
     build(project, {**SQLITE, "NAME": str(tmp_path / "default.sqlite3")}, tmp_path)
 

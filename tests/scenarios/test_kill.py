@@ -88,6 +88,7 @@ def test_the_verdict_of_a_zombie_is_refused_and_the_zombie_lives_on(start, story
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
+@pytest.mark.extended
 def test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead(start, story, rows, gateway):
     handle = story.enqueue(jobs.suicide)
     for attempt in (1, 2, 3):

@@ -74,6 +74,7 @@ def test_workers_outlive_an_outage_answer_signals_in_it_and_then_take_the_next_j
         assert worker.output.count("worker.database_lost") == 1
 
 
+@pytest.mark.extended
 def test_a_database_that_is_not_migrated_is_an_error_that_says_so(server):
     ask(server, "create database unmigrated")
     database = {**database_of(server), "NAME": "unmigrated"}
@@ -87,6 +88,7 @@ def test_a_database_that_is_not_migrated_is_an_error_that_says_so(server):
     assert "Traceback" not in worker.output
 
 
+@pytest.mark.extended
 def test_a_worker_that_starts_before_its_server_waits_for_it(server):
     server.command("stop")
     worker = ManageProcess(("pgbroker_worker", "--no-maintenance"), {}, database_of(server))

@@ -127,6 +127,7 @@ def test_processes_whose_supervisor_was_killed_drain_and_are_gone(supervise, sto
     assert stop_reasons() == ["stopped"] * 2
 
 
+@pytest.mark.extended
 def test_a_process_that_is_ordered_away_stays_away_and_without_any_the_supervisor_ends(supervise, story, rows):
     supervisor = supervise(2)
     first, second = workers()

@@ -54,6 +54,7 @@ def test_the_supervisor_starts_a_fresh_process_at_once(start, story):
     assert len(set(Execution.objects.values_list("worker_id", flat=True))) == 3
 
 
+@pytest.mark.extended
 def test_until_empty_ends_although_processes_are_recycled(start, story):
     handles = [story.enqueue(jobs.quick) for _ in range(5)]
     supervisor = start("--processes", "1", "--max-jobs", "2", "--until-empty", wait=False)

@@ -128,6 +128,7 @@ def test_edited_code_runs_after_a_moment_and_broken_code_is_waited_out(project, 
     assert list(Worker.objects.order_by("id").values_list("stop_reason", flat=True)) == ["stopped"] * 3
 
 
+@pytest.mark.extended
 def test_what_runs_may_finish_before_the_restart(project, story):
     worker = project.start()
     project.wait_for_worker(1)

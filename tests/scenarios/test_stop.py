@@ -65,6 +65,7 @@ def test_a_second_signal_hands_everything_back_at_once_and_says_so_by_its_status
     assert Worker.objects.get().stop_reason == "aborted"
 
 
+@pytest.mark.extended
 def test_a_job_that_holds_a_logging_lock_does_not_keep_the_process_alive(start, story):
     handle = story.enqueue(jobs.stuck_in_logging)
     worker = start("--concurrency", "1", settings={"DRAIN_SECONDS": 0.1})

@@ -50,6 +50,7 @@ def test_the_server_outlives_all_users_but_the_last_and_stops_when_that_one_is_k
     wait_until(lambda: clone.server is None)
 
 
+@pytest.mark.extended
 @on_linux
 def test_after_a_killed_keeper_the_next_user_brings_a_new_one(clone: Clone) -> None:
     first = clone.attach()
@@ -64,6 +65,7 @@ def test_after_a_killed_keeper_the_next_user_brings_a_new_one(clone: Clone) -> N
     wait_until(lambda: clone.server is None)
 
 
+@pytest.mark.extended
 def test_a_killed_server_starts_again_although_its_backends_and_its_pid_file_are_left(clone: Clone) -> None:
     user = clone.attach()
     assert user.ask("select count(*) from (select pg_switch_wal()) as some_work") == "1"

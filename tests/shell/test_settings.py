@@ -49,6 +49,7 @@ def test_database_url_names_another_server() -> None:
     assert shown == "['django.db.backends.postgresql', 'db.example.org', 6543, 'someone']"
 
 
+@pytest.mark.extended
 def test_without_debug_a_secret_key_must_be_given() -> None:
     refused = run_python("-c", "import example_project.settings", DEBUG="False")
 
@@ -66,6 +67,7 @@ def test_secrets_may_lie_in_files_which_win_over_the_environment(tmp_path: Path)
     assert show(f"[{shown}]", DEBUG="False", SECRET_KEY="other", **files) == "['s/ecret', 'shop', 'from a file']"
 
 
+@pytest.mark.extended
 def test_a_secret_file_that_is_not_there_stops_the_start() -> None:
     refused = run_python("-c", "import example_project.settings", DATABASE_URL_FILE="/nowhere/url")
 
@@ -73,6 +75,7 @@ def test_a_secret_file_that_is_not_there_stops_the_start() -> None:
     assert "/nowhere/url" in refused.stderr
 
 
+@pytest.mark.extended
 def test_manage_py_reaches_the_embedded_server_from_any_folder_whatever_the_variables_of_libpq_say(
     tmp_path: Path,
 ) -> None:
