@@ -79,6 +79,19 @@ def test_only_a_post_by_staff_with_a_csrf_token_changes_anything(operator: Clien
     assert list_everything() == before
 
 
+@pytest.mark.extended(
+    except_ids=[
+        "deadletter-job.redrive-list",
+        "errorgroup-job.discard-one",
+        "job-job.cancel-one",
+        "job-job.reveal-one",
+        "job-job.enqueue-list",
+        "limit-limit.set-list",
+        "queue-queue.purge-one",
+        "schedule-schedule.create-list",
+        "worker-worker.stop-one",
+    ]
+)
 @each_address
 def test_staff_with_all_permissions_but_the_verbs_may_not(staff_with: Callable[..., Client], address: Address):
     row = address.make_row()

@@ -23,7 +23,7 @@ def dashboard(theme, page):
     return page
 
 
-@pytest.mark.extended(except_ids=["django"])
+@pytest.mark.extended
 def test_a_refresh_keeps_focus_scroll_position_and_typed_text(dashboard):
     dashboard.set_viewport_size({"width": 1280, "height": 400})
     search = dashboard.locator(".pgb-dashboard [name=q]")

@@ -100,6 +100,7 @@ def test_going_back_from_a_question_does_nothing(page: Page):
     assert not AuditEntry.objects.exists()
 
 
+@pytest.mark.extended
 def test_a_selection_is_discarded(page: Page):
     dead = factories.ArchivedJobFactory.create_batch(3, dead=True)
     page.goto("deadletter/")

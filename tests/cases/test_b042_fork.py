@@ -11,7 +11,7 @@ pytestmark = pytest.mark.slow
 QUEUES = {"threads": {"executor": "thread"}, "children": {"executor": "process"}}
 
 
-@pytest.mark.extended(except_ids=["threads"])
+@pytest.mark.extended
 @pytest.mark.parametrize("queue", list(QUEUES))
 def test_b042_thirty_jobs_that_fork_and_ask_the_database_all_complete(  # noqa: PLR0917
     start_process, story, rows, settings, queue, executor_jobs

@@ -59,6 +59,7 @@ def test_b083_a_tenant_of_such_a_name_reaches_its_handler_and_no_other(
     assert ArchivedJob.objects.get(pk=hostile.id).created_by == name
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", HOSTILE)
 def test_b083_a_queue_that_somebody_named_so_by_hand_is_served_paused_and_announced_like_any_other(
     declare, rows, operator, unchanged_tables, name

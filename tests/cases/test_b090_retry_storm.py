@@ -34,7 +34,7 @@ def fail_all(declare, start, retry, error):
     return begun_at, ended_at, list(waits)
 
 
-@pytest.mark.extended(except_ids=["constant"])
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("retry", "error", "least", "most"),
     [

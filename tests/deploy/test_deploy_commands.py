@@ -80,6 +80,7 @@ def test_every_command_is_covered():
     assert running("migrate", "pgbroker_worker", "pgbroker_scheduler", "pgbroker_reaper") == list(SERVICES)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", cases("migrate"))
 def test_migrate_creates_the_tables(project, name):
     project.run(*SERVICES[name].command[1:])
@@ -98,6 +99,7 @@ def test_a_worker_finishes_its_job_after_sigterm(project, name):
     assert project.database.query("select outcome from pgbroker.execution") == [(1,)]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("name", cases("pgbroker_scheduler", "pgbroker_reaper"))
 def test_maintenance_serves_the_value_for_keda_and_exits_on_sigterm(project, name):
     trigger = SCALER["triggers"][0]["metadata"]

@@ -186,6 +186,7 @@ def test_b029_a_changed_zone_counts_from_the_change_and_runs_nothing_of_the_past
     assert moved.next_after(at("2016-05-17T14:00Z")) == at("2016-06-01T03:00Z")
 
 
+@pytest.mark.extended
 def test_b032_the_zone_of_the_process_has_no_say():
     program = (
         "from datetime import datetime\n"

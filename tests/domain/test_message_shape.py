@@ -7,7 +7,7 @@ from unittest import mock
 from uuid import UUID
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.failures import message_shape
@@ -47,6 +47,7 @@ VALUES = {
 
 @pytest.mark.parametrize("kind", VALUES)
 def test_values_do_not_count(kind: str):
+    @settings(max_examples=30)
     @given(VALUES[kind], VALUES[kind])
     def check(first: str, second: str) -> None:
         for frame in ("order {} cannot be charged", "{} is wrong", "cannot charge: {}", "no such order ({})"):

@@ -39,7 +39,7 @@ def walked(walker: Walker, year: int) -> list[datetime]:
     return walker.between(datetime(year, 1, 1, tzinfo=UTC), datetime(year + 1, 1, 1, tzinfo=UTC))
 
 
-@pytest.mark.extended(except_ids=["Australia/Lord_Howe"])
+@pytest.mark.extended
 @pytest.mark.parametrize("zone", YEARS)
 def test_an_hourly_schedule_runs_every_hour_of_real_time(zone):
     year = YEARS[zone]

@@ -33,7 +33,9 @@ def restart(crew: Crew, old: ManageProcess, lengths: "cycle[int]") -> ManageProc
     return new
 
 
-@pytest.mark.parametrize("restarts", [2, pytest.param(20, marks=pytest.mark.drill)])
+@pytest.mark.parametrize(
+    "restarts", [pytest.param(2, marks=pytest.mark.extended), pytest.param(20, marks=pytest.mark.drill)]
+)
 def test_rolling_restarts_under_load_cost_no_attempt_and_lose_nothing(crew, restarts):
     lengths = cycle([LONG_MILLISECONDS] + [5] * 14)
     crew.job_ids += [jobs.work.enqueue(milliseconds=next(lengths)).id for _ in range(120)]

@@ -63,6 +63,7 @@ def test_every_status_means_what_the_help_says():
     assert AuditEntry.objects.count() == 2
 
 
+@pytest.mark.extended
 def test_without_a_subcommand_the_usage_is_told():
     ran = manage("pgbroker_jobs")
 

@@ -60,6 +60,7 @@ def test_every_process_words_a_database_that_cannot_hold_jobs_alike(command, sql
         call_command(command, "--database", sqlite_alias)
 
 
+@pytest.mark.extended(except_ids=["15"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_it_works_until_a_signal_stops_it_with_status_zero(rows, number):
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)

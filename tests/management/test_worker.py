@@ -106,6 +106,7 @@ def narrow_role(rows):
     rows.run(f"drop role {name}")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("processes", [(), ("--processes", "2")])
 def test_more_connections_than_the_role_may_ever_have_are_refused_before_anything_is_registered(
     rows, narrow_role, processes

@@ -121,6 +121,7 @@ def test_a_restore_keeps_the_keys_of_stored_jobs_and_repeats_no_key_or_token(mak
     assert shop.one(recipe("SELECT setval")) > before + 1_000_000 * 2**20
 
 
+@pytest.mark.extended
 def test_plain_and_parallel_restores_work_in_an_empty_and_an_existing_database(make_shop):
     shop = make_shop()
     job_id = shop.enqueue()

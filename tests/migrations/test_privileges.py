@@ -63,7 +63,7 @@ def limited_role(database: Database) -> Iterator[str]:
         connection.execute(sql.SQL("drop role {}").format(role))
 
 
-@pytest.mark.extended(except_ids=["owned by the DBA"])
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "schema",
     ["create schema pgbroker authorization {}", "create schema pgbroker; grant usage, create on schema pgbroker to {}"],

@@ -181,6 +181,7 @@ def test_a_tick_waits_long_for_one_lock_alone(schedules, rival):
     assert max(limits[1:]) * 10 < PATIENCE_MILLISECONDS
 
 
+@pytest.mark.extended
 def test_however_many_keys_are_held_all_is_found_in_the_end_and_healthy_ones_are_made(schedules, rival, monkeypatch):
     """The time of a tick is over after twenty transactions."""
     clock = itertools.count(step=scheduling.LOTS_SECONDS / 20)

@@ -200,6 +200,7 @@ def test_two_erasures_and_a_busy_worker(shop, start, monkeypatch):
     assert group.progress().is_finished
 
 
+@pytest.mark.extended
 def test_an_erasure_that_is_killed_inside_a_batch_can_be_repeated(shop, rows, rival):
     broker.enqueue_many([shop.echo.using(tags=[ADA]).s(ADA)] * (2 * selection.BATCH))
     command = [sys.executable, "manage.py", "pgbroker_erase", *BY_MATCH, "--yes"]

@@ -150,6 +150,7 @@ def test_a_pooler_that_is_killed_and_comes_back_under_load_loses_nothing(bouncer
     assert all(worker.lives for worker in workers)
 
 
+@pytest.mark.extended
 def test_server_connections_that_are_killed_behind_the_pooler_lose_nothing(bouncer, start, story, rows):
     worker = start(bouncer, "--concurrency", "4")
     handles = [story.enqueue(jobs.sleepy, seconds=0.02) for _ in range(150)]
@@ -177,6 +178,7 @@ def test_three_workers_with_one_server_connection_between_them_wait_for_each_oth
     assert_none_says(workers, *FAULTS)
 
 
+@pytest.mark.extended
 def test_another_client_that_spoils_the_server_connections_disturbs_nothing(bounce, start, story):
     bouncer = bounce(1)
     worker = start(bouncer, "--concurrency", "2")

@@ -48,6 +48,7 @@ def test_one_command_empties_all_databases(bounce, worker):
     assert (completed("default").count(), completed("jobs").count()) == (1, 2)
 
 
+@pytest.mark.extended
 def test_a_worker_uses_the_database_of_its_queue_and_warns_if_nothing_forwards(worker):
     process = worker("--queues", "reports").wait_until_ready()
     assert (Worker.objects.using("default").count(), Worker.objects.using("jobs").count()) == (0, 1)

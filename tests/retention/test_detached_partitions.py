@@ -48,6 +48,7 @@ def test_commands_that_cannot_see_the_tables_say_so(detach, shop, gateway):
     assert examine_retention(Subject("default", gateway)).figures["detached"] == tables
 
 
+@pytest.mark.extended
 def test_the_tables_survive_reversing_all_migrations(detach, rows):
     tables = detach()
     call_command("migrate", "django_pgbroker", "zero", verbosity=0)

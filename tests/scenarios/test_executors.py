@@ -100,7 +100,7 @@ def test_a_worker_that_is_killed_leaves_no_child_behind_not_even_a_busy_one(star
     wait_until(lambda: not any(map(lives, children)), "all are gone")
 
 
-@pytest.mark.extended(except_ids=["children-wait_for_word"])
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("queue", "name"), [("children", "wait_for_word"), ("loop", "wait_for_word_async"), ("threads", "wait_for_word")]
 )

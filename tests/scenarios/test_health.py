@@ -65,6 +65,7 @@ def test_probes_are_answered_from_the_start_to_the_end_of_the_drain(start, story
     assert handle.status() is JobState.COMPLETED
 
 
+@pytest.mark.extended(except_ids=["1"])
 @pytest.mark.parametrize("processes", [1, 2])
 def test_a_port_that_is_taken_is_told_at_the_start(start, processes):
     with socket.create_server(("127.0.0.1", 0)) as server:

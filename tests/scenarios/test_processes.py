@@ -37,6 +37,7 @@ def stop_reasons():
     return list(Worker.objects.order_by("id").values_list("stop_reason", flat=True))
 
 
+@pytest.mark.extended
 def test_a_killed_process_is_started_again_and_every_job_is_done(supervise, story):
     supervisor = supervise(3, "--concurrency", "2", settings=SHORT_LEASE)
     handles = [story.enqueue(jobs.sleepy, seconds=0.05) for _ in range(100)]

@@ -71,6 +71,7 @@ def test_too_much_memory_is_looked_at_after_a_job(start, story):
     assert re.search(r"worker\.recycled: .*\d+ MiB", worker.output)
 
 
+@pytest.mark.extended
 def test_too_many_hanging_handlers_end_the_process(start, story, rows):
     handle = story.enqueue(jobs.stubborn)
     worker = start("--concurrency", "2", settings={"STOP_GRACE_SECONDS": 0.2})

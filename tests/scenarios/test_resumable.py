@@ -16,6 +16,7 @@ DEPLOYS = 4
 STEPS = 2 * DEPLOYS
 
 
+@pytest.mark.extended
 def test_a_job_of_many_steps_survives_deploys_and_runs_each_step_once(start, story):
     """Rolling: the next worker is there before the old one is told to go, always in the middle of a step."""
     handle = story.enqueue(jobs.stepwise, steps=STEPS)

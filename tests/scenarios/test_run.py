@@ -51,6 +51,7 @@ def test_a_breakpoint_stops_in_the_handler_and_goes_on_for_longer_than_the_lease
     assert story.count("done") == 1
 
 
+@pytest.mark.extended
 def test_leaving_the_debugger_fails_the_attempt(story):
     handle = story.enqueue(jobs.debugged)
     status, said = run(handle.id, "quit\n")

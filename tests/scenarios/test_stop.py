@@ -13,6 +13,7 @@ from tests.scenarios import jobs
 pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 
+@pytest.mark.extended(except_ids=["15"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
 def test_the_first_signal_lets_what_runs_finish_and_hands_back_what_has_not_begun(start, story, rows, number):
     with transaction.atomic():
@@ -37,6 +38,7 @@ def test_the_first_signal_lets_what_runs_finish_and_hands_back_what_has_not_begu
     assert Worker.objects.get().stop_reason == "stopped"
 
 
+@pytest.mark.extended(except_ids=["sync"])
 @pytest.mark.parametrize("handler", [jobs.stubborn, jobs.stubborn_async], ids=["sync", "async"])
 def test_handlers_that_do_not_end_in_time_are_interrupted_uncounted_and_hold_nothing_up(start, story, handler):
     handles = [story.enqueue(handler) for _ in range(4)]

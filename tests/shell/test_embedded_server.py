@@ -24,6 +24,7 @@ pytestmark = pytest.mark.slow
 on_linux = pytest.mark.skipif(not Path("/proc/self/cmdline").exists(), reason="looks for processes in /proc")
 
 
+@pytest.mark.extended
 @on_linux
 def test_four_starters_at_once_share_one_server_and_leave_no_process_behind(clone: Clone) -> None:
     starters = [clone.start_to_attach() for _ in range(4)]
@@ -157,6 +158,7 @@ def test_a_socket_folder_that_would_not_fit_into_an_address_moves_to_a_short_one
     assert far.sockets != Place(Path("/srv") / ("longer" * 25)).sockets
 
 
+@pytest.mark.extended
 def test_a_socket_folder_that_somebody_else_laid_out_is_refused(tmp_path: Path) -> None:
     trap = tmp_path / "trap"
     trap.symlink_to(tmp_path)

@@ -10,6 +10,7 @@ from collections import Counter
 import pytest
 from django.db import transaction
 
+from tests.histories.test_histories import DRILL_SECONDS
 from tests.scenarios.processes import ManageProcess, database_of_this_run
 from tests.tenancy.roles import run_sql
 
@@ -85,7 +86,8 @@ def test_the_triggers_count_foreign_writes(start, writer, violations):
 
 
 @pytest.mark.parametrize(
-    "operations", [pytest.param(1_500, marks=pytest.mark.slow), pytest.param(1_000_000, marks=pytest.mark.drill)]
+    "operations",
+    [pytest.param(1_500, marks=pytest.mark.slow), pytest.param(int(DRILL_SECONDS * 500), marks=pytest.mark.drill)],
 )
 def test_no_foreign_row_is_read_or_changed(start, operations):
     workers = [start("worker", "pgbroker_worker", "--concurrency=3").wait_until_ready() for _ in range(2)]

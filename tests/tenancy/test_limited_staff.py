@@ -203,6 +203,7 @@ def test_a_role_that_bypasses_row_security_serves_no_limited_staff(work, page):
         staff("acme").get(HOME + page)
 
 
+@pytest.mark.extended
 def test_b083_any_tenant_name_selects_exactly_its_own_rows(work, roles):
     names = [*HOSTILE, "*", "NULL", "{a}", "a", "b", 'a","b']
     with roles.login("operator"):

@@ -72,7 +72,7 @@ def test_an_upgrade_under_load_keeps_all_data_and_the_new_code_finishes_it(shop,
     assert_finished(owner_crew)
 
 
-@pytest.mark.extended(except_ids=["0.2.0-new"])
+@pytest.mark.extended
 @pytest.mark.parametrize("producer", ["old", "new"])
 def test_the_old_code_finishes_jobs_created_on_the_new_schema(shop, release, owner_crew, producer):
     old, new = shop(release), shop(ROOT)

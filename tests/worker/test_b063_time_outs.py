@@ -61,6 +61,7 @@ def compute(released):
 KINDS = [sleep_in_c, swallow, raise_in_finally, end_at_the_limit, wait_in_sql, compute]
 
 
+@pytest.mark.extended
 def test_b063_after_a_hundred_time_outs_of_all_kinds_the_pool_has_its_size(declare, start, gate, request):
     """Sleeping in C, swallowing, raising in finally, ending at the limit; then all slots run side by side."""
     released = threading.Event()

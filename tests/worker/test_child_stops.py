@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 __all__ = ["make_trial", "trial"]
 
 
-@pytest.mark.extended(except_ids=["sql-stop3", "python-stop1"])
+@pytest.mark.extended(except_ids=["sql-stop3"])
 @pytest.mark.parametrize(("how", "stop"), [*((how, CANCELLED) for how in child_jobs.BUSY), ("sql", TIMED_OUT)])
 def test_a_busy_handler_ends_at_the_first_call_and_its_child_goes_on(trial, rows, how, stop):
     trial.give("busy", 1, path=str(trial.path), how=how)

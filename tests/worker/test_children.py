@@ -215,6 +215,7 @@ def test_a_child_is_replaced_although_a_thread_of_a_handler_lives_on(make_trial)
     assert first.result != second.result
 
 
+@pytest.mark.extended
 def test_children_that_cannot_start_are_told_of_and_tried_again_ever_more_slowly(make_trial, caplog):
     trial = make_trial(1, settings_module="tests.no_such_settings")
     trial.give("nothing", 1, 2)

@@ -126,6 +126,7 @@ def assert_exits_as_stuck(worker, is_blocked, caplog):
         assert worker.is_killed.wait(60)
 
 
+@pytest.mark.extended(except_ids=["worker.draining"])
 @pytest.mark.slow
 @pytest.mark.parametrize("event", ["worker.draining", "worker.stopped"])
 def test_a_worker_that_is_stuck_in_logging_while_it_shuts_down_exits(declare, start, gate, caplog, event):
