@@ -66,8 +66,9 @@ test-oldest: oldest-environment ## Run the core tests on the oldest supported Py
 drill: ## Run all drills, or one part with `make drill-PART` (for longer random runs: DRILL_SECONDS=3600)
 	@$(MAKE) --no-print-directory --keep-going $(DRILLS:%=drill-%) drill-other drill-extended drill-oldest
 
+# Each of these drills can keep several cores busy.
 $(DRILLS:%=drill-%) drill-other: drill-%: compile-tests
-	@$(PYTEST) -m "drill and not extended" -o faulthandler_timeout=0 $(DRILL_$*) $(PYTEST_ARGS)
+	@$(PYTEST) --maxprocesses=4 -m "drill and not extended" -o faulthandler_timeout=0 $(DRILL_$*) $(PYTEST_ARGS)
 
 drill-extended: compile-tests
 	@$(PYTEST) -m "drill and extended" -o faulthandler_timeout=600 $(PYTEST_ARGS)
