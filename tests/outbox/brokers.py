@@ -13,8 +13,6 @@ import pytest
 from tests.maintenance.waiting import wait_until
 from tests.ports import reserved_port
 
-NO_BUSY_WAITING = "+sbwt none +sbwtdcpu none +sbwtdio none"
-
 
 def find_program(name):
     # Debian's wrappers on PATH switch to the rabbitmq user and its directories.
@@ -120,7 +118,7 @@ class RabbitMQ(Broker):
         self.environment |= {f"RABBITMQ_{name}": str(self.folder / path) for name, path in paths.items()} | {
             "ERL_EPMD_ADDRESS": "127.0.0.1",
             "ERL_EPMD_PORT": str(epmd_port),
-            "ERL_FLAGS": f"-start_epmd false -kernel inet_dist_use_interface {{127,0,0,1}} {NO_BUSY_WAITING}",
+            "ERL_FLAGS": "-start_epmd false -kernel inet_dist_use_interface {127,0,0,1} +sbwt none",
             "RABBITMQ_NODENAME": f"test{self.port}@localhost",
             "RABBITMQ_DIST_PORT": str(self.reserve()),
             # The script then replaces itself with the server, so signals reach the server.

@@ -11,6 +11,7 @@ from django.db import connection, transaction
 from django_pgbroker import CancelResult, JobFinished, JobState, JobStopped, Snooze, StopKind, cancel_job
 from django_pgbroker.domain.states import Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
+from django_pgbroker.worker.control import Controller
 from django_pgbroker.worker.handlers import interruption
 from tests.maintenance.waiting import wait_until
 from tests.messages import mentioning, mentions
@@ -208,10 +209,11 @@ def test_a_handler_in_c_code_is_given_up_and_its_slot_replaced_and_its_late_end_
 
 @pytest.mark.parametrize("ending", ["succeeds", "fails", "snoozes"])
 def test_b094_whatever_the_handler_comes_to_after_the_cancel_the_job_is_cancelled_and_not_tried_again(
-    declare, start, gate, ending, settings
+    declare, start, gate, ending, monkeypatch
 ):
     """(a) it succeeds, (b) it fails: the execution tells what it came to, the job what was asked."""
-    settings.PGBROKER = {**settings.PGBROKER, "LISTEN": False}  # the handler ends before it can be told
+    # The handler finishes before any heartbeat reports the cancellation.
+    monkeypatch.setattr(Controller, "note_cancelled", lambda *_: None)
 
     @declare(max_attempts=5)
     def decided():
