@@ -15,13 +15,13 @@ PYTEST := $(RUN) -m pytest -n auto
 
 OLDEST_PYTHON ?= $(or $(wildcard .tools/python3.12/bin/python),python3.12)
 OLDEST_POSTGRES_BIN ?= /usr/lib/postgresql/15/bin
-OLDEST_PYTEST := .tools/oldest/bin/python -m pytest -n auto --postgres-bin="$(OLDEST_POSTGRES_BIN)"
+OLDEST_PYTEST := .tools/oldest/bin/python -m pytest -n auto --maxprocesses=4 --postgres-bin="$(OLDEST_POSTGRES_BIN)"
 # The tests that depend most on the versions. `make drill-oldest` runs the others.
 OLDEST_IN_CI := $(addprefix tests/, \
 	admin/test_details.py admin/test_navigation.py admission/test_concurrency.py admission/test_sequences.py \
 	databases/test_atomic_transactions.py databases/test_sessions.py \
 	management/test_doctor.py migrations/test_migrate.py models outbox/test_outbox_publish.py plans/test_hot_path.py \
-	primaries/test_forwarding.py scenarios/test_cut_connections.py store tasks/test_backend.py tasks/test_running.py \
+	scenarios/test_cut_connections.py store tasks/test_backend.py tasks/test_running.py \
 	tenancy/test_role_privileges.py tenancy/test_row_policies.py test_checks.py typed/test_jobs.py typed/test_values.py)
 
 # The folders of each part of `make drill`. Split a part before it takes 20 minutes.

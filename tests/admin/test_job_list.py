@@ -328,6 +328,7 @@ def test_old_jobs_are_found_behind_newer_ones(operator, short_scans):
     assert ids(get(operator, q="old=1")) == newest_first(scheduled, just_finished)
 
 
+@pytest.mark.extended
 def test_paging_lists_each_match_once(operator, short_scans, monkeypatch):
     monkeypatch.setattr(JobAdmin, "list_per_page", 3)
     queues = [factories.QueueFactory(name=name) for name in "ab"]

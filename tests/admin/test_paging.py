@@ -243,7 +243,7 @@ FILL: dict[str, Callable[[int], Any]] = {
 BY_QUEUE = [(model, "queue") for model in ("job", "archivedjob", "deadletter", "execution")]
 
 
-@pytest.mark.extended(except_ids=["job-", "execution-queue"])
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("model", "parameter"),
     [(model, "") for model in MODELS]

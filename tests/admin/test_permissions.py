@@ -49,6 +49,7 @@ def test_the_view_permission_of_a_model_opens_its_list_and_its_details(staff_wit
     assert browser.get(address).status_code == 200
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("model", MODELS)
 def test_holders_of_every_permission_of_a_model_still_change_nothing(staff_with: Callable[..., Client], model: str):
     browser = staff_with(*[f"{verb}_{model}" for verb in ("view", "add", "change", "delete")])

@@ -31,6 +31,7 @@ def at(text):
     return datetime.fromisoformat(text)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("expression", "zone", "options", "start", "expected"),
     [pytest.param(*case[1:], id=f"{case[0]}-{number}") for number, case in enumerate(CASES)],

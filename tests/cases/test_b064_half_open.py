@@ -17,6 +17,7 @@ from tests.scenarios import jobs
 pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 
+@pytest.mark.extended
 def test_b064_a_listener_that_hears_nothing_any_more_is_found_out_and_listens_anew(
     proxy, proxied_alias, rows, monkeypatch
 ):

@@ -35,6 +35,7 @@ def live_jobs_of_the_batch() -> bool:
     return Job.objects.exclude(job_type__name__in=BY_SCHEDULE).exists()
 
 
+@pytest.mark.extended
 def test_once_ends_well_and_says_so_in_its_last_line_and_so_does_a_second_run(demo: StartDemo, folder: Path) -> None:
     done = demo("--once", str(folder))
     assert done.process.wait(120) == 0, done.lines()

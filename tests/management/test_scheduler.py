@@ -23,6 +23,7 @@ def test_once_promotes_and_resumes_what_is_due_and_says_so(rows, capsys):
     assert rows.one("select paused_at from pgbroker.queue") is None
 
 
+@pytest.mark.extended
 def test_it_promotes_until_it_is_stopped_with_status_zero(rows):
     job = rows.job(rows.queue(), JobState.SCHEDULED, due_in=-1)
     with manage("pgbroker_scheduler") as process:

@@ -111,6 +111,7 @@ def broker(broker_database: None) -> None:
     factories.QueueFactory(name="mail", sampled_at=timezone.now(), pending_count=1234)
 
 
+@pytest.mark.extended
 def test_it_draws_within_the_terminal_again_and_again_and_gives_it_back_on_ctrl_c(broker):
     factories.ArchivedJobFactory(dead=True)
     with watching() as screen:

@@ -130,6 +130,7 @@ def test_fewer_connections_than_may_be_needed_now_are_a_warning(rows, narrow_rol
     assert any(mentions(line, 4) for line in banner_and_warning)
 
 
+@pytest.mark.extended
 def test_it_does_the_duties_beside_its_jobs_unless_told_otherwise(rows):
     lapsed = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     with manage("pgbroker_worker", "--no-maintenance") as process:

@@ -88,6 +88,7 @@ def wait_until_waiting(database: Database, processes: int) -> None:
     pytest.fail(f"{waiting} of {processes} processes wait for the lock")
 
 
+@pytest.mark.extended
 def test_a_migrate_gives_up_rather_than_block_the_workers_behind_it(database: Database) -> None:
     database.migrate()
 

@@ -46,6 +46,7 @@ def test_every_table_and_every_text_column_that_stays_is_declared(db):
     assert staying == {"audit_entry.source", "audit_entry.action", "error_group.error_class", *operators}
 
 
+@pytest.mark.extended(except_ids=["tenant"])
 @either_selector
 def test_no_marker_is_left_in_a_dump_or_a_file(shop, selector, monkeypatch):
     monkeypatch.setattr(stored, "WINDOW", 7)

@@ -55,6 +55,7 @@ def test_each_of_its_connections_is_cut_in_turn_and_nothing_is_lost_or_done_twic
     assert not worker.says("Traceback")
 
 
+@pytest.mark.extended
 def test_all_connections_are_cut_at_once_and_the_idle_worker_takes_the_next_job(start, story, rows):
     worker = start("--concurrency", "1")
     first = story.enqueue(jobs.quick)

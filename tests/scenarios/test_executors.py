@@ -143,7 +143,7 @@ WAYS = [
 ]  # fmt: skip
 
 
-@pytest.mark.extended(except_ids=["timed out"])
+@pytest.mark.extended
 @pytest.mark.parametrize("stop", ["timed out", "cancelled"])
 def test_whatever_a_handler_is_busy_with_it_ends_within_the_grace_and_the_worker_goes_on(
     start_worker, story, rows, stop, executor_jobs

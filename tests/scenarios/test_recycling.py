@@ -27,6 +27,7 @@ def test_a_worker_ends_after_its_jobs_and_says_so_by_its_status(start, story):
     assert Worker.objects.get().stop_reason == "stopped"
 
 
+@pytest.mark.extended
 def test_what_still_runs_beside_the_last_job_is_waited_for(start, story):
     first = story.enqueue(jobs.gated, gate="open")
     worker = start("--concurrency", "2", "--max-jobs", "2", settings={"DRAIN_SECONDS": 0.2})
@@ -62,6 +63,7 @@ def test_until_empty_ends_although_processes_are_recycled(start, story):
     assert {handle.status() for handle in handles} == {JobState.COMPLETED}
 
 
+@pytest.mark.extended
 def test_too_much_memory_is_looked_at_after_a_job(start, story):
     worker = start("--max-memory", "1")
     assert worker.lives

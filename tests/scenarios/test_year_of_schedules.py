@@ -125,7 +125,7 @@ def check_accounts(schedules, schedule, policy, owed):
         assert each["count"] == sum(first <= instant <= last for instant in owed)
 
 
-@pytest.mark.extended(except_ids=["America/New_York"])
+@pytest.mark.extended
 @pytest.mark.parametrize("zone", ["America/New_York", "Australia/Lord_Howe", "Pacific/Apia"])
 def test_around_its_odd_nights_every_occurrence_of_a_zone_is_made_once(schedules, zone):
     for night in find_odd_nights(zone, YEARS[zone]):

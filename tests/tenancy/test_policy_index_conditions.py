@@ -35,6 +35,7 @@ def count_index_conditions(text, role):
     return counts
 
 
+@pytest.mark.extended
 def test_no_statement_loses_an_index_condition(roles):
     lost = {}
     for name in statement_names():

@@ -263,6 +263,7 @@ def test_a_breaker_that_somebody_has_deleted_is_made_again_and_guards(declare, s
     worker.drain()
 
 
+@pytest.mark.extended
 def test_a_job_that_fails_whatever_the_service_does_does_not_hold_the_others_back_for_ever(declare, start, keep_gates):
     is_well = threading.Event()
 

@@ -78,6 +78,7 @@ def test_a_job_that_may_not_begin_is_released(trial):
     assert trial.take()[0].outcome is Outcome.RELEASED
 
 
+@pytest.mark.extended
 def test_fast_jobs_behind_a_slow_one_go_to_another_child(make_trial, tmp_path):
     trial = make_trial(2)
     trial.give("nothing", *range(100, 400))
@@ -153,6 +154,7 @@ def test_a_job_without_attempts_left_is_dead_with_its_child(trial):
     assert trial.take()[0].next_state is JobState.DEAD
 
 
+@pytest.mark.extended
 def test_an_idle_child_that_is_killed_is_replaced_and_costs_nothing(trial, caplog):
     [first] = trial.pids()
     os.kill(first, 9)
@@ -192,6 +194,7 @@ def test_memory_beyond_the_limit_fails_the_job_and_replaces_the_child(make_trial
     assert "child.died" not in caplog.text
 
 
+@pytest.mark.extended
 def test_a_child_is_replaced_after_its_most_jobs_and_each_verdict_arrives(make_trial, caplog):
     trial = make_trial(2, max_jobs=10)
     trial.give("pid", *range(1, 31))
@@ -236,6 +239,7 @@ def test_a_memory_limit_that_leaves_no_room_for_a_job_is_a_start_that_fails(make
     assert [claim.id for claim in trial.pool.take_back()] == [1]
 
 
+@pytest.mark.extended
 def test_a_pool_starts_more_children_and_lets_surplus_ones_finish_and_go(make_trial, tmp_path):
     trial = make_trial(1)
     gate = tmp_path / "gate"

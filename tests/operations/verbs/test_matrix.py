@@ -63,6 +63,7 @@ def test_an_id_without_a_job_is_refused_beside_those_that_are_changed(act):
     assert [(refusal.job_id, refusal.kind) for refusal in report.refusals] == [(4_711_000, RefusalKind.NOT_FOUND)]
 
 
+@pytest.mark.extended
 @EVERY_ACT
 @EVERY_STATE
 def test_no_verb_touches_the_lease_of_a_job(act, state):
