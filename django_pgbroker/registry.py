@@ -97,6 +97,7 @@ class JobType:
         tags: added to every job of this type.
         sensitive: the names of the arguments that are encrypted and redacted.
         keep: as in ``@job``.
+        check_change: called with the old and new arguments of an edit or a clone. It raises to refuse them.
 
     Raises:
         ConfigurationError: a name or the handler's signature is impossible.
@@ -138,6 +139,7 @@ class JobType:
     tags: tuple[str, ...] = ()
     sensitive: Collection[str] = ()
     keep: str = "all"
+    check_change: Callable[[Mapping[str, Any], Mapping[str, Any]], None] | None = None
     types: HandlerTypes = field(init=False)
     deduplication: Deduplication | None = field(init=False, default=None)
     limits: tuple[Limit, ...] = field(init=False)

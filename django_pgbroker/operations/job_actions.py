@@ -249,7 +249,10 @@ def _encode(gateway: CallerGateway, job: HeldJob, arguments: Mapping[str, object
     if stored is not None and has_secrets(known, stored.arguments):
         former = load_for_editing(known, stored.arguments, stored.spec.version, job.tenant)
         arguments = keep_secrets(arguments, former, known.sensitive)
-    return dump_arguments(known, known.bind_stored(arguments), settings, job.tenant), known.version
+    bound = known.bind_stored(arguments)
+    if known.check_change and (stored := store.find_job_to_clone(gateway, job, settings.default_timeout_seconds)):
+        known.check_change(load_key_arguments(known, stored.arguments), bound)
+    return dump_arguments(known, bound, settings, job.tenant), known.version
 
 
 def _queues_of(held: Sequence[HeldJob]) -> frozenset[str]:

@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping
 from contextlib import ExitStack, suppress
+from functools import partial
 
 from django.core.signals import setting_changed
 
@@ -11,11 +12,10 @@ from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Exponential
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
 from django_pgbroker.domain.names import OUTBOX_PREFIX, OUTBOX_QUEUE
-from django_pgbroker.operations.job_types import job
 from django_pgbroker.outbox.delivery import Relay
-from django_pgbroker.outbox.message import Message
+from django_pgbroker.outbox.message import Message, check_change
 from django_pgbroker.outbox.protocols import PROTOCOLS, check_libraries
-from django_pgbroker.registry import registry
+from django_pgbroker.registry import JobType, registry
 
 _declared = ExitStack()
 
@@ -39,18 +39,21 @@ def _declare(destinations: Mapping[str, Destination]) -> None:
     for name, destination in destinations.items():
         check_libraries(destination)
         relay = Relay(destination)
-        job(
+        job_type = JobType(
             OUTBOX_PREFIX + name,
+            relay.deliver,
             queue=OUTBOX_QUEUE,
             chunk=PROTOCOLS[destination.kind].batch_size,
             arguments=Message,
             # About 33 hours, even if there are too few messages to open the breaker.
             max_attempts=MOST_ATTEMPTS,
-            retry=Exponential(cap_seconds=240),
+            retry_policy=Exponential(cap_seconds=240),
             breaker=CircuitBreaker(window=30, open_for=5),
-            timeout=10 * LONGEST_TIMEOUT_SECONDS,
+            timeout_seconds=10 * LONGEST_TIMEOUT_SECONDS,
             max_snoozes=MOST_SNOOZES,
             quarantine_after=MOST_ATTEMPTS,
-        )(relay.deliver)
+            check_change=partial(check_change, destination),
+        )
+        registry.register(job_type)
         _declared.callback(relay.close)
         _declared.callback(registry.forget, OUTBOX_PREFIX + name)

@@ -1,13 +1,20 @@
-"""The arguments of an outbox job."""
+"""The arguments of an outbox job, and their validation."""
 
 import json
+import re
+from collections.abc import Mapping
 from dataclasses import dataclass
 from typing import Any
 
-from django_pgbroker.domain.errors import InvalidPayload, show_value
-from django_pgbroker.domain.names import suggest
+from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.destinations import Destination
+from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, PayloadTooLarge, show_value
+from django_pgbroker.domain.names import OUTBOX_PREFIX, suggest
+from django_pgbroker.domain.payload import encode_memory
+from django_pgbroker.runtime.payloads import explain_size_limit, find_size_limit
 
 _TASK_FIELDS = {"task": str, "args": list, "kwargs": dict}
+_UUID = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
 
 
 @dataclass(eq=False)
@@ -24,6 +31,29 @@ _encoder = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 def encode_body(value: object) -> bytes:
     return _encoder.encode(value).encode()
+
+
+def check_payload(destination: Destination, payload: object) -> None:
+    """Job arguments allow more types than JSON, but a consumer couldn't restore them."""
+    settings = get_settings()
+    try:
+        encode_memory(payload, "payload", find_size_limit(settings))
+    except PayloadTooLarge as error:
+        raise explain_size_limit(error, settings) from None
+    if destination.celery:
+        check_celery_task(payload)
+
+
+def check_change(destination: Destination, old: Mapping[str, Any], new: Mapping[str, Any]) -> None:
+    """Refuse an edit or a clone that ``publish()`` could not have stored."""
+    job_type = OUTBOX_PREFIX + destination.name
+    if new.get("key") != old.get("key"):
+        raise InvalidArguments(
+            job_type, "key", "The key determines the order and cannot change. Publish a new message instead."
+        )
+    if not _UUID.fullmatch(new["message_id"]):
+        raise InvalidArguments(job_type, "message_id", "The ID must be a UUID. Keep it, or use str(uuid.uuid4()).")
+    check_payload(destination, new["payload"])
 
 
 def check_celery_task(payload: object) -> None:

@@ -11,12 +11,11 @@ from django_pgbroker.domain.errors import UnknownDestination, show_value
 from django_pgbroker.domain.names import OUTBOX_PREFIX, OUTBOX_QUEUE, suggest
 from django_pgbroker.domain.options import JobOptions, read_text
 from django_pgbroker.domain.own_headers import SEQUENCE_HEADER
-from django_pgbroker.domain.payload import LARGEST_PAYLOAD_BYTES, encode_memory
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import prepare_job
-from django_pgbroker.outbox.message import check_celery_task
+from django_pgbroker.outbox.message import check_payload
 from django_pgbroker.registry import registry
 
 #: ``ROUTES`` or a tenant's queue could otherwise move a message out of the caller's database.
@@ -52,10 +51,7 @@ def publish(
         ```
     """
     target = _find_destination(plain(destination))
-    # Job arguments allow more types than JSON, but a consumer couldn't restore them.
-    encode_memory(payload, "payload", LARGEST_PAYLOAD_BYTES)
-    if target.celery:
-        check_celery_task(payload)
+    check_payload(target, payload)
     key = plain(key)
     text = read_text("key", str(key) if type(key) is int or isinstance(key, UUID) else key)
     job_type = registry.get(OUTBOX_PREFIX + target.name)

@@ -41,7 +41,7 @@ def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings:
 
     ``tenant=None`` only validates sensitive arguments, which needs no key, and redacts them.
     """
-    limit = LARGEST_PAYLOAD_BYTES if settings.payload_storage else settings.payload_limit_bytes
+    limit = find_size_limit(settings)
     if settings.refuse_plain_credentials:
         _refuse_credentials(job_type, arguments)
     try:
@@ -59,9 +59,17 @@ def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings:
                     raise
         return _dump_sensitive(job_type, arguments, limit, tenant)
     except PayloadTooLarge as error:
-        if settings.payload_storage:
-            raise
-        raise PayloadTooLarge(error.path, f"{error.hint} To do that automatically, set PAYLOAD_STORAGE.") from None
+        raise explain_size_limit(error, settings) from None
+
+
+def find_size_limit(settings: Settings) -> int:
+    return LARGEST_PAYLOAD_BYTES if settings.payload_storage else settings.payload_limit_bytes
+
+
+def explain_size_limit(error: PayloadTooLarge, settings: Settings) -> PayloadTooLarge:
+    if settings.payload_storage:
+        return error
+    return PayloadTooLarge(error.path, f"{error.hint} To do that automatically, set PAYLOAD_STORAGE.")
 
 
 def _dump_sensitive(job_type: JobType, arguments: Mapping[str, object], limit: int, tenant: str | None) -> str:

@@ -13,7 +13,15 @@ from django.core.management import call_command
 from django.db import transaction
 from django.test import override_settings
 
-from django_pgbroker import ConfigurationError, InvalidOption, InvalidPayload, QueueFull, UnknownDestination, outbox
+from django_pgbroker import (
+    ConfigurationError,
+    InvalidOption,
+    InvalidPayload,
+    PayloadTooLarge,
+    QueueFull,
+    UnknownDestination,
+    outbox,
+)
 from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.conf import read_settings
 from django_pgbroker.registry import registry
@@ -160,3 +168,9 @@ def test_export_and_erasure_find_delivered_and_waiting_messages(broker_database,
     assert [text in file.read_text() for text in ("first note", "second note", "bob@")] == [True, True, False]
     assert "ada@" not in dump_tables()
     assert "bob@" in dump_tables()
+
+
+def test_encoding_stops_at_the_size_limit():
+    """An encoder that went on would reach the invalid value."""
+    with pytest.raises(PayloadTooLarge, match="PAYLOAD_STORAGE"):
+        outbox.publish("orders", ["x" * 70_000, object()])
