@@ -36,6 +36,7 @@ def drain_by_statements(gateway: Gateway, jobs: int) -> float:
         "registration": None,
         "versions": "{}",
         "most_suspicion": 1,
+        "suspect_room": "{}",
         "needs_permit": False,
         "worker_id": 0,
     }

@@ -48,6 +48,7 @@ def send_claim_jobs(
     registration: str | None = None,
     versions: str = "{}",
     most_suspicion: int = ANY_SUSPICION,
+    suspect_room: str = "{}",
     scan: int = 0,
     fair_turn: FairTurn | None = None,
     needs_permit: bool = False,
@@ -66,6 +67,8 @@ def send_claim_jobs(
         "versions": versions,
         "most_suspicion": most_suspicion,
     }
+    if not is_prefetch:
+        params["suspect_room"] = suspect_room
     if fair_turn is None:
         name = "prefetch_jobs" if is_prefetch else "claim_jobs"
         return gateway.send(name, {**params, "floor": floor, "needs_permit": needs_permit})

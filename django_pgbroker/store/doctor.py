@@ -26,6 +26,7 @@ _CLAIM_TYPES = {
     "registration": "text",
     "versions": "bigint[]",
     "most_suspicion": "bigint",
+    "suspect_room": "bigint[]",
     "needs_permit": "boolean",
 }
 
@@ -217,7 +218,7 @@ def plan_claim(gateway: Gateway, queue_id: int, cache_mode: str) -> list[PlanNod
     """
     values = {"queue_id": queue_id, "job_type_ids": "{0}", "floor": "-Infinity", "batch": 100, "begin": 100,
               "lease_seconds": 60, "worker_id": 0, "registration": UUID(int=0), "versions": "{1}",
-              "most_suspicion": 1, "scan": 100, "needs_permit": False}  # fmt: skip
+              "most_suspicion": 1, "suspect_room": "{1}", "scan": 100, "needs_permit": False}  # fmt: skip
     numbered = {name: f"${number}" for number, name in enumerate(_CLAIM_TYPES, 1)}
     text = statement("claim_jobs").text % numbered
     connection = gateway.connection

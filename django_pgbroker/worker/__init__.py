@@ -15,7 +15,7 @@ When something intervenes:
 - ``control`` receives cancellations and operators' commands.
 - ``timeouts`` interrupts a handler that was cancelled or has timed out.
 - ``recovery`` handles a lost database connection.
-- ``suspects`` keeps jobs that may have crashed a worker apart.
+- ``suspects`` finds the job that crashes workers, by halving.
 - ``watchdog`` acts when leases cannot be renewed or the main loop is stuck.
 - ``shutdown`` drains and recycles the worker.
 

@@ -65,6 +65,7 @@ class PollResult:
             registration=session.registration,
             versions=poller.versions,
             most_suspicion=poll.most_suspicion,
+            suspect_room=poll.suspect_room,
             scan=poll.scan,
             fair_turn=poll.fair_turn,
             needs_permit=poll.needs_permit,

@@ -166,7 +166,7 @@ class Worker:
         )
         self._pools = pools = make_pools(session, state, link, executor, self._may_begin)
         self._dispatcher = Dispatcher(session, pools, state.in_flight)
-        self._suspects = Suspects(session, state)
+        self._suspects = Suspects(session, state, pools)
         self._timeouts = TimeoutMonitor(
             pools,
             state.stops,
@@ -256,7 +256,7 @@ class Worker:
                 self.stopping.request_drain()
             self._sync_breakers(self._found)
             self._run_cycle(session)
-            self._advance_suspect(session)
+            self._advance_suspects(session)
             self._settle_groups(session)
             self._check_recycling()
             if self._late_commits.is_due:
@@ -342,18 +342,18 @@ class Worker:
         if not self._may_claim():
             return []
         polls = self._dispatcher.plan(self._found, time.monotonic())
-        return [poll._replace(most_suspicion=self._suspects.most_suspicion) for poll in polls]
+        return [self._suspects.restrict(poll) for poll in polls]
 
     def _may_claim(self) -> bool:
         is_leaving = self.stopping.drain.is_set() or self._recycler.is_exhausted
         return not (is_leaving or self._keeper.is_renewal_overdue or self._suspects.is_exclusive)
 
-    def _advance_suspect(self, session: Session) -> None:
-        """Start the suspect when its turn has come. Poll again when it starts or ends: the last poll skipped jobs."""
+    def _advance_suspects(self, session: Session) -> None:
+        """Start the suspects that can run. Poll again when some start or end, because the last poll skipped jobs."""
         if self._suspects.make_room():
             self._wake(session, Wake())
-        if claim := self._suspects.take_startable(undispatched=sum(map(len, self._found))):
-            self._dispatcher.give([claim])
+        for claims in self._suspects.take_startable(undispatched=sum(map(len, self._found))):
+            self._dispatcher.give(claims)
             self._wake(session, Wake())
 
     def _note_cycle(
@@ -402,7 +402,7 @@ class Worker:
             found.update_poller(now)
             self.claim_stats.add(found.poll.poller.name, found.claims, now)
             self._state.in_flight.add(found.claims)
-            self._dispatcher.give(self._suspects.hold(found.claims))
+            self._dispatcher.give(self._suspects.hold(found.poll.poller, found.claims))
 
     def _may_begin(self, claim: ClaimedJob) -> bool:
         """Return whether a job may start. Called by the pools, from their threads, just before each handler."""

@@ -152,7 +152,7 @@ class Model:
             if job.row.queue == queue and job.row.job_type in types and not self._is_overdue(job)
         ]
         seen = sorted(found, key=lambda row: (row.claim_order, row.id))[:batch]
-        ranked = sorted(seen, key=lambda row: (not row.suspicion, not row.lapses))
+        ranked = sorted(seen, key=lambda row: (-row.suspicion, not row.lapses))
         first, rest = ranked[:begin], ranked[begin:]
         unlapsed = [row for row in rest if not row.lapses]
         # One suspect is taken, and its start is recorded later.

@@ -107,20 +107,19 @@ def test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead(s
 
 
 def test_jobs_that_crash_their_worker_become_dead_letters_and_their_neighbours_do_not(start, story, rows, gateway):
-    crashing = [story.enqueue(jobs.crash_in_company, jobs=6) for _ in range(2)]
-    healthy = [story.enqueue(jobs.gated.using(max_attempts=1), gate="open") for _ in range(4)]
+    crashing = [story.enqueue(jobs.crash_in_company, jobs=3) for _ in range(2)]
+    healthy = story.enqueue(jobs.gated.using(max_attempts=1), gate="open")
     statuses = []
     while 0 not in statuses:
-        statuses.append(start("--until-empty", "--no-maintenance", wait=False).wait())
+        statuses.append(start("--until-empty", "--no-maintenance", "--concurrency", "3", wait=False).wait())
         story.open("open")
         rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s' where state = 1")
         reclaim_jobs(gateway, batch=10)
 
-    assert statuses == [-signal.SIGKILL] * 3 + [0]
-    assert [outcomes(handle) for handle in healthy] == [[Outcome.LOST, Outcome.COMPLETED]] * 4
+    assert statuses == [-signal.SIGKILL] * 4 + [0]
     archived = {job.id: (job.state, job.attempt, job.deaths) for job in ArchivedJob.objects.all()}
     assert [archived[handle.id] for handle in crashing] == [(JobState.DEAD, 1, 1)] * 2
-    assert [archived[handle.id] for handle in healthy] == [(JobState.COMPLETED, 1, 0)] * 4
+    assert archived[healthy.id] == (JobState.COMPLETED, 1, 0)
 
 
 @pytest.mark.drill

@@ -163,7 +163,7 @@ def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) 
         "claim_jobs": {
             "queue_id": fields.shop.queue, "job_type_ids": array_of_integers([fields.shop.job_type]),
             "floor": float("-inf"), "batch": BATCH, "begin": BATCH // 2, "lease_seconds": 60.0, "worker_id": 1,
-            "registration": None, "versions": "{2}", "most_suspicion": 1, "scan": BATCH,
+            "registration": None, "versions": "{2}", "most_suspicion": 1, "suspect_room": "{10}", "scan": BATCH,
             "needs_permit": False,
         },
         "acknowledge_jobs": {

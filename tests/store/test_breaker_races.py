@@ -293,7 +293,7 @@ def test_a_claim_does_not_wade_through_a_queue_whose_breaker_is_open(gateway, sh
     params = {
         "queue_id": shop.queue, "job_type_ids": f"{{{shop.job_type}}}", "floor": 0.0, "batch": 10, "begin": 10,
         "lease_seconds": 60.0, "worker_id": 1, "registration": None, "versions": "{}", "most_suspicion": 1,
-        "needs_permit": False,
+        "suspect_room": "{}", "needs_permit": False,
         "scan": 10,
     }  # fmt: skip
     assert plan_of(gateway, "claim_jobs", params, cache_mode).rows_read["job"] > 0

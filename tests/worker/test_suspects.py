@@ -1,18 +1,28 @@
-"""Jobs that were running when a worker crashed run apart, and only a job that is lost alone is charged."""
+"""Each crash halves how many of its jobs run together, and only a job that is lost alone is charged."""
 
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from types import SimpleNamespace
 
 import pytest
 
-from django_pgbroker import JobState, cancel_jobs
-from django_pgbroker.models import Job
+from django_pgbroker import JobState, RateLimit, cancel_jobs
+from django_pgbroker.domain.executor_kinds import ExecutorKind
+from django_pgbroker.models import ArchivedJob, Job
+from django_pgbroker.runtime.stopping import Stopping
+from django_pgbroker.store.acknowledge import acknowledge_jobs
+from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs
 from django_pgbroker.store.reclaim import reclaim_jobs
+from django_pgbroker.worker.fetching.poller import QueuePoller
+from django_pgbroker.worker.state import WorkerState
 from django_pgbroker.worker.suspects import Suspects
 from tests.maintenance.waiting import wait_until
-from tests.store.jobs import Shop
+from tests.store.jobs import Shop, completed
 from tests.worker.timing import ManualClock
+
+#: With this many crashes, a job runs alone in a pool of up to seven slots.
+ALONE = 3
 
 
 @pytest.fixture
@@ -76,45 +86,158 @@ def test_a_stalled_job_of_a_live_worker_is_charged(gateway, shop):
     assert charges(shop, [stalled]) == [(1, 1, 1)]
 
 
-def test_workers_that_claim_at_the_same_time_get_at_most_one_suspect_each(gateway, rival, shop):
+def claim(gateway, shop, batch, worker_id=1, **options):
+    given = {"queue_id": shop.queue, "job_type_ids": f"{{{shop.job_type}}}", "lease_seconds": 60, **options}
+    return read_claimed_jobs(send_claim_jobs(gateway, batch=batch, begin=batch, worker_id=worker_id, **given))
+
+
+def test_workers_that_claim_at_the_same_time_each_get_as_many_suspects_as_they_have_room_for(gateway, rival, shop):
     shop.fill(20)
-    shop.rows.run("update pgbroker.job set lapses = 1, suspicion = 1")
+    shop.rows.run("update pgbroker.job set lapses = 1, suspicion = 2")
     with ThreadPoolExecutor() as pool:
-        found = list(pool.map(lambda each: shop.claim(each, 10), (gateway, rival)))
-    assert [len(claims) for claims in found] == [1, 1]
-    assert Job.objects.filter(state=JobState.RUNNING).count() == 2
+        found = list(pool.map(lambda each: claim(each, shop, 10, suspect_room="{10,5}"), (gateway, rival)))
+    assert [len(claims) for claims in found] == [5, 5]
+    assert Job.objects.filter(state=JobState.RUNNING).count() == 10
 
 
-def test_suspects_run_one_at_a_time_across_queues_and_pools_while_other_jobs_flow(declare, start, gate, rows):
-    seen = []
+def test_a_claim_takes_the_most_suspect_jobs_first(gateway, shop):
+    shop.fill(6)
+    shop.rows.run(
+        "update pgbroker.job set lapses = 1, suspicion = 1 + (id > (select min(id) + 2 from pgbroker.job))::int"
+    )
+    assert [each.suspicion for each in claim(gateway, shop, 6, suspect_room="{6,2}")] == [2, 2]
 
-    def note_running():
-        seen.append(list(Job.objects.filter(suspicion=1, started_at__isnull=False).values_list("id", flat=True)))
 
-    @declare()
-    def threaded():
+class SteppedWorker:
+    """The claims of a worker without its threads. A test decides when its jobs finish and when it crashes."""
+
+    def __init__(self, gateway, shop, slots, chunk=1):
+        self.gateway, self.shop, self.slots = gateway, shop, slots * chunk
+        self.id = shop.rows.worker(silent_for=60)
+        self.poller = QueuePoller("default", 1, shop.queue, 1, 1, chunk=chunk)
+        state = WorkerState(Stopping())
+        self.in_flight = state.in_flight
+        options = SimpleNamespace(settings=SimpleNamespace(lease_seconds=60))
+        session = SimpleNamespace(gateway=gateway, options=options, directory=self.in_flight.directory)
+        self.suspects = Suspects(session, state, {ExecutorKind.THREAD: SimpleNamespace(capacity=slots)})
+
+    def fill(self):
+        """Claim until nothing more fits, and return the jobs that have started."""
+        started = []
+        while not self.suspects.is_exclusive and (free := self.slots - len(self.in_flight)):
+            poll = self.suspects.restrict(self.poller.poll(1, 0))
+            limits = {"most_suspicion": poll.most_suspicion, "suspect_room": poll.suspect_room}
+            if not (claims := claim(self.gateway, self.shop, free, self.id, **limits)):
+                break
+            self.in_flight.add(claims)
+            started += self.suspects.hold(self.poller, claims)
+            started += self.start_suspects()
+        assert not self.in_flight.has_verdicts, "a claim was released, which would waste a token of a rate limit"
+        return started
+
+    def start_suspects(self):
+        return [each for claims in self.suspects.take_startable(0) for each in claims]
+
+    def complete(self, claims):
+        self.in_flight.accept(map(completed, claims))
+        self.in_flight.end_cycle(acknowledge_jobs(self.gateway, self.in_flight.begin_cycle(len(claims))))
+        self.suspects.make_room()
+
+    def crash(self):
+        self.shop.lapse(*self.in_flight.claims)
+        reclaim_jobs(self.gateway, 1_000)
+
+
+@pytest.mark.parametrize(
+    ("workers", "slots", "chunk", "crashes", "expected"),
+    [
+        (1, 100, 1, 1, [100]),
+        (4, 10, 1, 1, [40]),
+        (1, 2, 20, 1, [40]),
+        (1, 100, 1, 2, [50, 50]),
+        (4, 10, 1, 2, [20, 20]),
+        (1, 40, 1, 3, [20, 20]),
+    ],
+)
+def test_healthy_jobs_run_together_after_crashes(gateway, shop, *, workers, slots, chunk, crashes, expected):
+    shop.fill(sum(expected))
+    for _ in range(crashes):
+        doomed = [SteppedWorker(gateway, shop, slots, chunk) for _ in range(workers)]
+        for step in (SteppedWorker.fill, SteppedWorker.crash):
+            list(map(step, doomed))
+    survivors, rounds = [SteppedWorker(gateway, shop, slots, chunk) for _ in range(workers)], []
+    while any(started := [each.fill() for each in survivors]):
+        rounds.append(sum(map(len, started)))
+        list(map(SteppedWorker.complete, survivors, started))
+    assert rounds == expected
+
+
+@pytest.mark.parametrize(
+    ("jobs", "slots", "positions", "most_crashes"),
+    [(10, 10, [0], 5), (100, 100, [0], 8), (100, 100, [99], 8), (100, 100, [3, 70], 14), (40, 10, [0, 1], 6)],
+)
+def test_halving_finds_the_crashing_jobs_and_charges_no_other(gateway, shop, *, jobs, slots, positions, most_crashes):
+    shop.fill(jobs)
+    shop.rows.run("update pgbroker.job set max_attempts = 1")
+    ids = list(Job.objects.order_by("id").values_list("id", flat=True))
+    crashing, crashes = {ids[each] for each in positions}, 0
+    worker = SteppedWorker(gateway, shop, slots)
+    while started := worker.start_suspects() or worker.fill():
+        if crashing & {each.id for each in started}:
+            worker.crash()
+            worker, crashes = SteppedWorker(gateway, shop, slots), crashes + 1
+            assert crashes <= most_crashes
+        else:
+            worker.complete(started)
+    assert {job.id: (job.state, job.attempt, job.deaths) for job in ArchivedJob.objects.all()} == {
+        each: (JobState.DEAD, 1, 1) if each in crashing else (JobState.COMPLETED, 1, 0) for each in ids
+    }
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{}, {"concurrency": 6}, {"rate_limit": RateLimit(1, per=3600, burst=6)}, {"sequence_key": "{number}"}],
+    ids=["plain", "concurrency", "rate", "sequence"],
+)
+def test_suspects_fill_every_pool_after_one_crash(declare, start, gate, rows, options):
+    @declare(**options)
+    def threaded(number):
         gate.wait()
-        note_running()
 
     @declare()
     async def awaited():
         await asyncio.to_thread(gate.wait)
 
-    ordinary = declare("tests.ordinary")(note_running)
-    suspects = [each.using(queue=queue).enqueue() for each in (threaded, awaited) for queue in ("a", "b", "b")]
-    suspect(rows, *suspects)
-    start("a,b", concurrency=3)
-    gate.wait_until_arrived()
+    suspect(rows, *(threaded.enqueue(number) for number in range(6)), awaited.enqueue(), awaited.enqueue())
+    start(concurrency=6)
+    gate.wait_until_arrived(8)
+    assert Job.objects.filter(started_at__isnull=False).count() == 8
+
+
+def test_suspects_of_two_crashes_get_half_of_a_pool_across_its_queues_while_other_jobs_flow(declare, start, gate, rows):
+    seen = []
+
+    @declare()
+    def ordinary():
+        seen.append(Job.objects.filter(suspicion=2, started_at__isnull=False).count())
+
+    @declare()
+    def gated():
+        gate.wait()
+
+    suspect(rows, *(gated.using(queue=queue).enqueue() for queue in "aaabbb"), crashes=2)
+    start("a,b", concurrency=4)
+    gate.wait_until_arrived(2)
     others = [ordinary.using(queue=queue).enqueue() for queue in "aabb"]
     wait_until(lambda: all(each.status() is JobState.COMPLETED for each in others), "other jobs complete")
     gate.open()
     wait_until(lambda: not Job.objects.exists(), "the suspects complete")
-    assert [len(running) for running in seen] == [1] * 7
+    assert seen == [2] * 4
 
 
 @pytest.fixture
 def isolated(declare, start, gate, rows):
-    """A job that was in two crashes, claimed by a worker that is still running another job."""
+    """A job that was in many crashes, claimed by a worker that is still running another job."""
     first_done, company = threading.Event(), []
 
     @declare()
@@ -130,13 +253,13 @@ def isolated(declare, start, gate, rows):
     worker = start(concurrency=3)
     gate.wait_until_arrived()
     handle = dangerous.using(delay=3600).enqueue()
-    suspect(rows, handle, crashes=2)
+    suspect(rows, handle, crashes=ALONE)
     rows.run("update pgbroker.job set state = 0 where id = %s", handle.id)
     wait_until(lambda: worker.worker._suspects.is_exclusive, "it is claimed")
     return worker, handle, ordinary, company
 
 
-def test_after_two_crashes_a_suspect_runs_alone(isolated, gate):
+def test_a_suspect_runs_alone_when_its_group_cannot_be_halved(isolated, gate):
     _, _, ordinary, company = isolated
     ordinary.enqueue()
     gate.open()
@@ -156,24 +279,11 @@ def test_a_worker_with_a_long_job_leaves_the_suspect_for_later_and_works_on(isol
     assert company == [(True, 1)]
 
 
-def test_a_suspect_that_has_run_for_a_while_no_longer_holds_up_the_next(declare, start, gate, rows, clock):
-    @declare()
-    def long():
-        gate.wait()
-
-    suspect(rows, *(long.enqueue() for _ in range(3)))
-    start(concurrency=3)
-    gate.wait_until_arrived()
-    clock.now += 31
-    gate.wait_until_arrived()
-    assert Job.objects.filter(state=JobState.RUNNING).count() == 2
-
-
 def test_a_waiting_suspect_is_released_when_its_worker_drains(isolated):
     worker, handle, _, company = isolated
     worker.worker.stopping.request_drain()
     wait_until(lambda: handle.status() is JobState.PENDING, "it is released")
-    assert (company, Job.objects.get(pk=handle.id).suspicion) == ([], 2)
+    assert (company, Job.objects.get(pk=handle.id).suspicion) == ([], ALONE)
 
 
 def test_a_waiting_suspect_can_be_cancelled(isolated):

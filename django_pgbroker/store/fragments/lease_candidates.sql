@@ -35,11 +35,17 @@ probe as materialized (
 ranked as materialized (
     select
         id, row_version, lapses, suspicion, is_limited,
-        row_number() over (order by suspicion > 0 desc, lapses > 0 desc, turn, claim_order, id) as rank
+        row_number() over (order by suspicion desc, lapses > 0 desc, turn, claim_order, id) as rank
     from (select * from candidate union all select * from probe) as found
 ),
 eligible as not materialized (
-    select * from ranked where (lapses = 0 or rank <= %(begin)s::bigint) and (suspicion = 0 or rank = 1)
+    select *
+    from ranked
+    where (lapses = 0 or rank <= %(begin)s::bigint)
+      and (
+          suspicion = 0
+          or suspicion = (select max(suspicion) from ranked) and rank <= coalesce((%(suspect_room)s::bigint[])[suspicion], 1)
+      )
 ),
 left_behind as materialized (
     select count(*) as jobs from ranked where lapses > 0 and rank > %(begin)s::bigint
@@ -56,6 +62,6 @@ claimed as (
 where {{ hand_over(
     array(select id from eligible where is_limited order by rank),
     %(batch)s::bigint - (select count(*) from claimed),
-    %(begin)s::bigint - (select count(started_at) from claimed),
+    %(begin)s::bigint - (select count(*) from claimed where started_at is not null or suspicion > 0),
     (select jobs from left_behind)
 ) }}

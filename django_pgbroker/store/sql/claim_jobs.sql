@@ -3,7 +3,8 @@
 --          to look at), batch bigint, scan bigint (how many to look at; more than batch while jobs are being parked),
 --          begin bigint (how many begin at once; a job whose lease has expired before is taken only as one of these),
 --          lease_seconds float8, worker_id bigint, registration text, versions bigint[] (see is_known_version),
---          most_suspicion bigint (one suspect up to it is taken; the worker records its start later),
+--          most_suspicion bigint (suspects above it are skipped), suspect_room bigint[] (how many suspects to take, by
+--          suspicion, and one beyond its end; all have the same suspicion, and the worker records their start later),
 --          needs_permit boolean (look at no jobs unless try_claim_permit succeeded)
 -- returns: a ClaimedJob a row, in no order
 -- moves:   pending -> running

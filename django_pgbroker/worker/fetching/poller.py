@@ -76,6 +76,7 @@ class Poll(NamedTuple):
     promote_floor: float | None
     is_woken: bool
     most_suspicion: int = ANY_SUSPICION
+    suspect_room: str = "{}"
     admits: bool = False
     scan: int = 0
     fair_turn: FairTurn | None = None

@@ -1,6 +1,7 @@
 -- purpose: like claim_jobs, but share the batch among the queue's tenants by weight
 -- params:  queue_id bigint, job_type_ids bigint[], batch bigint, scan bigint, begin bigint, lease_seconds float8,
---          worker_id bigint, registration text, versions bigint[], most_suspicion bigint (as in claim_jobs),
+--          worker_id bigint, registration text, versions bigint[], most_suspicion bigint,
+--          suspect_room bigint[] (as in claim_jobs),
 --          after_tenant bigint (the tenant served last), phase float8 (from 0 up to 1), default_weight bigint
 -- returns: a ClaimedJob a row, in no order
 -- moves:   pending -> running
