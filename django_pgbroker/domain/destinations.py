@@ -2,17 +2,18 @@
 
 import re
 from base64 import b64decode
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
+from ssl import CERT_NONE, CERT_OPTIONAL, CERT_REQUIRED
 from types import MappingProxyType
 from typing import Any
-from urllib.parse import SplitResult, unquote, urlsplit
+from urllib.parse import SplitResult, parse_qsl, unquote, urlsplit
 
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.plain import plain
-from django_pgbroker.domain.redaction import Secrets
+from django_pgbroker.domain.redaction import Secrets, find_secret_options
 
 LONGEST_TIMEOUT_SECONDS = 60
 _SHORTEST_SECRET_BYTES = 24
@@ -53,9 +54,21 @@ _FIXED_OPTIONS = {
     "enable.idempotence",
     "delivery.report.only.error",
     "confirm_publish",
+    "transactional.id",
 }
 
-_SECRET_OPTION = re.compile("pass|secret|token|key|jaas", re.IGNORECASE)
+#: The query parameters that each client understands. kombu raises TypeError for others, and Kafka would ignore them.
+_PARAMETERS = {
+    "rabbitmq": "ssl|ssl_.+|heartbeat|login_method",
+    "redis": "ssl|ssl_.+|heartbeat|credential_provider",
+    "sqs": "",
+    "kafka": "",
+}
+
+_TLS_CHOICES: dict[str, dict[str, Any]] = {
+    "cert_reqs": {"required": CERT_REQUIRED, "optional": CERT_OPTIONAL, "none": CERT_NONE},
+    "check_hostname": {"true": True, "false": False, "1": True, "0": False},
+}
 
 
 @dataclass(frozen=True, repr=False)
@@ -87,21 +100,45 @@ class Destination:
         encoded = self.secret.removeprefix("whsec_")
         return b64decode(encoded + "=" * (-len(encoded) % 4), validate=True)
 
+    @property
+    def query(self) -> dict[str, str]:
+        return dict(parse_qsl(self.address.query, keep_blank_values=True))
+
+    @property
+    def servers(self) -> list["Destination"]:
+        """One destination for each failover URL. ``address``, ``query`` and ``tls`` need a single URL."""
+        return [replace(self, url=url) for url in _split_urls(self.url, self.kind)]
+
+    @property
+    def tls(self) -> dict[str, Any] | None:
+        """The merged TLS options of RabbitMQ or Redis, without the prefix ``ssl_``. ``None`` means no TLS."""
+        in_url = {name: value for name, value in self.query.items() if name.startswith("ssl_")}
+        in_options = self.options.get("ssl") if self.kind == "rabbitmq" else None
+        if not (self.address.scheme in ("amqps", "rediss") or "ssl" in self.query or in_url or in_options):
+            return None
+        tls: dict[str, Any] = {"cert_reqs": CERT_REQUIRED}
+        for source in (in_url, in_options if isinstance(in_options, Mapping) else {}, self.ssl):
+            tls |= {str(name).removeprefix("ssl_"): value for name, value in source.items()}
+        for name, choices in _TLS_CHOICES.items():
+            if isinstance(text := tls.get(name), str):
+                if (choice := text.lower().removeprefix("cert_")) not in choices:
+                    raise ConfigurationError(f"The TLS option {name!r} must be one of: {', '.join(choices)}.")
+                tls[name] = choices[choice]
+        return {"check_hostname": tls["cert_reqs"] != CERT_NONE, **tls}
+
     def redact(self, text: str) -> str:
-        """Remove the URL and the credentials from a client library's message."""
-        address = self.address
-        parts = [self.url, address.username or "", address.password or "", address.path, address.query, self.secret]
+        """Remove the URLs and the credentials from a client library's message."""
         secrets = Secrets()
-        secrets.add([*parts, *map(unquote, parts), *_find_secrets(self.options), *_find_secrets(self.ssl)])
+        secrets.add([self.url, self.secret, self.secret.removeprefix("whsec_")])
+        for server in self.servers:
+            address = server.address
+            parts = [server.url, address.username or "", address.password or "", address.path, address.query]
+            secrets.add([*parts, *map(unquote, parts), *find_secret_options([server.query, self.options, self.ssl])])
         return secrets.redact(text)
 
 
-def _find_secrets(options: Mapping[str, Any]) -> Iterator[str]:
-    for name, value in options.items():
-        if isinstance(value, Mapping):
-            yield from _find_secrets(value)
-        elif isinstance(value, str) and _SECRET_OPTION.search(str(name)):
-            yield value
+def _split_urls(url: str, kind: str) -> list[str]:
+    return list(dict.fromkeys(filter(None, url.split(";")))) if kind in ("rabbitmq", "redis") else [url]
 
 
 def read_destinations(value: Any) -> Mapping[str, Destination]:
@@ -150,7 +187,10 @@ def _read_destination(name: str, given: dict[str, Any]) -> Destination:
 def _read_kind(url: object) -> str:
     if not isinstance(url, str) or (kind := _KINDS.get(url.partition("://")[0])) is None or "://" not in url:
         raise ConfigurationError(f"Set 'url' to a URL that starts with one of {':// '.join(_KINDS)}://.")
-    if not _is_valid_url(url, kind):
+    urls = _split_urls(url, kind)
+    if len({each.partition("://")[0] for each in urls}) > 1:
+        raise ConfigurationError("The failover URLs in 'url' must have one scheme. Write ';' in a password as %3B.")
+    if not all(_is_valid_url(each, kind) for each in urls):
         raise ConfigurationError("'url' is invalid. Check its host and port, and percent-encode special characters.")
     if kind in ("webhook", "kafka") and "@" in urlsplit(url).netloc:
         advice = "Use 'options' for SASL" if kind == "kafka" else "Verify the signature instead"
@@ -166,7 +206,7 @@ def _is_valid_url(url: str, kind: str) -> bool:
     except ValueError:
         return False
     # An unescaped "/", "?" or "#" in a password moves the rest of it out of the network location.
-    is_split = kind != "webhook" and url.count("@") != address.netloc.count("@")
+    is_split = kind != "webhook" and (url.count("@") != address.netloc.count("@") or "#" in url)
     return has_servers and not is_split and bool(re.fullmatch("[!-~]+", url))
 
 
@@ -175,14 +215,39 @@ def _check_values(destination: Destination) -> None:
         raise ConfigurationError(f"'timeout' must be between 1 and {LONGEST_TIMEOUT_SECONDS} seconds.")
     if destination.routing_key and not destination.exchange:
         raise ConfigurationError("'routing_key' requires 'exchange'. Remove it to publish directly to 'queue'.")
-    if destination.ssl and destination.address.scheme in ("amqp", "redis"):
-        raise ConfigurationError(f"'ssl' requires TLS. Start the URL with {destination.address.scheme}s://.")
+    for server in destination.servers if destination.kind in _PARAMETERS else ():
+        _check_server(server)
+    if destination.kind == "kafka":
+        _check_kafka_security(destination.options)
     if fixed := _FIXED_OPTIONS.intersection(destination.options):
         raise ConfigurationError(f"Remove {min(fixed)!r} from 'options'. The outbox always waits for confirmation.")
     if destination.kind == "webhook" and not _has_signing_key(destination):
         raise ConfigurationError(
             f"'secret' must be at least {_SHORTEST_SECRET_BYTES} bytes in base64. Create one with: "
             'echo "whsec_$(openssl rand -base64 32)"'
+        )
+
+
+def _check_server(server: Destination) -> None:
+    """Refuse the parts of a URL that the client would ignore or fail on."""
+    path = server.address.path.removeprefix("/")
+    if server.kind == "redis" and not re.fullmatch(r"/?\d*", path):
+        raise ConfigurationError("The path of 'url' must be the number of a Redis database.")
+    if server.kind in ("sqs", "kafka") and path:
+        raise ConfigurationError(f"The 'url' of a {server.kind} destination takes no path or failover URL. Remove it.")
+    for name in server.query:
+        if not re.fullmatch(_PARAMETERS[server.kind], name):
+            raise ConfigurationError(f"'url' cannot have the parameter {name!r}. Use 'options' or 'timeout' instead.")
+    if server.query.get("ssl", "true").lower() not in ("true", "1", "yes", "on"):
+        raise ConfigurationError("The parameter 'ssl' can only turn TLS on. Set it to true, or remove it.")
+    if server.tls is None and server.ssl:
+        raise ConfigurationError(f"'ssl' requires TLS. Start the URL with {server.address.scheme}s://.")
+
+
+def _check_kafka_security(options: Mapping[str, Any]) -> None:
+    if "security.protocol" not in options and any(str(name).startswith(("ssl.", "sasl.")) for name in options):
+        raise ConfigurationError(
+            "Add 'security.protocol' to 'options'. Without it, Kafka ignores the TLS and SASL options."
         )
 
 

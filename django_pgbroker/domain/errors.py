@@ -83,6 +83,12 @@ class DeliveryFailed(PgbrokerError):
         self.headers = headers
 
 
+class MessageRejected(DeliveryFailed):
+    """A destination refused one outbox message. It is retried, and doesn't count toward the circuit breaker."""
+
+    code = "message_rejected"
+
+
 class InvalidName(PgbrokerError):
     """A queue, job type or tenant name is empty, too long or contains invalid characters."""
 

@@ -2,7 +2,8 @@
 
 import html
 import json
-from collections.abc import Iterable, Iterator
+import re
+from collections.abc import Iterable, Iterator, Mapping
 from contextvars import ContextVar
 from urllib.parse import quote, quote_plus
 
@@ -10,6 +11,8 @@ REDACTED = "[redacted]"
 
 #: A shorter text matches almost any message, and the gaps would give it away.
 SHORTEST_SECRET = 3
+
+_SECRET_OPTION = re.compile("pass|secret|token|key|jaas|credential|oauth|connection_string", re.IGNORECASE)
 
 
 class Secrets:
@@ -43,6 +46,18 @@ def redact(text: str) -> str:
     """Remove the active secrets. Call this before you truncate or escape a text."""
     secrets = active_secrets.get()
     return text if secrets is None else secrets.redact(text)
+
+
+def find_secret_options(value: object, name: str = "") -> Iterator[str]:
+    """Yield the values in a client library's options whose names suggest a credential."""
+    if isinstance(value, Mapping):
+        for key, each in value.items():
+            yield from find_secret_options(each, str(key))
+    elif isinstance(value, list | tuple):
+        for each in value:
+            yield from find_secret_options(each, name)
+    elif isinstance(value, str | bytes) and _SECRET_OPTION.search(name):
+        yield value if isinstance(value, str) else value.decode(errors="replace")
 
 
 def _find_spans(form: str, text: str) -> Iterator[tuple[int, int]]:

@@ -1,13 +1,14 @@
 """The handler of outbox jobs, and its connection pool."""
 
 from collections import deque
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Sequence
+from contextlib import suppress
 from time import monotonic
 
 from django_pgbroker.domain.destinations import Destination
 from django_pgbroker.domain.directives import Discard, Snooze
-from django_pgbroker.domain.errors import DeliveryFailed
+from django_pgbroker.domain.errors import DeliveryFailed, InvalidPayload, MessageRejected
+from django_pgbroker.outbox.message import Message, has_valid_headers
 from django_pgbroker.outbox.protocols import create_sender
 from django_pgbroker.outbox.senders.base import Sender
 from django_pgbroker.worker.handlers.chunk import ChunkJob
@@ -16,27 +17,35 @@ from django_pgbroker.worker.handlers.chunk import ChunkJob
 _LONGEST_IDLE_SECONDS = 50
 
 
+#: These concern one message, and the connection is fine.
+_REJECTIONS = (Discard, MessageRejected, InvalidPayload)
+
+
 class Relay:
     """Deliver batches to one destination. Each running batch has a connection to itself."""
 
     def __init__(self, destination: Destination) -> None:
         self._destination = destination
+        self._servers = destination.servers
+        self._preferred = 0
         self._idle: deque[tuple[Sender, float]] = deque()
 
     def deliver(self, jobs: Sequence[ChunkJob]) -> None:
         """Deliver outbox messages."""
-        pending = {job.arguments: job for job in jobs}
+        pending = {}
+        for job in jobs:
+            if has_valid_headers(job.arguments):
+                pending[job.arguments] = job
+            else:
+                job.fail(self._sanitize(Discard("The message's ID or key is invalid. Publish a new message.")))
         remainder: Exception = Snooze(1, "the destination was too slow for the whole batch")
         try:
-            with self._borrow() as sender:
-                for message, error in sender.send(list(pending)):
-                    if error is None:
-                        pending[message].complete()
-                    else:
-                        pending[message].fail(self._sanitize(error))
-                    del pending[message]
+            self._send(pending)
         except Exception as error:
             remainder = self._sanitize(error)
+        except BaseException as stop:
+            # An error report would show the credentials in the client's local variables.
+            raise stop.with_traceback(None) from None
         for job in pending.values():
             job.fail(remainder)
 
@@ -44,18 +53,44 @@ class Relay:
         while self._idle:
             _close(self._idle.pop()[0])
 
-    @contextmanager
-    def _borrow(self) -> Iterator[Sender]:
-        idle = self._take_idle()
-        sender = idle or create_sender(self._destination)
+    def _send(self, pending: dict[Message, ChunkJob]) -> None:
+        """Remove each message from ``pending`` when it has an outcome."""
+        sender, has_failed = self._take_idle() or self._connect(), False
         try:
-            if idle is None:
-                sender.open()
-            yield sender
+            for message, error in sender.send(list(pending)):
+                job = pending.pop(message)
+                if error is None:
+                    job.complete()
+                else:
+                    job.fail(self._sanitize(error))
+                    has_failed |= not isinstance(error, _REJECTIONS)
         except BaseException:
-            _close(sender)
+            self._abandon(sender)
             raise
-        self._idle.append((sender, monotonic()))
+        if has_failed:
+            self._abandon(sender)
+        else:
+            self._idle.append((sender, monotonic()))
+
+    def _connect(self) -> Sender:
+        """Try each server once. Raise the error of the last."""
+        first = self._preferred
+        untried = self._servers[first:] + self._servers[:first]
+        while True:
+            sender = create_sender(untried.pop(0))
+            try:
+                sender.open()
+            except BaseException as error:
+                self._abandon(sender)
+                if not untried or not isinstance(error, Exception):
+                    raise
+            else:
+                return sender
+
+    def _abandon(self, sender: Sender) -> None:
+        """Close a sender that failed, and start with the next server from now on."""
+        self._preferred = (self._servers.index(sender.destination) + 1) % len(self._servers)
+        _close(sender)
 
     def _take_idle(self) -> Sender | None:
         while True:
@@ -74,7 +109,8 @@ class Relay:
         text = f"Could not deliver to {self._destination.name!r}. {self._destination.redact(detail)}"
         if isinstance(error, Discard):
             return Discard(text)
-        return DeliveryFailed(text, error.headers if isinstance(error, DeliveryFailed) else None)
+        kind = MessageRejected if isinstance(error, _REJECTIONS) else DeliveryFailed
+        return kind(text, error.headers if isinstance(error, DeliveryFailed) else None)
 
 
 def _close(sender: Sender) -> None:

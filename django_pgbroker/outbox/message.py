@@ -8,10 +8,14 @@ from typing import Any
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.destinations import Destination
+from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload, PayloadTooLarge, show_value
 from django_pgbroker.domain.names import OUTBOX_PREFIX, suggest
 from django_pgbroker.domain.payload import encode_memory
 from django_pgbroker.runtime.payloads import explain_size_limit, find_size_limit
+
+#: Valid in an HTTP header, and as an SQS group or deduplication ID.
+TOKEN = re.compile("[!-~]{1,128}")
 
 _TASK_FIELDS = {"task": str, "args": list, "kwargs": dict}
 _UUID = re.compile("[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", re.IGNORECASE)
@@ -30,7 +34,16 @@ _encoder = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"))
 
 
 def encode_body(value: object) -> bytes:
-    return _encoder.encode(value).encode()
+    try:
+        return _encoder.encode(value).encode()
+    except TypeError:
+        raise Discard("The payload is not JSON. Edit it, and redrive the message.") from None
+
+
+def has_valid_headers(message: Message) -> bool:
+    """A job that didn't come from ``publish()`` can have any ID and key."""
+    has_id = isinstance(message.message_id, str) and TOKEN.fullmatch(message.message_id)
+    return bool(has_id) and isinstance(message.key, str | None)
 
 
 def check_payload(destination: Destination, payload: object) -> None:

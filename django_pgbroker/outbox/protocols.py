@@ -20,8 +20,8 @@ class Protocol(NamedTuple):
 
 PROTOCOLS = {
     "rabbitmq": Protocol("rabbitmq.RabbitSender", 100, ("kombu",)),
-    "redis": Protocol("virtual.RedisSender", 100, ("kombu", "redis")),
-    "sqs": Protocol("virtual.SqsSender", 10, ("kombu", "boto3")),
+    "redis": Protocol("redis.RedisSender", 100, ("kombu", "redis")),
+    "sqs": Protocol("sqs.SqsSender", 10, ("kombu", "boto3")),
     "kafka": Protocol("kafka.KafkaSender", 100, ("confluent_kafka",), "kafka"),
     "webhook": Protocol("webhook.WebhookSender", 10),
     "dummy": Protocol("base.DummySender", 100),

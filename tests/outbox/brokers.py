@@ -86,6 +86,7 @@ class Redis(Broker):
 
     def start(self):
         options = f"--bind 127.0.0.1 --port {self.port} --tls-port {self.tls_port} --requirepass hunter2"
+        options += " --proto-max-bulk-len 1mb"
         tls = ("--tls-cert-file", self.certificate, "--tls-key-file", self.key, "--tls-auth-clients", "no")
         self.process = self.spawn(self.program, *options.split(), *tls, "--save", "", ports=[self.port, self.tls_port])
         return self
@@ -105,6 +106,7 @@ class RabbitMQ(Broker):
         (self.folder / "rabbitmq.conf").write_text(
             f"listeners.tcp.1 = 127.0.0.1:{self.port}\nlisteners.ssl.1 = 127.0.0.1:{self.tls_port}\n"
             f"ssl_options.certfile = {self.certificate}\nssl_options.keyfile = {self.key}\n"
+            "max_message_size = 1048576\n"
             "default_user = tester\ndefault_pass = hunter2\ndistribution.listener.interface = 127.0.0.1\n"
         )
         paths = {

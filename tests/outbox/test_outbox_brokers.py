@@ -9,12 +9,14 @@ from uuid import uuid4
 
 import kombu
 import pytest
+from redis import Redis as RedisClient
 
-from django_pgbroker import DeliveryFailed
+from django_pgbroker import DeliveryFailed, Discard
 from django_pgbroker.testing import assert_enqueued
 from tests.maintenance.waiting import wait_until
 from tests.outbox.brokers import RabbitMQ, Redis, Server
 from tests.outbox.sending import JOB_TYPE, deliver, dump_tables, publish
+from tests.ports import reserved_port
 
 pytestmark = [pytest.mark.slow, pytest.mark.usefixtures("db", "broker_clock")]
 
@@ -74,6 +76,45 @@ def test_tls_verifies_the_certificate_and_host_name(broker, configure, queue):
     assert deliver(2) == [DeliveryFailed]
     configure(url=broker.tls_url, queue=queue, ssl=trust)
     assert deliver(3) + deliver(4) == [None, None]
+
+
+def test_tls_options_in_the_url_and_the_settings_both_apply(broker, configure, queue):
+    trust = {"ca_certs" if broker.scheme == "amqp" else "ssl_ca_certs": broker.certificate}
+    other_name = broker.tls_url.replace("127.0.0.1", "localhost")
+    for url, options, outcome in [
+        (f"{other_name}/?ssl=true", trust, DeliveryFailed),
+        (f"{other_name}/?ssl_cert_reqs=required&ssl_ca_certs={broker.certificate}", {}, DeliveryFailed),
+        (f"{broker.tls_url}/?ssl=true", {}, DeliveryFailed),
+        (f"{broker.tls_url}/?ssl=true", trust, None),
+        (f"{broker.tls_url.replace('s://', '://')}/?ssl=true", trust, None),
+        (f"{broker.tls_url}/?ssl_cert_reqs=required", trust, None),
+        (f"{other_name}/?ssl_check_hostname=false", trust, None),
+        (f"{other_name}/?ssl_cert_reqs=CERT_NONE", {}, None),
+    ]:
+        configure(url=url, queue=queue, ssl=options)
+        assert deliver(1) == [outcome], url
+
+
+def test_failover_with_an_encoded_password(broker, configure, queue):
+    with reserved_port() as port:
+        down = broker.url.replace(str(broker.port), str(port))
+        configure(url=f"{down};{broker.url.replace('hunter2', 'hunter%32')}", queue=queue)
+        assert deliver(1, 2) == [None, None]
+    assert len(broker.take(queue)) == 2
+
+
+def test_failover_from_a_server_that_connects_but_refuses_messages(redis, configure, queue):
+    with RedisClient.from_url(f"{redis.url}/1") as client:
+        client.set(queue, "not a list")
+    configure(url=f"{redis.url}/1;{redis.url}/0", queue=queue)
+    assert deliver(1) + deliver(2) == [DeliveryFailed, None]
+
+
+def test_an_oversized_message_is_a_dead_letter_and_fails_alone(broker, configure, queue, settings):
+    settings.PGBROKER = {**settings.PGBROKER, "PAYLOAD_LIMIT_BYTES": 2_000_000}
+    configure(url=broker.url, queue=queue)
+    assert deliver(1, "x" * 1_100_000, 3) == [None, Discard, None]
+    assert {each.payload for each in broker.take(queue)} == {1, 3}
 
 
 def test_a_frozen_broker_times_out(broker, configure, queue):

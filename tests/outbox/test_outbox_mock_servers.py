@@ -6,7 +6,7 @@ from base64 import b64decode
 
 import pytest
 
-from django_pgbroker import DeliveryFailed, Discard
+from django_pgbroker import DeliveryFailed, Discard, outbox
 from tests.outbox.sending import deliver, publish
 from tests.ports import reserved_port
 
@@ -50,47 +50,119 @@ def test_kafka_outage(configure):
         assert deliver(1, 2) == [DeliveryFailed] * 2
 
 
-@pytest.fixture
-def sqs(monkeypatch, configure):
-    """Return a function that delivers all messages to a queue, and returns what a consumer receives."""
-    for name in [name for name in os.environ if name.startswith("AWS_")]:
-        monkeypatch.delenv(name)
-    monkeypatch.setenv("AWS_EC2_METADATA_DISABLED", "true")
-    monkeypatch.setenv("AWS_CONFIG_FILE", os.devnull)
-    monkeypatch.setenv("AWS_SHARED_CREDENTIALS_FILE", os.devnull)
-    monkeypatch.setenv("no_proxy", "127.0.0.1")
-    import boto3
-    from moto.server import ThreadedMotoServer
+def test_a_batch_that_the_kafka_broker_refuses_is_split(configure, monkeypatch):
+    """The mock cluster has no size limit. A real broker fails every record in the batch."""
+    from confluent_kafka import KafkaError
 
-    server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
-    server.start()
-    address = f"127.0.0.1:{server.get_host_and_port()[1]}"
-    client = boto3.Session("dummy", "dummy", region_name="eu-west-1").client("sqs", endpoint_url=f"http://{address}")
+    class Producer(list):
+        def __init__(self, config):
+            self.poll = self.purge = lambda *args, **kwargs: None
 
-    def send_and_receive(queue):
-        configure(url=f"sqs://dummy:dummy@{address}", queue=queue, options={"region": "eu-west-1", "is_secure": False})
-        assert set(deliver()) == {None}
+        def produce(self, topic, value, on_delivery, **kwargs):
+            self.append((value, on_delivery))
+
+        def flush(self, timeout):
+            is_too_large = sum(len(value) for value, _ in self) > 1000
+            while self:
+                self.pop()[1](KafkaError(KafkaError.MSG_SIZE_TOO_LARGE) if is_too_large else None, None)
+
+    monkeypatch.setattr("django_pgbroker.outbox.senders.kafka.Producer", Producer)
+    configure(url="kafka://127.0.0.1:1", topic="orders")
+    assert deliver("x" * 600, "x" * 2000, "x" * 600) == [None, Discard, None]
+
+
+class Sqs:
+    """Each test uses queue names of its own, because moto's state belongs to the process."""
+
+    def __init__(self, address):
+        self.address = address
+
+    def options(self, queue, region="eu-west-1", **options):
+        options = {"region": region, "is_secure": False, **options}
+        return {"url": f"sqs://dummy:dummy@{self.address}", "queue": queue, "options": options}
+
+    def client(self, region="eu-west-1"):
+        import boto3
+
+        return boto3.client(
+            "sqs", region, endpoint_url=f"http://{self.address}", aws_access_key_id="a", aws_secret_access_key="b"
+        )
+
+    def take(self, queue, region="eu-west-1"):
+        client = self.client(region)
         url = client.get_queue_url(QueueName=queue)["QueueUrl"]
-        return client.receive_message(QueueUrl=url, MaxNumberOfMessages=10, AttributeNames=["All"])["Messages"]
-
-    configure(url="dummy://")
-    yield send_and_receive
-    server.stop()
+        return client.receive_message(QueueUrl=url, MaxNumberOfMessages=10, AttributeNames=["All"]).get("Messages", [])
 
 
-def test_sqs_wire_format(sqs):
+@pytest.fixture(scope="module")
+def sqs():
+    with pytest.MonkeyPatch.context() as patch:
+        for name in [name for name in os.environ if name.startswith("AWS_")]:
+            patch.delenv(name)
+        patch.setenv("AWS_EC2_METADATA_DISABLED", "true")
+        patch.setenv("AWS_CONFIG_FILE", os.devnull)
+        patch.setenv("AWS_SHARED_CREDENTIALS_FILE", os.devnull)
+        patch.setenv("no_proxy", "127.0.0.1")
+        from moto.server import ThreadedMotoServer
+
+        server = ThreadedMotoServer("127.0.0.1", 0, verbose=False)
+        server.start()
+        yield Sqs(f"127.0.0.1:{server.get_host_and_port()[1]}")
+        server.stop()
+
+
+def read_payload(message):
+    return json.loads(b64decode(json.loads(b64decode(message["Body"]))["body"]))
+
+
+def test_sqs_wire_format(sqs, configure):
+    configure(**sqs.options("orders"))
     message_id = publish({"name": "Zoë"})
-    [message] = sqs("orders")
+    assert deliver() == [None]
+    [message] = sqs.take("orders")
 
     envelope = json.loads(b64decode(message["Body"]))
     assert json.loads(b64decode(envelope["body"])) == {"name": "Zoë"}
     assert envelope["properties"]["message_id"] == message_id
 
 
-def test_sqs_fifo_group_and_deduplication_ids(sqs):
+def test_sqs_fifo_group_and_deduplication_ids(sqs, configure):
+    configure(**sqs.options("orders.fifo"))
     keyed, unkeyed, hashed = publish(1, "order:7"), publish(2), publish(3, "é é")
+    assert deliver() == [None] * 3
 
-    attributes = [each["Attributes"] for each in sqs("orders.fifo")]
+    attributes = [each["Attributes"] for each in sqs.take("orders.fifo")]
 
     groups = {each["MessageDeduplicationId"]: each["MessageGroupId"] for each in attributes}
     assert (groups[keyed], groups[unkeyed], len(groups[hashed])) == ("order:7", unkeyed, 64)
+
+
+def test_an_oversized_sqs_message_is_a_dead_letter_and_releases_its_key(sqs, configure):
+    sqs.client().create_queue(QueueName="small", Attributes={"MaximumMessageSize": "2048"})
+    configure(**sqs.options("small"))
+    # It fits until kombu has encoded it twice.
+    publish("x" * 1200, "a")
+    publish(2, "a")
+    assert deliver() == [Discard, None]
+
+
+@pytest.mark.parametrize("queue", ["created", "predefined"])
+def test_sqs_queues_with_one_name_in_two_regions(sqs, settings, monkeypatch, queue):
+    # kombu 5.5 shares these between all connections of a process.
+    for cache in ("_queue_cache", "_predefined_queue_clients"):
+        monkeypatch.setattr(f"kombu.transport.SQS.Channel.{cache}", {})
+    destinations = {region: sqs.options(queue, region) for region in ("eu-west-1", "us-west-2")}
+    if queue == "predefined":
+        for region in destinations:
+            sqs.client(region).create_queue(QueueName=queue)
+            # Only names the queue. Requests go to the destination's URL.
+            urls = {queue: {"url": f"https://sqs.{region}.amazonaws.com/123456789012/{queue}"}}
+            destinations[region] = sqs.options(queue, None, predefined_queues=urls)
+    settings.PGBROKER = {"OUTBOX": destinations}
+
+    for region in destinations:
+        outbox.publish(region, region)
+        assert deliver() == [None]
+
+    for region in destinations:
+        assert list(map(read_payload, sqs.take(queue, region))) == [region]

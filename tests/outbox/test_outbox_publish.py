@@ -24,6 +24,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.apps import default_worker_queues
 from django_pgbroker.conf import read_settings
+from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.registry import registry
 from django_pgbroker.testing import assert_enqueued, assert_not_enqueued
 from tests.outbox.endpoint import SECRET
@@ -55,6 +56,20 @@ def dummy(configure):
         ({"url": AMQP, "queue": "q", "routing_key": "x"}, "routing_key"),
         ({"url": AMQP, "queue": "q", "timeout": float("nan")}, "timeout"),
         ({"url": AMQP, "queue": "q", "ssl": {"ca_certs": "x"}}, "ssl"),
+        ({"url": f"{AMQP};{AMQP.replace('amqp', 'amqps')}", "queue": "q"}, "url"),
+        ({"url": f"{AMQP};amqp://", "queue": "q"}, "url"),
+        ({"url": f"{AMQP}/?password=hunter2", "queue": "q"}, "password"),
+        ({"url": f"{AMQP}/?ssl=false", "queue": "q"}, "ssl"),
+        ({"url": f"{AMQP}/?ssl_cert_reqs=hunter2", "queue": "q"}, "cert_reqs"),
+        ({"url": f"{AMQP}/?ssl_check_hostname=hunter2", "queue": "q"}, "check_hostname"),
+        ({"url": f"{AMQP}/#hunter2", "queue": "q"}, "url"),
+        ({"url": "redis://a.invalid/hunter2", "queue": "q"}, "url"),
+        ({"url": "redis://a.invalid?socket_timeout=1", "queue": "q"}, "socket_timeout"),
+        ({"url": "sqs://?region=eu-west-1", "queue": "q"}, "region"),
+        ({"url": "sqs://a.invalid/1234/orders", "queue": "q"}, "url"),
+        ({"url": "kafka://a.invalid;kafka://b.invalid", "topic": "t"}, "url"),
+        ({"url": "kafka://a.invalid?security.protocol=SSL", "topic": "t"}, "security.protocol"),
+        ({"url": "kafka://a.invalid", "topic": "t", "options": {"sasl.password": "hunter2"}}, "security.protocol"),
         ({"url": "kafka://a.invalid:1,b.invalid:2"}, "topic"),
         ({"url": "kafka://a.invalid", "topic": "t", "options": {"acks": 0}}, "acks"),
         ({"url": "https://a.invalid/hunter2"}, "secret"),
@@ -68,6 +83,16 @@ def test_invalid_settings_name_the_option_but_not_its_value(entry, named):
     with pytest.raises(ConfigurationError, match=repr(named)) as raised:
         read_settings({"OUTBOX": {"orders": entry}}, ["default"])
     assert "hunter2" not in "".join(traceback.format_exception(raised.value))
+
+
+def test_every_credential_is_redacted():
+    entry = {
+        "url": "rediss://:first@a.invalid;rediss://:sec%6Fnd@b.invalid?ssl_password=third&ssl_ca_certs=ca.pem",
+        "queue": "q",
+        "options": {"client_key": b"fourth", "credentials": ["fifth"]},
+    }
+    destination = read_settings({"OUTBOX": {"orders": entry}}, ["default"]).outbox["orders"]
+    assert destination.redact("first second third fourth fifth ca.pem").split() == [REDACTED] * 5 + ["ca.pem"]
 
 
 def test_repr_hides_the_url():

@@ -3,13 +3,15 @@
 import logging
 import ssl
 import time
+import traceback
+from decimal import Decimal
 
 import pytest
 
-from django_pgbroker import DeliveryFailed, Discard, outbox, preview_delays, redrive_jobs
+from django_pgbroker import DeliveryFailed, Discard, MessageRejected, enqueue, outbox, preview_delays, redrive_jobs
 from django_pgbroker.outbox.senders.webhook import WebhookSender
 from django_pgbroker.registry import registry
-from django_pgbroker.testing import assert_enqueued, assert_not_enqueued
+from django_pgbroker.testing import assert_enqueued, assert_not_enqueued, run_jobs
 from tests.outbox.brokers import create_certificate
 from tests.outbox.endpoint import PATH, SECRET, Request, serve
 from tests.outbox.sending import JOB_TYPE, deliver, dump_tables, publish
@@ -40,6 +42,12 @@ def test_each_message_has_its_own_outcome_and_redirects_fail(endpoint):
         None,
     ]
     assert len(endpoint.payloads) == 6
+
+
+def test_a_client_error_rejects_the_message_unless_it_concerns_the_endpoint(endpoint):
+    endpoint.respond = reply_with_payload
+    assert deliver(400, 404, 409, 410, 429) == [MessageRejected] * 3 + [DeliveryFailed] * 2
+    assert len(assert_enqueued(JOB_TYPE)) == 5
 
 
 def test_a_failure_holds_only_its_key_and_keeps_its_id(endpoint, broker_clock, settings):
@@ -149,3 +157,43 @@ def test_https_verifies_the_certificate(configure, tmp_path, monkeypatch):
         monkeypatch.setenv("SSL_CERT_FILE", certificate)
         configure(**endpoint.options)
         assert deliver(2) == [None]
+
+
+def test_informational_responses_are_skipped(endpoint):
+    def hint_and_reply(request):
+        request.wfile.write(b"HTTP/1.1 102 Processing\r\n\r\nHTTP/1.1 103 Early Hints\r\nLink: </a.css>\r\n\r\n")
+        request.reply(request.payload)
+
+    endpoint.respond = hint_and_reply
+    assert deliver(200, 500, 204) == [None, DeliveryFailed, None]
+    assert len(endpoint.clients) == 1
+
+
+def test_a_refusal_before_the_body_is_read(endpoint, settings, monkeypatch):
+    def refuse(request):
+        request.reply(413)
+        request.close_connection = True
+
+    settings.PGBROKER = {**settings.PGBROKER, "PAYLOAD_LIMIT_BYTES": 16_000_000}
+    monkeypatch.setattr(Request, "do_POST", refuse)
+    # More than the socket buffers hold.
+    assert deliver("x" * 8_000_000) == [Discard]
+
+
+@pytest.mark.parametrize("damage", [{"message_id": "a\nb"}, {"message_id": "é"}, {"payload": Decimal(1)}])
+def test_a_stored_message_that_cannot_be_sent_fails_alone(endpoint, damage):
+    enqueue(JOB_TYPE, {"message_id": "1", "payload": 1} | damage)
+    assert deliver({"order_id": 7}) == [Discard, None]
+    assert endpoint.payloads == [{"order_id": 7}]
+
+
+def test_a_stopped_delivery_has_no_frames_of_the_client(endpoint, monkeypatch):
+    def interrupt(*_):
+        raise SystemExit
+
+    monkeypatch.setattr("http.client.HTTPConnection.putrequest", interrupt)
+    publish(1)
+    [attempt] = run_jobs(raise_errors=False)
+
+    frames = traceback.walk_tb(attempt.error.__traceback__)
+    assert "hunter2" not in str([frame.f_locals for frame, _ in frames])

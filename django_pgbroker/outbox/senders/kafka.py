@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator, Sequence
 from functools import partial
+from time import monotonic
 
 from confluent_kafka import KafkaError, KafkaException, Producer
 
@@ -9,6 +10,8 @@ from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import DeliveryFailed
 from django_pgbroker.outbox.message import Message, encode_body
 from django_pgbroker.outbox.senders.base import Outcome, Sender
+
+_PERMANENT = ("MSG_SIZE_TOO_LARGE", "RECORD_LIST_TOO_LARGE", "INVALID_RECORD", "_INVALID_DIFFERENT_RECORD")
 
 
 class KafkaSender(Sender):
@@ -37,12 +40,31 @@ class KafkaSender(Sender):
         return not self._has_failed
 
     def send(self, messages: Sequence[Message]) -> Iterator[Outcome]:
+        """A broker refuses a whole batch for one record, or for its total size, so each is then sent alone."""
+        deadline = monotonic() + self.destination.timeout
+        refused = []
+        for message, error in self._produce(messages):
+            if isinstance(error, Discard) and len(messages) > 1:
+                refused.append(message)
+            else:
+                yield message, error
+        for message in refused:
+            yield from self._produce([message])
+            if monotonic() >= deadline:
+                return
+
+    def _produce(self, messages: Sequence[Message]) -> Iterator[Outcome]:
         self._client_errors.clear()
         outcomes: list[Outcome] = []
 
         def report(message: Message, error: KafkaError | None, _: object) -> None:
             self._has_failed |= error is not None
-            outcomes.append((message, None if error is None else self._describe(error.str())))
+            if error is None:
+                outcomes.append((message, None))
+            elif error.name() in _PERMANENT:
+                outcomes.append((message, Discard(f"Kafka refused the message: {error.str()}.")))
+            else:
+                outcomes.append((message, self._describe(error.str())))
 
         for message in messages:
             try:
@@ -58,7 +80,7 @@ class KafkaSender(Sender):
                 if cause.code() != KafkaError.MSG_SIZE_TOO_LARGE:
                     raise
                 yield message, Discard("The message is too large. Raise 'message.max.bytes' in 'options'.")
-            except (TypeError, BufferError) as error:
+            except (Discard, BufferError) as error:
                 yield message, error
         unconfirmed = self._producer.flush(self.destination.timeout)
         yield from outcomes

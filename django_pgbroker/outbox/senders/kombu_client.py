@@ -3,6 +3,7 @@
 from functools import cache
 from threading import Lock
 from typing import Any
+from urllib.parse import urlencode
 
 from kombu import Connection
 
@@ -15,12 +16,16 @@ _PERSISTENT = 2
 _importing = Lock()
 
 
-def open_connection(destination: Destination, options: dict[str, Any], tls: dict[str, Any]) -> Any:
-    """Connect without retries. ``tls`` must turn on certificate verification, which kombu leaves off."""
+def open_connection(
+    destination: Destination, options: dict[str, Any], tls: dict[str, Any] | None = None, transport: type | None = None
+) -> Any:
+    """Connect without retries. kombu would let any TLS parameter in the URL replace all of ``tls``."""
+    query = {name: value for name, value in destination.query.items() if not name.startswith("ssl")}
     connection = Connection(
-        destination.url,
+        f"{destination.url.partition('?')[0]}?{urlencode(query)}",
         connect_timeout=destination.timeout,
-        ssl={**tls, **destination.ssl} if destination.address.scheme in ("amqps", "rediss") else False,
+        ssl=tls or False,
+        transport=transport,
         transport_options=options,
     )
     return connection.ensure_connection(max_retries=0, reraise_as_library_errors=False)

@@ -1,14 +1,15 @@
 """Publish a whole batch to RabbitMQ, then wait for its publisher confirms."""
 
-import ssl
+import re
 from collections.abc import Iterator, Sequence
 from functools import partial
 from itertools import count
 from time import monotonic
 from typing import Any
 
-from amqp.exceptions import NotFound
+from amqp.exceptions import NotFound, PreconditionFailed
 
+from django_pgbroker.domain.directives import Discard
 from django_pgbroker.domain.errors import DeliveryFailed
 from django_pgbroker.outbox.message import Message
 from django_pgbroker.outbox.senders.base import Outcome, Sender
@@ -18,12 +19,14 @@ _UNROUTABLE = "RabbitMQ could not route the message to a queue. Check the queue 
 _REJECTED = "RabbitMQ rejected the message. Check whether the queue is full or unavailable."
 _UNCONFIRMED = "RabbitMQ did not confirm the message in time. Check it for memory and disk alarms."
 
+_TOO_LARGE = re.compile(r"message size \d+ is larger than \D*(\d+)")
+
 
 class RabbitSender(Sender):
     def open(self) -> None:
         destination = self.destination
-        tls = {"cert_reqs": ssl.CERT_REQUIRED, "server_hostname": destination.address.hostname}
-        self._connection = open_connection(destination, dict(destination.options), tls).connection
+        options = {name: value for name, value in destination.options.items() if name != "ssl"}
+        self._connection = open_connection(destination, options, self._tls_options()).connection
         # Unlike close(), collect() doesn't wait for a reply, which a blocked broker never sends.
         self.cleanup.callback(self._connection.collect)
         self._connection.sock.settimeout(destination.timeout)
@@ -40,6 +43,18 @@ class RabbitSender(Sender):
         self._channel.events["basic_nack"].add(partial(self._on_confirm, _REJECTED))
         self._channel.events["basic_return"].add(self._on_return)
         self._channel.confirm_select()
+
+    def _tls_options(self) -> dict[str, Any] | None:
+        """py-amqp checks the host name if, and only if, it is given one."""
+        if (tls := self.destination.tls) is None:
+            return None
+        if "version" in tls:
+            tls["ssl_version"] = tls.pop("version")
+        if tls.pop("check_hostname"):
+            tls.setdefault("server_hostname", self.destination.address.hostname)
+        else:
+            tls.pop("server_hostname", None)
+        return tls
 
     def _ensure_queue(self) -> None:
         """Redeclaring an existing queue would fail if it has arguments, as a quorum queue does."""
@@ -59,6 +74,23 @@ class RabbitSender(Sender):
         return False
 
     def send(self, messages: Sequence[Message]) -> Iterator[Outcome]:
+        """An oversized message closes the channel, so the other unconfirmed messages are published again."""
+        sizes: dict[Message, int] = {}
+        try:
+            yield from self._publish(messages, sizes)
+        except PreconditionFailed as error:
+            limit = _TOO_LARGE.search(str(error))
+            unconfirmed = list(self._unconfirmed.values())
+            if not limit or not (oversized := [each for each in unconfirmed if sizes[each] > int(limit[1])]):
+                raise
+            for message in oversized:
+                yield message, Discard(f"The message exceeds RabbitMQ's max_message_size of {limit[1]} bytes.")
+            yield from self._outcomes
+            self.close()
+            self.open()
+            yield from self.send([each for each in unconfirmed if each not in oversized])
+
+    def _publish(self, messages: Sequence[Message], sizes: dict[Message, int]) -> Iterator[Outcome]:
         destination = self.destination
         routing_key = destination.queue or destination.routing_key
         for message in messages:
@@ -67,6 +99,7 @@ class RabbitSender(Sender):
             except Exception as error:
                 yield message, error
                 continue
+            sizes[message] = len(prepared.body)
             self._unconfirmed[next(self._tags)] = message
             self._channel.basic_publish(prepared, destination.exchange, routing_key, mandatory=True)
         deadline = monotonic() + destination.timeout

@@ -12,14 +12,27 @@ from http.client import HTTPConnection, HTTPException, HTTPResponse, HTTPSConnec
 from threading import Event, Timer
 
 from django_pgbroker.domain.directives import Discard
-from django_pgbroker.domain.errors import DeliveryFailed
+from django_pgbroker.domain.errors import DeliveryFailed, MessageRejected
 from django_pgbroker.outbox.message import Message, encode_body
 from django_pgbroker.outbox.senders.base import SequentialSender
 
 _LONGEST_RESPONSE_BYTES = 65_536
 
-#: These reject one message. Other 4xx statuses often mean a wrong secret or a bad deploy, which affect all messages.
+#: Other 4xx statuses can come from a wrong secret or a bad deploy, so a retry may succeed.
 _PERMANENT = (HTTPStatus.REQUEST_ENTITY_TOO_LARGE, HTTPStatus.UNPROCESSABLE_ENTITY)
+
+#: The 4xx statuses that don't depend on the message.
+_ENDPOINT_FAILURES = (401, 405, 407, 408, 410, 421, 429)
+
+
+class _FinalResponse(HTTPResponse):
+    """Skip informational responses such as 103 Early Hints. http.client only skips 100."""
+
+    def begin(self) -> None:
+        super().begin()
+        while HTTPStatus.SWITCHING_PROTOCOLS < self.status < HTTPStatus.OK:
+            self.headers = None  # type: ignore[assignment]
+            super().begin()
 
 
 class WebhookSender(SequentialSender):
@@ -31,6 +44,7 @@ class WebhookSender(SequentialSender):
             if address.scheme == "https"
             else HTTPConnection(address.netloc, timeout=timeout)
         )
+        self._connection.response_class = _FinalResponse
         self.cleanup.callback(self._connection.close)
 
     def send_one(self, message: Message) -> None:
@@ -47,7 +61,9 @@ class WebhookSender(SequentialSender):
         if 300 <= response.status < 400:
             problem += " Redirects aren't followed. Set 'url' to the final URL."
         if not 200 <= response.status < 300:
-            raise DeliveryFailed(problem, {"Retry-After": response.getheader("Retry-After", "")})
+            is_rejection = 400 <= response.status < 500 and response.status not in _ENDPOINT_FAILURES
+            kind = MessageRejected if is_rejection else DeliveryFailed
+            raise kind(problem, {"Retry-After": response.getheader("Retry-After", "")})
 
     def _post(self, message: Message) -> HTTPResponse:
         body, connection, is_reusable = encode_body(message.payload), self._connection, False
@@ -55,7 +71,9 @@ class WebhookSender(SequentialSender):
             if connection.sock is None:
                 connection.connect()
             with _deadline(connection.sock, self.destination.timeout):
-                connection.request("POST", self._target, body, self._headers(message, body))
+                # A server can refuse a large body, and disconnect before it is sent.
+                with suppress(ConnectionError, ssl.SSLEOFError):
+                    connection.request("POST", self._target, body, self._headers(message, body))
                 # Only the status counts. The body is read so that the connection can be reused.
                 with connection.getresponse() as response, suppress(OSError, HTTPException):
                     response.read(_LONGEST_RESPONSE_BYTES)

@@ -1,0 +1,63 @@
+"""Send messages to Amazon SQS."""
+
+import re
+from functools import cached_property
+from hashlib import sha256
+from typing import Any
+
+from kombu.transport import SQS
+
+from django_pgbroker.outbox.message import TOKEN, Message
+from django_pgbroker.outbox.senders.kombu_client import open_connection
+from django_pgbroker.outbox.senders.virtual import VirtualSender
+
+_REGION = re.compile(r"\b([a-z]+(?:-[a-z]+)+-\d+)\.(?:(?:queue\.|vpce\.)?amazonaws\.com|api\.aws)")
+_TOO_LARGE = re.compile(r"must be shorter than \d+ bytes|\(413\)")
+_LARGEST_MESSAGE_BYTES = 1024 * 1024
+
+
+class _Channel(SQS.Channel):  # type: ignore[misc]
+    """kombu 5.5 caches by queue name for the whole process, which mixes up regions and accounts."""
+
+    @cached_property
+    def _queue_cache(self) -> dict[str, str]:
+        return {}
+
+    @cached_property
+    def _predefined_queue_clients(self) -> dict[str, Any]:
+        return {}
+
+
+class _Transport(SQS.Transport):  # type: ignore[misc]
+    Channel = _Channel
+
+
+class SqsSender(VirtualSender):
+    def open_client(self) -> Any:
+        timeout, given = self.destination.timeout, self.destination.options
+        client = {"connect_timeout": timeout, "read_timeout": timeout, "retries": {"total_max_attempts": 2}}
+        options = {"is_secure": True, **_find_region(self.destination.address.hostname), **given}
+        options["client-config"] = client | dict(given.get("client-config") or {})
+        options["predefined_queues"] = {
+            name: {**_find_region(queue["url"]), **queue}
+            for name, queue in (given.get("predefined_queues") or {}).items()
+        }
+        return open_connection(self.destination, options, transport=_Transport)
+
+    def is_too_large(self, error: Exception, envelope: dict[str, Any]) -> bool:
+        """The upload of a huge message can fail before SQS replies."""
+        return bool(_TOO_LARGE.search(str(error))) or len(envelope["body"]) > _LARGEST_MESSAGE_BYTES
+
+    def properties(self, message: Message) -> dict[str, str]:
+        if not self.destination.queue.endswith(".fifo"):
+            return {}
+        group = message.key or message.message_id
+        if not TOKEN.fullmatch(group):
+            group = sha256(group.encode()).hexdigest()
+        return {"MessageGroupId": group, "MessageDeduplicationId": message.message_id}
+
+
+def _find_region(address: str | None) -> dict[str, str]:
+    """kombu ignores the region in an AWS host name, and would send the message to its default region."""
+    found = _REGION.search(address or "")
+    return {"region": found[1]} if found else {}
