@@ -9,6 +9,7 @@ import psycopg
 from django_pgbroker import telemetry
 from django_pgbroker.domain.failures.breakers import StoredBreaker
 from django_pgbroker.domain.failures.quarantined import park_quarantined
+from django_pgbroker.domain.failures.rejections import list_ignored_errors
 from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.records import ClaimedJob, Gates, Verdict
@@ -128,6 +129,8 @@ class BreakerCounts:
             if not (is_failure or verdict.outcome is Outcome.COMPLETED):
                 continue
             for breaker_id in (*self._by_type.get(claim.job_type_id, ()), *self._by_queue.get(claim.queue_id, ())):
+                if verdict.error and verdict.error.error_class in list_ignored_errors(self[breaker_id].name):
+                    continue
                 self._add(breaker_id, Counts(int(is_failure), int(not is_failure)))
                 self._expect(0.0 if is_failure else self._patience)
 

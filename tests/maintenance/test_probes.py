@@ -2,8 +2,10 @@
 
 import pytest
 
+from django_pgbroker import DeliveryFailed, MessageRejected
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
+from django_pgbroker.domain.failures.error_classes import name_class
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.failures.quarantine import quarantine_job_type, release_job_type
 from tests.maintenance.breaker_scene import FAILED, Scene
@@ -145,3 +147,15 @@ def test_what_was_parked_by_a_quarantine_is_tried_once_its_type_is_released(scen
     scene.complete(first)
     scene.tick()
     assert (scene.state, rows.state_of(second)) == (BreakerState.CLOSED, JobState.PENDING)
+
+
+@pytest.mark.parametrize(
+    ("error", "state"), [(MessageRejected, BreakerState.CLOSED), (DeliveryFailed, BreakerState.OPEN)]
+)
+def test_a_rejected_outbox_message_shows_that_the_destination_is_up(scene, rows, error, state):
+    rows.run("update pgbroker.breaker set name = 'type:pgbroker.outbox.orders' where id = %s", scene.id)
+    scene.job()
+    scene.execute(scene.half_open(), FAILED)
+    rows.run("update pgbroker.execution set error_class = %s", name_class(error))
+    scene.tick()
+    assert scene.state is state

@@ -95,3 +95,16 @@ def test_a_message_stays_in_the_queue_that_its_worker_polls(crew, endpoint):
         assert move_jobs(handle.id, "default", actor="ops").refused == 1
     handle.wait(60)
     assert (endpoint.payloads, worker.lives) == (["hello"], True)
+
+
+@pytest.mark.extended
+def test_rejected_messages_do_not_open_the_breaker(crew, endpoint):
+    endpoint.respond = lambda request: request.reply(request.payload)
+    for status in [400, 422] * 10:
+        outbox.publish("orders", status)
+    crew.start_worker()
+    wait_until(lambda: crew.one("select count(distinct job_id) from pgbroker.execution") == 20, "each is rejected")
+
+    outbox.publish("orders", 200).wait(60)
+
+    assert crew.one("select count(*) from pgbroker.breaker_change") == 0

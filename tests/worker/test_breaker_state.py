@@ -2,7 +2,9 @@
 
 import pytest
 
+from django_pgbroker import DeliveryFailed, Discard, DuplicateJob, MessageRejected
 from django_pgbroker.domain.failures.breakers import StoredBreaker
+from django_pgbroker.domain.failures.error_classes import name_class
 from django_pgbroker.domain.records import ErrorRecord, Gates, Verdict
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.store.failures.breakers import Counts
@@ -115,3 +117,20 @@ def test_the_breaker_of_a_queue_counts_all_that_runs_in_it():
     counted = BreakerCounts([BREAKER, StoredBreaker(4, "queue:q", 60.0, 9, ())])
     counted.count([(failed(), make_claim(7, queue_id=9)), (failed(), make_claim(8, queue_id=9, job_type_id=2))])
     assert counted.take() == {3: Counts(1, 0), 4: Counts(2, 0)}
+
+
+@pytest.mark.parametrize(
+    ("name", "error", "is_counted"),
+    [
+        ("type:pgbroker.outbox.orders", DeliveryFailed, True),
+        ("type:pgbroker.outbox.orders", MessageRejected, False),
+        ("type:pgbroker.outbox.orders", Discard, False),
+        ("type:pgbroker.forward.reports", DuplicateJob, False),
+        ("queue:outbox", MessageRejected, False),
+        ("type:shop.charge", Discard, True),
+    ],
+)
+def test_the_rejection_of_one_delivery_is_not_counted(name, error, is_counted):
+    counted = BreakerCounts([BREAKER._replace(name=name)])
+    counted.count([(failed()._replace(error=ErrorRecord(name_class(error), "", "", 5)), make_claim(7))])
+    assert bool(counted.take()) is is_counted

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.breakers import DeclaredBreaker, StoredBreaker
+from django_pgbroker.domain.failures.rejections import list_ignored_errors
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
@@ -140,7 +141,11 @@ def judge_probes(gateway: Gateway, breaker: TrippedBreaker) -> dict[int, ProbeSt
         "queue_id": breaker.queue_id,
         "is_overdue": breaker.is_overdue,
     }
-    return {job_id: ProbeStanding(word) for job_id, word in gateway.fetch("judge_probes", params)}
+    results = {job_id: ProbeStanding(word) for job_id, word in gateway.fetch("judge_probes", params)}
+    if ProbeStanding.FAILED in results.values() and (ignored := list_ignored_errors(breaker.name)):
+        errors = gateway.fetch("find_probe_errors", {"ids": params["ids"], "since": breaker.changed_at})
+        results |= {job_id: ProbeStanding.PASSED for job_id, classes in errors if ignored.issuperset(classes)}
+    return results
 
 
 def choose_probes(gateway: Gateway, breaker: TrippedBreaker, count: int) -> list[Probe]:
