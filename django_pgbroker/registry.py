@@ -295,6 +295,11 @@ class JobType:
         object.__setattr__(self, "executor", ExecutorKind.THREAD)
 
     @property
+    def names(self) -> tuple[str, ...]:
+        """The current name, followed by the aliases."""
+        return (self.name, *self.aliases)
+
+    @property
     def takes_context(self) -> bool:
         """Whether the worker must give the job's context as ``ctx``."""
         return self.signature.takes_context
@@ -401,6 +406,11 @@ class Registry:
     def find(self, name: str) -> JobType | None:
         """The job type of this name or alias; None where this process knows none."""
         return self._by_name.get(name)
+
+    def names_of(self, name: str) -> tuple[str, ...]:
+        """Return all names of the job type with this name or alias, or only ``name`` if it is not registered."""
+        known = self.find(name)
+        return known.names if known else (name,)
 
     def find_deduplication(self, name: str) -> Deduplication | None:
         """Return the ``unique`` or ``debounce`` option of a job type, if it is registered and has one."""

@@ -118,7 +118,7 @@ EDIT_JOB = Action(
     "job.edit", _("Edit arguments"), _("edited"), "edit_job", Role.ADMIN,
     function=f"{_OPERATIONS}.job_verbs.edit_job", states=_WAITING | {JobState.DEAD}, by_filter=_NONE,
     parameters=(replace(_ARGUMENTS, required=True),),
-    help="Replace the arguments of a waiting or dead job. They are validated against its handler.",
+    help="Replace the arguments of a waiting or dead job. If they change, its saved steps run again.",
     examples="4711 --arguments '{\"order_id\": 8}'",
 )
 CLONE_JOB = Action(

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any, Literal, NamedTuple, Union, get_args, get_origin
 
-from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments
+from django_pgbroker.domain.errors import ConfigurationError, InvalidArguments, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import OPTION_NAMES
 from django_pgbroker.domain.payload import RESERVED_KEYS
@@ -62,6 +62,18 @@ class HandlerSignature:
     def names(self) -> list[str]:
         """The names of its parameters."""
         return [parameter.name for parameter in self.parameters]
+
+    def find_misfit(self, arguments: Mapping[str, object]) -> str | None:
+        """Describe an argument that is required but missing, or that the handler doesn't take."""
+        known = 0
+        for name, is_required, _, _ in self.parameters:
+            if name in arguments:
+                known += 1
+            elif is_required:
+                return f"The required argument {name!r} is missing."
+        if known == len(arguments) or self.is_open:
+            return None
+        return f"The handler has no parameter {show_value(min(arguments.keys() - self.names))}."
 
 
 #: Of what takes whatever is given by name.

@@ -130,6 +130,8 @@ class InvalidPayload(PgbrokerError):
     """
 
     code = "invalid_payload"
+    #: Whether a stored value doesn't fit the classes of this process. Another release of the code may accept it.
+    _is_class_mismatch = False
 
     def __init__(self, path: str, hint: str) -> None:
         super().__init__(path, hint)

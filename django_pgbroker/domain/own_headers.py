@@ -17,7 +17,10 @@ TASK_HEADER = "pgbroker.task"
 #: The options of the job that a forwarding job creates.
 FORWARD_HEADER = "pgbroker.forward"
 
-OWN_HEADERS = frozenset({FORWARD_HEADER, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER, TASK_HEADER})
+#: The upcast arguments that limits read, under the job's version. ``store/fragments/limit_arguments.sql`` reads it.
+UPCAST_HEADER = "pgbroker.upcast"
+
+OWN_HEADERS = frozenset({FORWARD_HEADER, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER, TASK_HEADER, UPCAST_HEADER})
 
 
 def hide_own(headers: dict[str, Any]) -> dict[str, Any]:

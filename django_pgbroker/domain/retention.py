@@ -48,6 +48,15 @@ class RetentionPolicy:
     def with_days(self, days: int | None) -> Self:
         return replace(self, days=days)
 
+    def with_aliases(self, names_of: Callable[[str], Collection[str]]) -> Self:
+        """Return a policy whose rules match every name of the job types that they list."""
+
+        def widen(rule: Rule) -> Rule:
+            names = frozenset(each for name in rule.names.get("job_type", ()) for each in names_of(name))
+            return replace(rule, names={**rule.names, "job_type": names}) if names else rule
+
+        return replace(self, rules=tuple(map(widen, self.rules)))
+
     @property
     def partition_days(self) -> int | None:
         """The age at which a partition is dropped: the longest period of any job that it can contain."""

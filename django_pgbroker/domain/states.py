@@ -94,6 +94,9 @@ FINISHED_STATES = frozenset(state for state in JobState if state.is_finished)
 #: Outcomes that give the attempt back: the handler never decided anything about the work.
 UNCOUNTED_OUTCOMES = frozenset({Outcome.RELEASED, Outcome.SNOOZED, Outcome.INTERRUPTED})
 
+#: Starts the reason for postponing a job whose arguments don't fit the worker. ``acknowledge_jobs.sql`` reads it.
+WAITING_FOR_DEPLOY = "waiting for a deploy: "
+
 _ENDS_UNRUN = frozenset({JobState.CANCELLED, JobState.EXPIRED})
 _RETURNS = frozenset({JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED})
 

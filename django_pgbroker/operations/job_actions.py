@@ -9,6 +9,7 @@ from typing import Any
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
+from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.own_headers import SEQUENCE_HEADER
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.sensitive import keep_secrets
@@ -16,12 +17,20 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.pipeline.offload import offload
 from django_pgbroker.operations.pipeline.run import run_pipeline
-from django_pgbroker.operations.redrive_keys import RedriveKeys, describe_held_key, find_unique_key
-from django_pgbroker.registry import registry
+from django_pgbroker.operations.redrive_keys import (
+    RedriveKeys,
+    describe_held_key,
+    exchange_key,
+    find_holder,
+    is_unique,
+    list_keys,
+)
+from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.encryption import redact_arguments
 from django_pgbroker.runtime.payloads import (
     dump_arguments,
     encrypt_payload,
+    has_same_arguments,
     has_secrets,
     load_for_editing,
     load_key_arguments,
@@ -31,8 +40,8 @@ from django_pgbroker.store import job_changes as store
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob
-from django_pgbroker.store.limits.deduplication import release_key
 from django_pgbroker.store.personal_data.holds import lock_holds
+from django_pgbroker.store.steps import delete_steps, find_steps
 from django_pgbroker.store.workflows.revive import find_hopeless, hold_open_parents, note_endings_again, recount_unmet
 from django_pgbroker.store.workflows.settle import settle_through
 
@@ -180,34 +189,43 @@ def _release(gateway: CallerGateway, held: Sequence[HeldJob], _options: Options,
 
 def _edit(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, _actor: Actor) -> Outcome:
     [job] = held
-    arguments, version = _encode(gateway, job, options["arguments"])
-    if reason := _check_keys(gateway, job, arguments):
-        return Outcome([], {}, unchanged=reason)
-    arguments = offload(gateway, job.id, job.job_type, arguments)
-    before = store.edit_job(gateway, job.id, arguments, version, is_dead_letter=job.state.is_finished)
-    if before is None:
-        return Outcome([], {}, unchanged="payload no longer exists")
-    old, new = ({"arguments": redact_arguments(json.loads(text), job.job_type)} for text in (before, arguments))
-    return Outcome([job.id], new, before=old, woken=_queues_of(held))
-
-
-def _check_keys(gateway: CallerGateway, job: HeldJob, arguments: str) -> str | None:
-    """Return why an edit is refused if it changes a key of the job. A dead letter gives up its unique key instead."""
     known = registry.get(job.job_type)
-    declared = known.deduplication
-    if declared is None and known.sequence is None:
-        return None
     stored = store.find_job_to_clone(gateway, job, get_settings().default_timeout_seconds)
     if stored is None:
+        return Outcome([], {}, unchanged="payload no longer exists")
+    if reason := _check_version(known, stored):
+        return Outcome([], {}, unchanged=reason)
+    arguments = _encode(known, stored, options["arguments"])
+    payloads = (stored.arguments, stored.spec.version), (arguments, known.version)
+    if reason := _check_sequence(known, stored, arguments) or exchange_key(gateway, job, *payloads):
+        return Outcome([], {}, unchanged=reason)
+    after: dict[str, Any] = {}
+    if find_steps(gateway, job.id) and not has_same_arguments(known, job.tenant, *payloads):
+        after["deleted_steps"] = delete_steps(gateway, job.id)
+    arguments = offload(gateway, job.id, job.job_type, arguments)
+    store.edit_job(gateway, job.id, arguments, known.version, is_dead_letter=job.state.is_finished)
+    old, new = (
+        {"arguments": redact_arguments(json.loads(text), job.job_type)} for text in (stored.arguments, arguments)
+    )
+    return Outcome([job.id], new | after, before=old, woken=_queues_of(held))
+
+
+def _check_version(known: JobType, stored: NewJob) -> str | None:
+    """Arguments that start from a newer version would be stored as this older one, and then be upcast twice."""
+    if stored.spec.version <= known.version:
         return None
-    old, new = load_key_arguments(known, stored.arguments), load_key_arguments(known, arguments)
-    if known.sequence and known.sequence.render(old, known.signature) != known.sequence.render(new, known.signature):
-        return "the new arguments have a different sequence key, clone the job instead"
-    if declared and (key := declared.key_of(job.tenant, old)) != declared.key_of(job.tenant, new):
-        if not job.state.is_finished:
-            return "the new arguments have a different unique or debounce key, clone the job instead"
-        release_key(gateway, key, job.id)
-    return None
+    return f"its arguments have version {stored.spec.version}, use a process with that version of the code"
+
+
+def _check_sequence(known: JobType, stored: NewJob, arguments: str) -> str | None:
+    """A job's position in a sequence is its ID, so it would overtake jobs of another sequence."""
+    if known.sequence is None:
+        return None
+    old = load_key_arguments(known, stored.arguments, stored.spec.version, stored.spec.tenant)
+    allowed = (json.loads(stored.headers or "{}").get(SEQUENCE_HEADER), known.sequence.render(old, known.signature))
+    if known.sequence.render(load_key_arguments(known, arguments), known.signature) in allowed:
+        return None
+    return "the new arguments have a different sequence key, clone the job instead"
 
 
 def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, actor: Actor) -> Outcome:
@@ -218,14 +236,18 @@ def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, ac
     changes = {name: options[name] for name in ("queue", "priority") if options.get(name) is not None}
     spec = clone.spec._replace(created_by=actor.name, **changes)
     if "arguments" in options:
-        arguments, version = _encode(gateway, job, options["arguments"])
-        spec = spec._replace(version=version)
+        known = registry.get(job.job_type)
+        if reason := _check_version(known, clone):
+            return Outcome([], {}, unchanged=reason)
+        arguments, spec = _encode(known, clone, options["arguments"]), spec._replace(version=known.version)
         clone = clone._replace(headers=_with_sequence(clone.headers, job.job_type, arguments))
     else:
         arguments = encrypt_payload(job.job_type, read_payload(clone.arguments), job.tenant)
-    key = find_unique_key(job, arguments)
-    keys = () if key is None else (key.on_conflict("ignore"),)
-    stored = run_pipeline([clone._replace(spec=spec, arguments=arguments, keys=keys)])
+    keys = list_keys(job, arguments, spec.version) if is_unique(job) else []
+    if rival := find_holder(gateway, keys):
+        return Outcome([], {}, unchanged=describe_held_key(rival))
+    taken = tuple(key.on_conflict("ignore") for key in keys[:1])
+    stored = run_pipeline([clone._replace(spec=spec, arguments=arguments, keys=taken)])
     [new_id] = stored.ids
     if stored.duplicates:
         return Outcome([], {}, unchanged=describe_held_key(new_id))
@@ -241,18 +263,17 @@ def _with_sequence(headers: str | None, job_type: str, arguments: str) -> str | 
     return write_json({**json.loads(headers or "{}"), SEQUENCE_HEADER: sequence})
 
 
-def _encode(gateway: CallerGateway, job: HeldJob, arguments: Mapping[str, object]) -> tuple[str, int]:
-    """Arguments as they are stored, checked against the handler, and the version of the payload."""
-    known, settings = registry.get(job.job_type), get_settings()
+def _encode(known: JobType, stored: NewJob, arguments: Mapping[str, object]) -> str:
+    """Check new arguments for a job against its handler, and return them as JSON text."""
+    tenant = stored.spec.tenant
     keeps = any(isinstance(value, str) and value == REDACTED for value in arguments.values())
-    stored = store.find_job_to_clone(gateway, job, settings.default_timeout_seconds) if keeps else None
-    if stored is not None and has_secrets(known, stored.arguments):
-        former = load_for_editing(known, stored.arguments, stored.spec.version, job.tenant)
+    if keeps and has_secrets(known, stored.arguments):
+        former = load_for_editing(known, stored.arguments, stored.spec.version, tenant)
         arguments = keep_secrets(arguments, former, known.sensitive)
     bound = known.bind_stored(arguments)
-    if known.check_change and (stored := store.find_job_to_clone(gateway, job, settings.default_timeout_seconds)):
+    if known.check_change:
         known.check_change(load_key_arguments(known, stored.arguments), bound)
-    return dump_arguments(known, bound, settings, job.tenant), known.version
+    return dump_arguments(known, bound, get_settings(), tenant)
 
 
 def _queues_of(held: Sequence[HeldJob]) -> frozenset[str]:

@@ -14,7 +14,7 @@ from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read_occurrence
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
-from django_pgbroker.domain.states import JobState, ParkedReason
+from django_pgbroker.domain.states import WAITING_FOR_DEPLOY, JobState, ParkedReason
 from django_pgbroker.models import ArchivedJob, Breaker, Execution, Job, JobStep, JobTag, Schedule
 from django_pgbroker.models.clock import Clock
 from django_pgbroker.models.job import PREFETCHED, PREFETCHED_HELP
@@ -85,9 +85,17 @@ class JobDetail:
     @property
     def missing_key(self) -> str | None:
         """Why the last worker could not decrypt a job that is still waiting."""
+        return self._find_wait(WAITING_FOR_KEY)
+
+    @property
+    def argument_mismatch(self) -> str | None:
+        """Why the arguments of a job that is still waiting did not fit the last worker's code."""
+        return self._find_wait(WAITING_FOR_DEPLOY)
+
+    def _find_wait(self, prefix: str) -> str | None:
         reason = (self.executions[0].reason or "") if self.executions else ""
-        is_waiting = self.is_live and self.state is not JobState.RUNNING and reason.startswith(WAITING_FOR_KEY)
-        return reason.removeprefix(WAITING_FOR_KEY) if is_waiting else None
+        is_waiting = self.is_live and self.state is not JobState.RUNNING and reason.startswith(prefix)
+        return reason.removeprefix(prefix) if is_waiting else None
 
     @property
     def state_help(self) -> str:

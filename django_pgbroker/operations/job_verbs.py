@@ -190,6 +190,9 @@ def purge_queue(queue: str, **asking: Unpack[Asking]) -> VerbReport:
 def edit_job(job_id: int, arguments: Mapping[str, object], **asking: Unpack[Asking]) -> VerbReport:
     """Replace the arguments of a waiting or dead job and return an `ActionReport`.
 
+    If the values change, the job's saved steps and cursor are deleted, and it takes the unique or debounce key of the
+    new arguments. The edit is refused if another job holds that key, or if the sequence key would change.
+
     Args:
         job_id: The job's ID.
         arguments: All of the handler's arguments by name. Pass `"[redacted]"` to keep a sensitive argument.

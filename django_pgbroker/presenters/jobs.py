@@ -138,6 +138,7 @@ def _waiting_fields(detail: JobDetail) -> list[Field]:
         (_("Parked reason"), None if job.parked_reason is None else _parked_reason(job.parked_reason)),
         (_("Waiting for"), joined(", ", [unmet, *_parked_by(detail)])),
         (_("Waiting for an encryption key"), detail.missing_key),
+        (_("Waiting for a deploy"), detail.argument_mismatch),
         (_("Cancellation requested"), job.cancel_requested_at),
         (_("Requested by"), joined(": ", [job.cancel_requested_by, job.cancel_reason])),
     )

@@ -4,6 +4,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.limits.declared import list_setting_limits
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
 from django_pgbroker.registry import registry
+from django_pgbroker.store.failures.quarantine import share_quarantine
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.definitions import declare_limits, has_limits, lock_limits
 from django_pgbroker.store.limits.fair_queues import set_fair_queues
@@ -11,8 +12,12 @@ from django_pgbroker.store.names import Names, add_names
 
 
 def sync_limits(alias: str) -> None:
-    """Make the database match the code. Call ``declare_names`` first."""
+    """Make the database match the code. A renamed job type keeps its quarantine. Call ``declare_names`` first."""
     settings, gateway = get_settings(), CallerGateway(alias)
+    for job_type in registry.all():
+        if job_type.aliases:
+            with gateway.all_or_nothing(read_committed=True):
+                share_quarantine(gateway, job_type.names)
     queues = settings.queues or {}
     limits = [*registry.limits(), *list_setting_limits(queues, settings.tenants)]
     fair = [name for name, queue in queues.items() if queue.fair]

@@ -101,7 +101,7 @@ def declare_names(alias: str, queues: Iterable[str] = ()) -> None:
     queues = served | {queue for queue in queues if _is_needed(queue, alias, settings)}
     names = Names(
         queues={queue: ageing_of(queue, settings) for queue in queues},
-        job_types=tuple(each.name for each in registry.all()),
+        job_types=registry.names(),
         tenants=(DEFAULT_TENANT,),
     )
     _add(CallerGateway(alias), names)

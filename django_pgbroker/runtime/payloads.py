@@ -159,12 +159,25 @@ def load_for_editing(job_type: JobType, text: str, version: int | None, tenant: 
     raise InvalidPayload("arguments", f"Could not upcast the stored arguments ({problem}).")
 
 
-def load_key_arguments(job_type: JobType, text: str) -> dict[str, Any]:
-    """Return the arguments that a job's unique and sequence keys were computed from."""
-    with suppress(InvalidPayload):  # A missing file must not prevent an edit, or the redrive of other jobs.
+def load_key_arguments(job_type: JobType, text: str, version: int | None = None, tenant: str = "") -> dict[str, Any]:
+    """Return the arguments to compute a job's unique and sequence keys from, upcast from ``version`` if it is given."""
+    # A missing file or a failing upcaster must not prevent an edit, or the redrive of other jobs.
+    with suppress(InvalidPayload):
         text = read_payload(text)
+        text = json.dumps(load_for_editing(job_type, text, version, tenant))
     arguments: dict[str, Any] = job_type.types.restore(json.loads(text), lenient=True)
     return arguments
+
+
+@redacting()
+def has_same_arguments(job_type: JobType, tenant: str, *payloads: tuple[str, int]) -> bool:
+    """Return whether the handler would receive equal values from two pairs of JSON text and version."""
+    defaults = {each.name: each.default for each in job_type.signature.parameters if not each.is_required}
+    try:
+        old, new = (load_arguments(job_type, text, version, tenant) for text, version in payloads)
+    except Exception:  # An upcaster failed, a class has changed, or a file or an encryption key is missing.
+        old, new = (load_key_arguments(job_type, text) for text, _ in payloads)
+    return defaults | old == defaults | new
 
 
 def read_payload(text: str) -> str:

@@ -69,3 +69,15 @@ def find_job_to_clone(gateway: CallerGateway, job: HeldJob, default_timeout_seco
         spec = JobSpec(job.queue, job.job_type, tenant, **options)
         return NewJob(spec, arguments, headers, gateway.alias, tags=tuple(tags))
     return None
+
+
+def lock_keys_of_job(gateway: CallerGateway, job_id: int) -> list[str] | None:
+    """Lock and return a job's unique and debounce keys. Return ``None`` if another transaction has locked one."""
+    keys: dict[str, bool] = dict(gateway.fetch("lock_keys_of_job", {"id": job_id}))
+    return list(keys) if all(keys.values()) else None
+
+
+def release_keys(gateway: CallerGateway, job_id: int, keys: Iterable[str]) -> None:
+    """Take locked keys away from a job."""
+    for key in keys:
+        gateway.execute("release_job_key", {"key": key, "job_id": job_id})

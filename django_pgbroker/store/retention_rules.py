@@ -5,6 +5,7 @@ from typing import NamedTuple
 
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.retention import RetentionPolicy
+from django_pgbroker.registry import registry
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.partitions import list_partitions
@@ -38,19 +39,19 @@ def list_job_partitions(gateway: Gateway) -> list[JobPartition]:
 
 def refresh_passes(gateway: Gateway, policy: RetentionPolicy, partitions: list[JobPartition]) -> dict[str, Pass]:
     """Return this policy's latest pass over each partition, and delete all other passes."""
-    params = {"names": array_of_texts(each.name for each in partitions), "policy": policy.as_json()}
+    params = {"names": array_of_texts(each.name for each in partitions), "policy": _write(policy)}
     return {name: Pass(*row) for name, *row in gateway.fetch("refresh_retention_passes", params)}
 
 
 def save_pass(gateway: Gateway, policy: RetentionPolicy, partition: JobPartition, progress: Pass) -> None:
-    gateway.execute("save_retention_pass", {"name": partition.name, "policy": policy.as_json(), **progress._asdict()})
+    gateway.execute("save_retention_pass", {"name": partition.name, "policy": _write(policy), **progress._asdict()})
 
 
 def purge_batch(
     gateway: Gateway, policy: RetentionPolicy, partition: JobPartition, progress: Pass, batch: int
 ) -> tuple[int, Pass]:
     """Apply the policy to the next ``batch`` jobs. Return the number of jobs changed, and the new progress."""
-    params = {"policy": policy.as_json(), "after": progress.after_id, "batch": batch, **partition._asdict()}
+    params = {"policy": _write(policy), "after": progress.after_id, "batch": batch, **partition._asdict()}
     after_id, has_skipped, *ids = gateway.fetch_one("lock_jobs_to_purge", params)
     if changed := len(set().union(*ids)):
         jobs, results, errors = map(array_of_integers, ids)
@@ -68,3 +69,7 @@ def prune_audit_log(gateway: Gateway, days: int, batch: int) -> int:
             f"`UPDATE pgbroker.installation SET audit_min_days = {days};` as the owner of the tables."
         )
     return int(entries) + gateway.execute("prune_breaker_changes", params)
+
+
+def _write(policy: RetentionPolicy) -> str:
+    return policy.with_aliases(registry.names_of).as_json()

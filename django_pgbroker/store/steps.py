@@ -33,3 +33,8 @@ def record_step(gateway: CallerGateway, job_id: int, lease_token: int, name: str
     """
     params = {"id": job_id, "token": lease_token, "name": name, "result": result}
     return bool(gateway.fetch_guarded("record_step", params))
+
+
+def delete_steps(gateway: CallerGateway, job_id: int) -> int:
+    """Delete the steps and the cursor of a locked job that is not running, and return their number."""
+    return gateway.execute("delete_steps", {"id": job_id})

@@ -92,8 +92,11 @@ class Session:
         if self.register is None or is_registered(gateway, self.worker_id, self.registration):
             return True
         queues = {name: queue_id for queue_id, name in self.directory.queues.items()}
-        job_types = {job_type.name: type_id for type_id, job_type in self.directory.job_types.items()}
-        if find_queue_ids(gateway, queues) != queues or find_job_type_ids(gateway, job_types) != job_types:
+        type_ids = find_job_type_ids(
+            gateway, [name for each in self.directory.job_types.values() for name in each.names]
+        )
+        job_types = {type_id: registry.find(name) for name, type_id in type_ids.items()}
+        if find_queue_ids(gateway, queues) != queues or job_types != self.directory.job_types:
             return False
         if [each.id for each in _declare_breakers(gateway)] != [each.id for each in self.breakers]:
             return False

@@ -63,12 +63,11 @@ def test_a_debounced_job_is_redriven_beside_a_waiting_one(make, gateway):
 
 
 @pytest.mark.parametrize("options", [{"unique": Unique("{k}")}, {"debounce": Debounce(5, key="{k}")}])
-def test_an_edit_changes_the_key_of_a_dead_letter_only(make, gateway, options):
+def test_an_edited_dead_letter_takes_its_key_when_it_is_redriven(make, gateway, options):
     sync = make(**options)
     handle = sync.enqueue(k=1)
 
     assert edit_job(handle.id, {"k": 1, "v": "edited"}, actor="ada").changed == 1
-    assert edit_job(handle.id, {"k": 2}, actor="ada").refused == 1
     move_to(gateway, handle, "dead")
     assert edit_job(handle.id, {"k": 2}, actor="ada").changed == 1
     redrive_jobs(handle.id, actor="ada")

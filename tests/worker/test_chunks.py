@@ -116,6 +116,7 @@ def test_arguments_that_do_not_fit_fail_their_job_alone(push, run_until_empty):
     good, bad = job_type.enqueue(1), job_type.enqueue(2)
     with connection.cursor() as cursor:
         cursor.execute("""update pgbroker.job_payload set arguments = '{"contact": 2}' where job_id = %s""", [bad.id])
+        cursor.execute("update pgbroker.job set created_at = created_at - interval '1 hour'")
 
     run_until_empty(concurrency=1)
     assert [each.id for each in calls[0]] == [good.id]

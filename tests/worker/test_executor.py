@@ -232,10 +232,11 @@ def test_a_retry_policy_that_fails_is_replaced_and_costs_neither_the_slot_nor_th
     assert execute(raising(ValueError()), retry=Broken(), attempt=3).next_state is JobState.DEAD
 
 
-def test_arguments_that_no_longer_fit_the_handler_fail_with_its_name_and_the_argument():
+def test_arguments_that_no_longer_fit_the_handler_fail_with_its_name_and_the_argument(monkeypatch):
     def send_receipt(order_id):
         return order_id
 
+    monkeypatch.setattr("django_pgbroker.worker.handlers.changed_code.ArgumentLoader._wait_for_deploy", lambda *_: None)
     verdict = execute(send_receipt, {"order": 7})
     assert verdict.outcome is Outcome.FAILED
     assert "send_receipt() got an unexpected keyword argument 'order'" in verdict.error.message

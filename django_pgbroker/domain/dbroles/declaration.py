@@ -79,6 +79,7 @@ TABLES = {
     "job_payload": Access(
         policy(sees("live_job", "job_id"), check=sees("new_job", "job_id")),
         producer="select insert delete update(arguments, version)",
+        worker="update(headers)",
     ),
     "job_progress": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
     "job_step": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
@@ -113,7 +114,9 @@ TABLES = {
     "breaker_change": Access(SHARED, both="insert", worker="delete"),
     # Limits
     "job_limit": Access(
-        policy(f"(scope <> {LimitScope.TENANT.value})", is_active("target_id")), producer="select", both=_WRITE
+        policy(f"(scope <> {LimitScope.TENANT.value})", is_active("target_id")),
+        producer="select",
+        both=f"{_WRITE} update(name)",
     ),
     "limit_job_type": Access(SHARED, producer="select", both=_WRITE),
     "limit_key": Access(by_tenant(), both="insert update", worker="delete"),
@@ -139,7 +142,7 @@ TABLES = {
         producer=f"select {_WRITE}",
     ),
     # Schedules
-    "schedule": Access(by_tenant(), producer=f"select {_WRITE}"),
+    "schedule": Access(by_tenant(), producer=f"select {_WRITE} update(name)"),
     "schedule_run": Access(
         policy(
             sees("schedule", "schedule_id"),

@@ -92,6 +92,11 @@ class DeclaredBreaker(NamedTuple):
     job_types: tuple[str, ...] = ()
     queue: str | None = None
 
+    @property
+    def former_names(self) -> list[str]:
+        """The names that it had under the aliases of its job type."""
+        return sorted({self.rules.name_for(each) for each in self.job_types} - {self.name})
+
 
 class StoredBreaker(NamedTuple):
     """One that the database keeps, and the ids of what it guards. The columns of ``declare_breakers.sql``."""

@@ -45,9 +45,13 @@ class _Decoder:
         except Exception as error:
             if self._lenient:
                 return data
+            is_class = isinstance(types, list) and types[:1] in (["class"], ["pydantic"])
             if isinstance(error, InvalidPayload):
+                error._is_class_mismatch |= is_class
                 raise
-            raise InvalidPayload(path, f"Could not restore the value ({type(error).__name__}: {error}).") from error
+            invalid = InvalidPayload(path, f"Could not restore the value ({type(error).__name__}: {error}).")
+            invalid._is_class_mismatch = is_class
+            raise invalid from error
 
     def _build(self, data: Any, types: Any, path: str) -> Any:
         match types, data:

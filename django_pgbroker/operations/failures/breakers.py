@@ -9,8 +9,9 @@ from django_pgbroker.domain.errors import InvalidOption, UnknownBreaker, show_va
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.plain import plain
-from django_pgbroker.operations.action_runner import performing
+from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
+from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.runtime.gates_news import announce_gates_on_commit
 from django_pgbroker.store.failures.barred_jobs import wake_barred_jobs
@@ -69,18 +70,32 @@ def _steer(action: Action, name: object, acting: Actor, using: str | None) -> bo
         )
     queue = name.removeprefix("queue:") if name.startswith("queue:") else None
     with performing(action, acting, using, f"change circuit breaker {name!r}", queue=queue) as run:
-        gateway = run.gateway
-        held = hold_breaker(gateway, name)
-        if held is None:
-            raise UnknownBreaker(refuse_breaker(name, find_breaker_names(gateway)))
-        target = BreakerState.OPEN if action is actions.OPEN_BREAKER else BreakerState.CLOSED
-        if held.state is target and (target is BreakerState.CLOSED or held.is_held_open):
-            return False
-        change_breaker(gateway, held.id, held.state, target, reason=acting.reason, actor=acting.name)
-        run.audit({"breaker": name}, {"state": held.state.label}, {"state": target.label})
-        if target is BreakerState.CLOSED:
-            _wake(gateway, held, queue)
-        announce_gates_on_commit(gateway.alias, gateway.connection)
+        names = _list_names(name)
+        rows = {each: held for each in sorted(names) if (held := hold_breaker(run.gateway, each))}
+        if not rows:
+            raise UnknownBreaker(refuse_breaker(name, find_breaker_names(run.gateway)))
+        if action is actions.OPEN_BREAKER and names[0] in rows:
+            rows = {names[0]: rows[names[0]]}  # It guards the aliases too.
+        changes = [_change(run, each, held, queue) for each, held in rows.items()]
+        return any(changes)
+
+
+def _list_names(name: str) -> list[str]:
+    """Return the current name of a breaker, followed by those that it had under the aliases of its job type."""
+    kind, _, job_type = name.partition(":")
+    return [f"type:{each}" for each in registry.names_of(job_type)] if kind == "type" and job_type else [name]
+
+
+def _change(run: ActionRun, name: str, held: HeldBreaker, queue: str | None) -> bool:
+    gateway = run.gateway
+    target = BreakerState.OPEN if run.action is actions.OPEN_BREAKER else BreakerState.CLOSED
+    if held.state is target and (target is BreakerState.CLOSED or held.is_held_open):
+        return False
+    change_breaker(gateway, held.id, held.state, target, reason=run.actor.reason, actor=run.actor.name)
+    run.audit({"breaker": name}, {"state": held.state.label}, {"state": target.label})
+    if target is BreakerState.CLOSED:
+        _wake(gateway, held, queue)
+    announce_gates_on_commit(gateway.alias, gateway.connection)
     return True
 
 

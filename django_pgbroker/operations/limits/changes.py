@@ -9,6 +9,7 @@ from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, UnknownLimit, show_value
 from django_pgbroker.domain.limits.declared import Limit, LimitValue
+from django_pgbroker.domain.limits.renames import find_suffix
 from django_pgbroker.domain.limits.rules import (
     LARGEST_RATE,
     LARGEST_WEIGHT,
@@ -24,6 +25,7 @@ from django_pgbroker.domain.options import Duration, read_whole
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
+from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits import definitions
@@ -78,7 +80,6 @@ def set_limit(
         set_limit("tenant:acme", concurrency=5, weight=20, actor="ops")
         ```
     """
-    name = plain(name)
     values = []
     if concurrency is not None:
         values.append(LimitValue(LimitKind.CONCURRENCY, read_whole("concurrency", concurrency, 0, MOST_RUNNING)))
@@ -88,15 +89,15 @@ def set_limit(
     if not (values or any(rate_parts)):
         raise InvalidOption("No value was given. Set at least one of concurrency, rate, per, burst and weight.")
 
-    with _changing(actions.SET_LIMIT, name, read_actor(actor, source, reason), using) as (run, stored):
+    with _changing(actions.SET_LIMIT, plain(name), read_actor(actor, source, reason), using) as (run, limit, stored):
         if any(rate_parts):
-            values.append(_complete_rate(run.gateway, name, stored, rate_parts))
+            values.append(_complete_rate(run.gateway, limit, stored, rate_parts))
         changed = [value for value in values if value.kind not in stored or stored[value.kind].value != value]
         for value in changed:
             if value.kind not in stored:
-                _check_new(run.gateway, name, value.kind, stored)
-            definitions.override_limit(run.gateway, Limit(name, value, *_split(name)), run.actor.name)
-        return _record(run, name, stored, [value.kind for value in changed])
+                _check_new(run.gateway, limit, value.kind, stored)
+            definitions.override_limit(run.gateway, Limit(limit, value, *_split(limit)), run.actor.name)
+        return _record(run, limit, stored, [value.kind for value in changed])
 
 
 def reset_limit(
@@ -116,15 +117,14 @@ def reset_limit(
     Returns:
         `False` if the limit was not overridden, otherwise `True`.
     """
-    name = plain(name)
     kinds = [each for each in LimitKind if kind in (None, each.label)]
     if not kinds:
         raise InvalidOption(f"kind must be 'concurrency', 'rate' or 'weight', got {show_value(kind)}.")
-    with _changing(actions.RESET_LIMIT, name, read_actor(actor, source, reason), using) as (run, stored):
+    with _changing(actions.RESET_LIMIT, plain(name), read_actor(actor, source, reason), using) as (run, limit, stored):
         changed = [each for each in kinds if each in stored and stored[each].is_overridden]
         for each in changed:
             definitions.reset_limit(run.gateway, stored[each].id)
-        return _record(run, name, stored, changed)
+        return _record(run, limit, stored, changed)
 
 
 def check_limit_name(name: object) -> None:
@@ -148,10 +148,11 @@ def _split(name: str) -> tuple[LimitScope, str]:
 
 
 @contextmanager
-def _changing(action: Action, name: str, actor: Actor, using: str | None) -> Iterator[tuple[ActionRun, _Stored]]:
+def _changing(action: Action, name: str, actor: Actor, using: str | None) -> Iterator[tuple[ActionRun, str, _Stored]]:
     check_limit_name(name)
     with performing(action, actor, using, f"change limit {show_value(name)}", **queue_or_tenant(name)) as run:
         definitions.lock_limits(run.gateway)
+        name = _resolve_alias(run.gateway, name)
         stored = find_limits(run.gateway, name)
         if not (stored or _is_target(run.gateway, name)):
             hint = suggest(name, find_limit_targets(run.gateway))
@@ -161,7 +162,15 @@ def _changing(action: Action, name: str, actor: Actor, using: str | None) -> Ite
                 f"Unknown limit {show_value(name)}. "
                 + (hint or "Use the name of a limit, a job type, 'queue:NAME', 'tenant:NAME' or 'tenant:*'.")
             )
-        yield run, stored
+        yield run, name, stored
+
+
+def _resolve_alias(gateway: CallerGateway, name: str) -> str:
+    """Return the name under which the limit is stored, which can start with another name of the same job type."""
+    if (suffix := find_suffix(name, registry.names())) is None:
+        return name
+    others = [each + suffix for each in registry.names_of(name.removesuffix(suffix))]
+    return next((each for each in (name, *others) if find_limits(gateway, each)), name)
 
 
 def _is_target(gateway: CallerGateway, name: str) -> bool:

@@ -162,9 +162,8 @@ def _decide_timeout(job_type: JobType, asked: Duration | None, settings: Setting
 
 
 def _decide_queue(job_type: JobType, asked: str | None, settings: Settings) -> str:
-    queue = check_queue_name(
-        _first(asked, find_route(job_type.name, settings.routes), job_type.queue, settings.default_queue)
-    )
+    routed = next((name for name in job_type.names if name in settings.routes), job_type.name)
+    queue = check_queue_name(_first(asked, find_route(routed, settings.routes), job_type.queue, settings.default_queue))
     if settings.queues is not None and queue not in settings.queues:
         raise UnknownQueue(
             f"The queue {queue!r} is not declared in PGBROKER['QUEUES']. {suggest(queue, settings.queues)}".rstrip()

@@ -34,6 +34,7 @@ from django_pgbroker.store.schedules.schedule_changes import (
     NewSchedule,
     hold_declared_schedules,
     remove_schedule,
+    rename_schedule,
     restore_schedule,
 )
 
@@ -162,12 +163,30 @@ def _sync_all(
             held = {(each.tenant, each.name): each for each in found}
             report.held += sorted(name for _, name in locked)
             for each in declared:
-                if (each.tenant, each.name) not in locked:
-                    _sync(gateway, each, held.get((each.tenant, each.name)), acting, report, waits=waits)
+                key = (each.tenant, each.name)
+                former = [other for other in _list_former_keys(each) if other not in names]
+                if any(other in locked for other in (key, *former)):
+                    continue
+                if key not in held and (old := next((other for other in former if other in held), None)):
+                    held[key] = _rename(gateway, held.pop(old), each.name, acting)
+                _sync(gateway, each, held.get(key), acting, report, waits=waits)
             _remove(gateway, [found for key, found in held.items() if key not in names], acting, report)
     except IntegrityError:
         return None
     return report
+
+
+def _list_former_keys(declared: DeclaredSchedule) -> list[tuple[str, str]]:
+    """A schedule that is named after its job type was named after an alias before."""
+    job_type = registry.find(declared.name)
+    is_named_after = job_type is not None and declared in job_type.schedules
+    return [(declared.tenant, name) for name in registry.names_of(declared.name)] if is_named_after else []
+
+
+def _rename(gateway: CallerGateway, found: FoundSchedule, name: str, acting: Actor) -> FoundSchedule:
+    rename_schedule(gateway, found.id, name)
+    note_change(gateway, actions.SYNC_SCHEDULE, found, acting, {"name": found.name}, {"name": name})
+    return found._replace(name=name)
 
 
 def _sync(

@@ -1,7 +1,7 @@
 """Circuit breakers in the database: declared, counted, opened and closed. For workers, the gatekeeper and operators."""
 
 import json
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from datetime import datetime
 from enum import StrEnum
 from typing import NamedTuple
@@ -9,7 +9,7 @@ from typing import NamedTuple
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.breakers import DeclaredBreaker, StoredBreaker
 from django_pgbroker.domain.failures.rejections import list_ignored_errors
-from django_pgbroker.store.arrays import array_of_integers
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
 #: Rows looked at for a probe, in claim order.
@@ -74,7 +74,7 @@ class HeldBreaker(NamedTuple):
     queue_id: int | None
 
 
-def declare_breakers(gateway: Gateway, declared: Iterable[DeclaredBreaker]) -> list[StoredBreaker]:
+def declare_breakers(gateway: Gateway, declared: Collection[DeclaredBreaker]) -> list[StoredBreaker]:
     """Make the rows of breakers, or give them the rules that the code has now; the answer is in no order.
 
     Raises:
@@ -94,6 +94,11 @@ def declare_breakers(gateway: Gateway, declared: Iterable[DeclaredBreaker]) -> l
         for each in declared
     ]
     rows = gateway.fetch("declare_breakers", {"breakers": json.dumps(described)})
+    for each in declared:
+        if each.former_names:
+            gateway.execute(
+                "move_breaker_state", {"name": each.name, "former_names": array_of_texts(each.former_names)}
+            )
     return [StoredBreaker(number, name, window, queue, tuple(types)) for number, name, window, queue, types in rows]
 
 

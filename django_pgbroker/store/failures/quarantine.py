@@ -130,3 +130,8 @@ def count_deaths(gateway: Gateway, job_types: Iterable[str], most: int, window_s
         tuple(DeadlyType(name, deaths) for name, deaths in rows if deaths is not None),
         frozenset(name for name, deaths in rows if deaths is None),
     )
+
+
+def share_quarantine(gateway: CallerGateway, names: Iterable[str]) -> None:
+    """Quarantine all names of one job type if any of them is quarantined."""
+    gateway.execute("share_quarantine", {"names": array_of_texts(names)})

@@ -22,7 +22,7 @@ cross join lateral (
         else cost end::float8 as cost
     from pgbroker.limit_job_type
     cross join lateral (
-        select defaults || (select arguments from pgbroker.job_payload where job_id = job.id) as given offset 0
+        select defaults || (select {{ limit_arguments }} from pgbroker.job_payload where job_id = job.id) as given offset 0
     ) as payload
     where job_type_id = job.job_type_id
     union all

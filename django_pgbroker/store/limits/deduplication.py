@@ -104,9 +104,10 @@ def replace_arguments(gateway: CallerGateway, newest: Mapping[int, NewJob]) -> f
     return frozenset(queues)
 
 
-def find_archived_arguments(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, str]:
-    """Return the arguments of finished jobs as JSON text."""
-    return dict(gateway.fetch("find_archived_arguments", {"ids": array_of_integers(ids)}))
+def find_archived_arguments(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, tuple[str, int]]:
+    """Return the arguments of finished jobs as JSON text, and their versions."""
+    rows = gateway.fetch("find_archived_arguments", {"ids": array_of_integers(ids)})
+    return {job_id: (text, version) for job_id, text, version in rows}
 
 
 def prune_keys(gateway: Gateway, after: PrunePosition, batch: int) -> tuple[int, PrunePosition | None]:

@@ -1,17 +1,18 @@
 """Store the limits that the code declares and those that operators set. The targets' rows must exist."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
-from django_pgbroker.domain.limits.declared import Limit
-from django_pgbroker.domain.limits.rules import LimitScope
+from django_pgbroker.domain.limits.declared import Limit, LimitValue
+from django_pgbroker.domain.limits.renames import NamedLimit, list_renames
+from django_pgbroker.domain.limits.rules import LimitKind, LimitScope
 from django_pgbroker.registry import registry
-from django_pgbroker.store.arrays import array_of_texts
+from django_pgbroker.store.arrays import array_of_integers, array_of_texts
 from django_pgbroker.store.enqueue import write_json
 from django_pgbroker.store.gateway import CallerGateway
 
 
 def has_limits(gateway: CallerGateway) -> bool:
-    """Return whether any declared limit or fair queue is stored."""
+    """Return whether any limit or fair queue is stored."""
     return bool(gateway.fetch("has_limits")[0][0])
 
 
@@ -20,11 +21,36 @@ def lock_limits(gateway: CallerGateway) -> None:
     gateway.fetch("lock_limits")
 
 
-def declare_limits(gateway: CallerGateway, limits: Iterable[Limit], owner: str) -> None:
+def declare_limits(gateway: CallerGateway, limits: Collection[Limit], owner: str) -> None:
     """Make the stored limits of ``owner`` and the registered job types match ``limits``. Operators' values stay."""
+    _follow_renames(gateway, limits)
     params = {"limits": _write(limits), "owner": owner, "job_types": array_of_texts(registry.names())}
     for name in ("declare_limits", "attach_limits", "undeclare_limits", "count_running_jobs"):
         gateway.execute(name, params)
+
+
+def _follow_renames(gateway: CallerGateway, declared: Collection[Limit]) -> None:
+    """Give limits the current names of their job types, and apply an operator's limit to all names of its job type."""
+    stored, known = _find_job_type_limits(gateway), {*registry.names()}
+    limited = {name for limit in stored for name in limit.job_types}
+    for job_type in registry.all():
+        if limited.isdisjoint(job_type.names):
+            continue
+        for limit, name, replaced in list(list_renames(job_type.names, stored, declared, known)):
+            gateway.execute("rename_limit", {"id": limit.id, "name": name, "replaced": array_of_integers(replaced)})
+            stored = _find_job_type_limits(gateway)
+    undeclared = {(each.name, each.kind) for each in stored} - {(each.name, each.value.kind) for each in declared}
+    if incomplete := [
+        Limit.on(LimitScope.JOB_TYPES, each.name, LimitValue(LimitKind(each.kind), 0))
+        for each in stored
+        if (each.name, each.kind) in undeclared and each.name in known
+        if not {*registry.names_of(each.name)} <= {*each.job_types}
+    ]:
+        gateway.execute("attach_limits", {"limits": _write(incomplete)})
+
+
+def _find_job_type_limits(gateway: CallerGateway) -> list[NamedLimit]:
+    return [NamedLimit(*row) for row in gateway.fetch("find_job_type_limits")]
 
 
 def override_limit(gateway: CallerGateway, limit: Limit, actor: str) -> int:
@@ -55,5 +81,4 @@ def _write(limits: Iterable[Limit]) -> str:
 
 def _list_targets(limit: Limit) -> tuple[str, ...]:
     """A job type's limits also apply to the jobs that are stored under its aliases."""
-    job_type = registry.find(limit.target) if limit.scope is LimitScope.JOB_TYPES else None
-    return (job_type.name, *job_type.aliases) if job_type else (limit.target,)
+    return registry.names_of(limit.target) if limit.scope is LimitScope.JOB_TYPES else (limit.target,)

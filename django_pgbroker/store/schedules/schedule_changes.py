@@ -202,3 +202,8 @@ def restore_schedule(
         "restore_schedule",
         {"id": schedule_id, "definition": definition, "counts_from": counts_from, "next_run_at": next_run_at},
     )
+
+
+def rename_schedule(gateway: CallerGateway, schedule_id: int, name: str) -> None:
+    """Rename a schedule that this transaction has locked."""
+    gateway.execute("rename_schedule", {"id": schedule_id, "name": name})

@@ -8,7 +8,7 @@
 -- locks:   job rows by id, skipping rows that others hold; then nothing but rows of this worker's counters
 -- index:   job_pkey
 -- A job whose cancel was requested ends as cancelled, whatever its next state would have been.
--- Waiting for an encryption key doesn't count against the job's snoozes, and can last indefinitely.
+-- Waiting for an encryption key or a deploy doesn't count against the job's snoozes.
 -- One that is parked waits in quarantine, for the fingerprint of its error.
 -- What a group counts and whose dependants are to be told is appended for others to take up.
 -- Progress moves to the archive (a completed job is at its total); a dead letter keeps its steps, so that a redrive goes on.
@@ -159,7 +159,7 @@ returned as (
         interruptions = interruptions + ((%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.interrupted }})::int,
         snoozes = snoozes + (
             (%(outcomes)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ outcome.snoozed }}
-            and starts_with((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])], 'waiting for an encryption key: ') is not true
+            and ((%(reasons)s::text[])[width_bucket(id, %(ids)s::bigint[])] ~ '^waiting for (an encryption key|a deploy): ') is not true
         )::int,
         parked_reason = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then {{ parked.quarantine }} end,
         parked_on = case when (%(next_states)s::smallint[])[width_bucket(id, %(ids)s::bigint[])] = {{ job.parked }} then

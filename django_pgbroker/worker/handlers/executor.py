@@ -11,7 +11,7 @@ from time import perf_counter
 from types import AsyncGeneratorType, CoroutineType, GeneratorType
 from typing import Any, cast
 
-from asgiref.sync import async_to_sync, sync_to_async
+from asgiref.sync import async_to_sync
 
 from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
@@ -19,7 +19,6 @@ from django_pgbroker.domain.directives import Directive, TransactionEnded
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
 from django_pgbroker.domain.failures.exception_groups import walk_leaves
 from django_pgbroker.domain.names import is_delivery
-from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY
 from django_pgbroker.domain.records import ClaimedJob, Verdict
 from django_pgbroker.domain.redaction import active_secrets
 from django_pgbroker.domain.states import JobState, Outcome
@@ -33,6 +32,7 @@ from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.tracing import find_tracer
 from django_pgbroker.tenancy import Scoped, scope_of_job
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
+from django_pgbroker.worker.handlers.changed_code import ArgumentLoader, NotStarted, may_have_old_limit_keys
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
 from django_pgbroker.worker.handlers.context import JobContext, running_job
 from django_pgbroker.worker.handlers.events import asend_started, log_outcome, send_started
@@ -99,6 +99,7 @@ class Executor:
         self._chain = load_chain()
         self._tracer = find_tracer()
         self._key_waits = KeyWaits()
+        self._arguments = ArgumentLoader(directory, _load_arguments)
 
     def execute(self, claim: ClaimedJob, region: Region) -> Verdict:
         """Run one job and return its outcome. Never raises. ``JobStopped`` can be raised in it through ``region``."""
@@ -155,7 +156,7 @@ class Executor:
     def _prepare_chunked(self, job_type: JobType, claim: ClaimedJob) -> ChunkJob:
         assert job_type.arguments is not None, "checked where it was declared"
         make_context = partial(self._context_of, job_type, claim)
-        return ChunkJob(claim, job_type.arguments(**_load_arguments(job_type, claim)), make_context)
+        return ChunkJob(claim, job_type.arguments(**self._arguments.load(job_type, claim)), make_context)
 
     def _run_chunk(self, job_type: JobType, jobs: Sequence[ChunkJob], region: Region) -> BaseException | None:
         """Call the handler. Return its exception, or ``OpenTransaction`` if it left one open."""
@@ -211,6 +212,8 @@ class Executor:
         judge = partial(self._judge_value, job_type, claim, started)
         try:
             region.enter()
+            if may_have_old_limit_keys(job_type, claim):
+                copy_context().run(self._load_before_transaction, job_type, claim)
             # Outside the transaction, whose commit would keep the limits for the next job.
             with _limit(job_type):
                 verdict = copy_context().run(run_atomic, claim, self._directory, call, judge)
@@ -226,6 +229,11 @@ class Executor:
             )
         return verdict
 
+    def _load_before_transaction(self, job_type: JobType, claim: ClaimedJob) -> None:
+        """Inside the job's transaction, the new limit keys would be rolled back."""
+        enter_job(claim)
+        self._arguments.load(job_type, claim)
+
     def _judge_value(self, job_type: JobType, claim: ClaimedJob, started: float, value: Any) -> Verdict:
         if not job_type.store_result:
             value = None
@@ -239,7 +247,7 @@ class Executor:
     def _call(self, job_type: JobType, claim: ClaimedJob) -> Any:
         """Runs in a copied context, so that context variables do not leak into the next job."""
         enter_job(claim)
-        arguments = _load_arguments(job_type, claim)
+        arguments = self._arguments.load(job_type, claim)
         get_context = self._prepare(job_type, claim, arguments)
         settle_asyncio()
         send_started(job_type, get_context)
@@ -276,6 +284,8 @@ class Executor:
     def _judge(self, job_type: JobType, claim: ClaimedJob, error: BaseException, run_microseconds: int) -> Verdict:
         try:
             settle_connections(error, closes_all=self._is_forced(claim))
+            if type(error) is NotStarted:
+                return error.verdict
             if type(error) is KeyMissing:
                 return self._key_waits.postpone(self._directory.identify(claim), claim, str(error))
             verdict = self._judge_raised(job_type, claim, error, run_microseconds)
@@ -407,12 +417,7 @@ class AsyncExecutor(Executor):
     async def _run_async(self, job_type: JobType, claim: ClaimedJob, started: float) -> Verdict:
         try:
             enter_job(claim)
-            text = claim.arguments or ""
-            if FILE_KEY in text or ENCRYPTED_KEY in text or (job_type.upcasters and claim.version != job_type.version):
-                # A storage blocks, and an upcaster or a key function may use the ORM.
-                arguments = await sync_to_async(_load_arguments)(job_type, claim)
-            else:
-                arguments = _load_arguments(job_type, claim)
+            arguments = await self._arguments.aload(job_type, claim)
             get_context = self._prepare(job_type, claim, arguments)
             await asend_started(job_type, get_context)
             process_id = os.getpid()

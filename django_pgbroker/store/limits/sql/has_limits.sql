@@ -1,7 +1,7 @@
--- purpose: find out whether a project that declares no limits has anything to remove
+-- purpose: find out whether a project that declares no limits has anything to remove or rename
 -- params:
--- returns: whether any declared limit or fair queue is stored
+-- returns: whether any limit or fair queue is stored
 -- moves:
 -- locks:   none
 -- index:
-select exists (select from pgbroker.job_limit where declared_by is not null) or exists (select from pgbroker.queue where is_fair)
+select exists (select from pgbroker.job_limit) or exists (select from pgbroker.queue where is_fair)

@@ -13,7 +13,7 @@ used_key as materialized (
     union
     select
         tenant_id,
-        {{ key_id(limit_id, case when is_per_tenant then tenant_id else 0 end, {{ limit_key_text((defaults || arguments)) }}) }}
+        {{ key_id(limit_id, case when is_per_tenant then tenant_id else 0 end, {{ limit_key_text((defaults || {{ limit_arguments }})) }}) }}
     from stored
     cross join lateral (
         select * from pgbroker.limit_job_type where job_type_id = stored.job_type_id and key_arguments <> '[]' offset 0

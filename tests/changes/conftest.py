@@ -1,0 +1,29 @@
+import pytest
+
+from django_pgbroker import job, sync_schedules
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.declared_limits import sync_limits
+from django_pgbroker.runtime.new_names import declare_names
+from tests.admission.conftest import connect
+from tests.maintenance.connections import gateway, rival, rows
+from tests.worker.handlers import gate
+from tests.worker.workers import quick_settings, run_until_empty, start
+
+__all__ = ["connect", "gate", "gateway", "quick_settings", "rival", "rows", "run_until_empty", "start"]
+
+
+@pytest.fixture
+def deploy(broker_database, monkeypatch):
+    """Replaces the job type of the previous call, and does what ``migrate`` does."""
+    built_in = dict(registry._by_name)
+
+    def deploy(name, handler=lambda account=0: account, **options):
+        monkeypatch.setattr(registry, "_by_name", dict(built_in))
+        declared = job(name, **{"max_attempts": 1, **options})(handler)
+        declare_names("default")
+        sync_limits("default")
+        if declared.schedules:
+            sync_schedules()
+        return declared
+
+    return deploy
