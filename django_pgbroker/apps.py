@@ -11,6 +11,7 @@ from django.db.models.signals import post_migrate, pre_migrate
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
 
+from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.names import OUTBOX_QUEUE
@@ -48,6 +49,7 @@ class PgbrokerConfig(AppConfig):
             ConfigurationError: ``settings.PGBROKER`` is wrong; no process starts with it.
         """
         get_settings()
+        telemetry.enable_loggers()
         # Django demands it: these modules need the loaded app registry.
         from django_pgbroker import checks  # noqa: F401, PLC0415
         from django_pgbroker.migrations._hooks import (  # noqa: PLC0415

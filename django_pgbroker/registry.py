@@ -11,6 +11,8 @@ from typing import Any
 
 from asgiref.sync import iscoroutinefunction
 from django.apps import apps
+from django.conf import settings
+from django.utils.timezone import get_current_timezone
 
 from django_pgbroker.domain.arguments import (
     ANY_ARGUMENTS,
@@ -23,6 +25,7 @@ from django_pgbroker.domain.errors import (
     ArgumentTypeWarning,
     ConfigurationError,
     DuplicateJobType,
+    InvalidArguments,
     InvalidName,
     UnknownJobType,
     show_value,
@@ -48,7 +51,9 @@ from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.names import check_job_type_name, suggest
 from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted, read_sensitive
+from django_pgbroker.domain.text import abridge, bounded_str
 from django_pgbroker.domain.typed.annotations import KnownClasses
+from django_pgbroker.domain.typed.conversion import Entered
 from django_pgbroker.domain.typed.decoding import decode
 from django_pgbroker.domain.typed.handler_types import HandlerTypes, Upcaster
 from django_pgbroker.domain.wrappers import inspect_signature
@@ -324,10 +329,28 @@ class JobType:
                 warnings.warn(message, ArgumentTypeWarning, skip_file_prefixes=_OWN_FILES)
         return bound
 
-    def bind_stored(self, arguments: Mapping[str, object], *, warn: bool = True) -> dict[str, object]:
-        """Like ``bind()``, but also accept the stored form, which is how types are given in JSON."""
+    def bind_stored(
+        self, arguments: Mapping[str, object], *, warn: bool = True, strict: bool = True
+    ) -> dict[str, object]:
+        """Like ``bind()``, for JSON: accept the stored form, and convert plain values to their annotated types.
+
+        Without ``strict``, a value that cannot be converted is kept.
+        """
         with hiding_invalid(self.sensitive):
-            return self.bind((), self.types.restore(read_encrypted(arguments, self.sensitive)), warn=warn)
+            restored = self.types.restore(read_encrypted(arguments, self.sensitive))
+            if isinstance(restored, dict):
+                restored = {name: self.convert(name, value, strict=strict) for name, value in restored.items()}
+            return self.bind((), restored, warn=warn)
+
+    def convert(self, name: str, value: object, *, strict: bool = True) -> object:
+        """Return one argument that was given as JSON as its annotated type."""
+        try:
+            return self.types.convert_entered(name, value, Entered(get_current_timezone() if settings.USE_TZ else None))
+        except Exception as error:  # The constructor of a dataclass can raise anything.
+            if not strict:
+                return value
+            reason = "" if name in self.sensitive else f" {abridge(bounded_str(error), 400).removesuffix('.')}."
+        raise InvalidArguments(self.name, name, f"The value doesn't fit its annotated type.{reason}")
 
 
 class Registry:

@@ -44,6 +44,13 @@ def _escape_record(record: logging.LogRecord) -> bool:
 logger = get_logger("django_pgbroker")
 
 
+def enable_loggers() -> None:
+    """Undo ``disable_existing_loggers``, which only finds these loggers if the settings import django_pgbroker."""
+    for name, each in list(logging.root.manager.loggerDict.items()):
+        if name.partition(".")[0] == logger.name and isinstance(each, logging.Logger):
+            each.disabled = False
+
+
 def emit(
     level: int, event: str, message: str, *, about: JobIdentity | None = None, exc_info: Any = None, **fields: Any
 ) -> None:

@@ -1,8 +1,9 @@
 """Which jobs a bulk verb is for. Made by callers, commands and screens; travels as JSON to the broker's own jobs."""
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, fields
 from datetime import datetime
+from itertools import islice
 from typing import Any, Self
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
@@ -13,6 +14,7 @@ from django_pgbroker.domain.plain import make_fields_plain, plain
 from django_pgbroker.domain.states import JobState
 
 _TIMES = ("created_after", "created_before", "finished_after", "finished_before")
+_MOST_STATES = 100
 
 
 @dataclass(frozen=True)
@@ -68,7 +70,7 @@ class JobFilter:
                 fingerprint that is none or is asked for of other jobs than dead letters.
             InvalidName: a name that no queue, job type or tenant can have.
         """
-        object.__setattr__(self, "states", tuple(map(plain, self.states)))
+        object.__setattr__(self, "states", _read_states(self.states))
         self.chosen_states  # noqa: B018 - raises for a word that is no state
         for name, check in (
             ("queue", check_queue_name),
@@ -128,6 +130,14 @@ class JobFilter:
                 raise InvalidOption(f"Unknown filter {name!r}. {suggest(name, known)}".rstrip())
         times = {name: datetime.fromisoformat(value[name]) for name in _TIMES if name in value}
         return cls(**{**value, **times})
+
+
+def _read_states(given: object) -> tuple[str, ...]:
+    is_iterable = isinstance(given, Iterable) and not (isinstance(given, str) and given)
+    states = tuple(map(plain, islice(given, _MOST_STATES + 1))) if is_iterable else None  # type: ignore[call-overload]
+    if states is None or len(states) > _MOST_STATES:
+        raise InvalidOption(f"states must be a list of state names, such as ['dead'], got {show_value(given)}.")
+    return states
 
 
 def read_state(word: str) -> JobState:

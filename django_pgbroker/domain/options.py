@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
+from itertools import islice
 from typing import Any, NamedTuple, TypedDict
 from uuid import UUID
 
@@ -17,6 +18,7 @@ type Moment = datetime | timedelta | float
 
 LONGEST_DELAY = timedelta(days=36_525)
 LONGEST_TEXT = 200
+MOST_TAGS = 100
 
 #: Of a job, a worker, or anything else that the database numbers.
 LARGEST_ID = 2**63 - 1
@@ -88,7 +90,7 @@ class JobOptions:
         make_fields_plain(self)
         # Options are reused. isinstance() would evaluate a lazy request.user, which fails in async code.
         if self.tags is not None and issubclass(type(self.tags), Iterator):
-            object.__setattr__(self, "tags", tuple(self.tags))
+            object.__setattr__(self, "tags", tuple(islice(self.tags, MOST_TAGS + 1)))
         if self.delay is not None and self.run_at is not None:
             raise InvalidOption("delay and run_at cannot be used together.")
         if self.expires is None and self.deadline is None:
@@ -259,7 +261,7 @@ def _check_after(name: str, limit: Any, begin: Any) -> None:
     read_moment(name, limit)
     read_moment("delay or run_at", begin)
     if isinstance(limit, datetime):
-        is_late = limit <= begin
+        is_late = read_time(name, limit) <= read_time("run_at", begin)
     else:
         is_late = read_duration(name, limit) <= read_duration("delay", begin)
     if is_late:
@@ -275,3 +277,11 @@ def read_number(meant: int | str) -> int | None:
     text = meant.removeprefix("#").lstrip("0")
     is_number = text.isascii() and text.isdigit() and len(text) < 20 and int(text) <= LARGEST_ID
     return int(text) if is_number else None
+
+
+def read_handle_id(kind: str, value: Any) -> int:
+    """Return the ID of a handle, which may be a string of digits. A number that no row can have becomes 0."""
+    is_digits = isinstance(value, str) and value.isascii() and value.strip().isdigit()
+    if not (is_digits or _is_whole(value)):
+        raise InvalidOption(f"{kind} IDs are integers, got {show_value(value)}. Use the id attribute of the handle.")
+    return read_number(value.strip() if is_digits else int(value)) or 0

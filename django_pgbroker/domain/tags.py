@@ -5,9 +5,7 @@ from itertools import islice
 from typing import Any, Protocol
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
-from django_pgbroker.domain.options import read_required_text
-
-MOST_TAGS = 100
+from django_pgbroker.domain.options import MOST_TAGS, read_required_text
 
 
 class ModelInstance(Protocol):

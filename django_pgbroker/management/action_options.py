@@ -14,12 +14,17 @@ from django_pgbroker.domain.payload import read_json
 from django_pgbroker.management.moments import MOMENT_HELP, read_moment
 
 
+def _read_stdin() -> str:
+    """JSON is UTF-8, whatever the locale."""
+    return sys.stdin.buffer.read().decode("utf-8-sig") if hasattr(sys.stdin, "buffer") else sys.stdin.read()
+
+
 def _read_json(text: str) -> Any:
     def refuse(constant: str) -> NoReturn:
         raise ValueError(f"{constant} is not allowed")
 
     try:
-        return read_json(sys.stdin.read() if text == "-" else text, parse_constant=refuse)
+        return read_json(_read_stdin() if text == "-" else text, parse_constant=refuse)
     except JSONDecodeError as error:
         raise ArgumentTypeError(
             f"Invalid JSON: {error}. Strings and keys need double quotes, such as '{{\"order_id\": 7}}'."

@@ -1,5 +1,9 @@
 """The base of every command, which keeps its error messages short and free of control characters."""
 
+import codecs
+import os
+import sys
+from io import TextIOWrapper
 from typing import Any, NoReturn
 
 from django.core.management.base import BaseCommand, CommandError, CommandParser, SystemCheckError
@@ -20,6 +24,7 @@ class PrintableCommand(BaseCommand):
         return parser
 
     def run_from_argv(self, argv: list[str]) -> None:
+        _print_utf8_as_fallback()
         try:
             super().run_from_argv(argv)
         finally:
@@ -41,8 +46,43 @@ class PrintableCommand(BaseCommand):
 
 
 class PrintableParser(CommandParser):
+    def parse_known_args(self, args: Any = None, namespace: Any = None) -> Any:
+        given = sys.argv[1:] if args is None else args
+        options, rest = super().parse_known_args([read_utf8(each) for each in given], namespace)
+        if getattr(options, "pythonpath", None):
+            options.pythonpath = read_path(options.pythonpath)
+        return options, rest
+
     def error(self, message: str) -> NoReturn:  # type: ignore[misc]
         super().error(_clean(message))
+
+
+def read_utf8(text: str) -> str:
+    """Decode the bytes that the locale's encoding could not decode, as with ``LC_ALL=C``, if they are valid UTF-8."""
+    try:
+        return text.encode("utf-8", "surrogateescape").decode()
+    except UnicodeError:
+        return text
+
+
+def read_path(text: str) -> str:
+    """Undo ``read_utf8()`` for a path, which Python encodes with the locale's encoding."""
+    try:
+        os.fsencode(text)
+    except UnicodeEncodeError:
+        return os.fsdecode(text.encode("utf-8", "surrogateescape"))
+    return text
+
+
+def _print_utf8_as_fallback() -> None:
+    """Print the characters that the locale's encoding lacks as UTF-8, instead of failing after the action is done."""
+
+    def encode(error: Any) -> tuple[bytes, int]:
+        return error.object[error.start : error.end].encode("utf-8", "backslashreplace"), error.end
+
+    if isinstance(sys.stdout, TextIOWrapper) and codecs.lookup(sys.stdout.encoding).name != "utf-8":
+        codecs.register_error("pgbroker_utf8", encode)
+        sys.stdout.reconfigure(errors="pgbroker_utf8")
 
 
 def _clean(message: str) -> str:

@@ -18,7 +18,7 @@ from django_pgbroker.domain.arguments import MISSING, Parameter
 from django_pgbroker.domain.errors import InvalidArguments, InvalidPayload
 from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.typed.annotations import KnownClasses, split
-from django_pgbroker.domain.typed.conversion import convert
+from django_pgbroker.domain.typed.conversion import Entered, convert
 from django_pgbroker.domain.typed.decoding import decode
 from django_pgbroker.domain.typed.encoding import encode, without_types
 from django_pgbroker.domain.typed.records import is_pydantic, is_record
@@ -135,7 +135,7 @@ def read_argument(field: ArgumentField, text: str) -> Any:
     if field.keeps_initial and _write_stored(value) == field.initial:
         return value
     try:
-        value = convert(value, field.annotation)
+        value = convert(value, field.annotation, Entered(timezone.get_current_timezone() if settings.USE_TZ else None))
     except ValueError as error:
         reason = (
             "Enter a valid value."

@@ -21,7 +21,7 @@ from django_pgbroker.domain.errors import (
     ResultNotStored,
     WaitTimeout,
 )
-from django_pgbroker.domain.options import Duration, read_duration
+from django_pgbroker.domain.options import Duration, read_duration, read_handle_id
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.domain.workflows.dependencies import TargetKind
@@ -216,7 +216,7 @@ class JobHandle(Generic[Result_co]):  # noqa: UP046
 
     def _query[T](self, read: Callable[[CallerGateway, int], T]) -> T:
         try:
-            return read(open_caller_gateway(self.using), self.id)
+            return read(open_caller_gateway(self.using), read_handle_id("Job", self.id))
         except SynchronousOnlyOperation as error:
             raise SynchronousOnlyOperation(
                 f"{error} In async code, use 'await handle.astatus()', aresult(), aprogress() or wait_async()."

@@ -3,6 +3,7 @@
 import functools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import timedelta
+from itertools import islice
 from typing import Any, Literal, Never, cast
 
 from django_pgbroker.conf import (
@@ -42,6 +43,8 @@ from django_pgbroker.domain.typed.handler_types import Upcaster
 from django_pgbroker.operations.declared_job import DECLARED_OPTIONS, DeclaredJob, Producer
 from django_pgbroker.operations.job_typing import JobDecorator
 from django_pgbroker.registry import ErrorNames, Hook, JobType, registry
+
+_MOST_ALIASES = 1_000
 
 __all__ = ["DeclaredJob", "Producer", "job"]
 
@@ -208,6 +211,9 @@ def job(
     statement_timeout_seconds = _read_limit(name, "statement_timeout", statement_timeout)
     lock_timeout_seconds = _read_limit(name, "lock_timeout", lock_timeout)
     executor_kind = _read_executor(name, executor)
+    former_names = tuple(map(plain, islice(aliases, _MOST_ALIASES + 1)))
+    if len(former_names) > _MOST_ALIASES:
+        raise ConfigurationError(f"Job type {name!r}: aliases accepts at most {_MOST_ALIASES:,} names.")
     with blaming(f"Job type {name!r}"):
         fixed_tags = () if tags is None else read_tags(tags)
 
@@ -215,7 +221,7 @@ def job(
         declared: DeclaredJob[P, R] = DeclaredJob(
             name=name,
             handler=handler,
-            aliases=tuple(map(plain, aliases)),
+            aliases=former_names,
             queue=queue,
             priority=priority,
             max_attempts=max_attempts,
@@ -262,7 +268,7 @@ def _check_scheduled_arguments(declared: JobType) -> None:
     for each in declared.schedules:
         if isinstance(each.spec.target, JobPlan):
             try:
-                declared.bind_stored(each.spec.target.arguments)
+                declared.bind_stored(each.spec.target.arguments, strict=False)
             except (InvalidArguments, InvalidPayload) as error:
                 raise ConfigurationError(
                     f"Schedule {each.name!r} has invalid arguments: {str(error).removesuffix('.')}. Set "

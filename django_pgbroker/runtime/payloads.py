@@ -175,9 +175,15 @@ def has_same_arguments(job_type: JobType, tenant: str, *payloads: tuple[str, int
     defaults = {each.name: each.default for each in job_type.signature.parameters if not each.is_required}
     try:
         old, new = (load_arguments(job_type, text, version, tenant) for text, version in payloads)
+        # Stored forms are compared, because == takes 1 for True and ignores the fold of a datetime.
+        pairs = [[each.get(name, defaults.get(name)) for each in (old, new)] for name in old.keys() | new.keys()]
+        return all(len({_sort_json(encode(value, "value")) for value in pair}) == 1 for pair in pairs)
     except Exception:  # An upcaster failed, a class has changed, or a file or an encryption key is missing.
-        old, new = (load_key_arguments(job_type, text) for text, _ in payloads)
-    return defaults | old == defaults | new
+        return len({(_sort_json(text), version) for text, version in payloads}) == 1
+
+
+def _sort_json(text: str) -> str:
+    return json.dumps(json.loads(text), sort_keys=True)
 
 
 def read_payload(text: str) -> str:

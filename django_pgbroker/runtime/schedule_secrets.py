@@ -1,11 +1,14 @@
 """Sensitive arguments in a schedule definition. Each function takes parsed JSON and returns a changed copy."""
 
+import json
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
 from django_pgbroker.domain.errors import EncryptionKeyUnavailable
-from django_pgbroker.domain.sensitive import keep_secrets
+from django_pgbroker.domain.sensitive import StoredArguments, keep_secrets
+from django_pgbroker.domain.typed.decoding import split_types
+from django_pgbroker.domain.typed.encoding import encode
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.encryption import decrypt_arguments, encrypt_arguments, find_sensitive, redact_arguments
 
@@ -14,8 +17,20 @@ type Path = tuple[str, ...]
 
 def encrypt_definition(definition: Any, tenant: str, *, rotate: bool = False) -> Any:
     return _change(
-        definition, lambda _, job, stored: encrypt_arguments(stored, find_sensitive(job), tenant, rotate=rotate)
+        definition,
+        lambda _, job, stored: encrypt_arguments(_convert(job, stored), find_sensitive(job), tenant, rotate=rotate),
     )
+
+
+def _convert(job: str, stored: Any) -> Any:
+    """Give sensitive arguments their annotated types now, because the scheduler passes them on encrypted."""
+    if (job_type := registry.find(job)) is None or not job_type.sensitive:
+        return stored
+    parts = StoredArguments.split(stored)
+    for name in (parts.values.keys() & job_type.sensitive) - parts.types.keys():
+        if (value := job_type.convert(name, parts.values[name], strict=False)) is not parts.values[name]:
+            parts.put(name, *split_types(json.loads(encode(value, name))))
+    return parts.join()
 
 
 def decrypt_definition(definition: Any, tenant: str) -> Any:

@@ -4,7 +4,7 @@ import json
 from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from datetime import datetime
+from datetime import UTC, datetime
 from heapq import merge
 from typing import Any
 
@@ -122,7 +122,13 @@ def _bind(job_type: JobType, args: Sequence[Any], kwargs: Mapping[str, Any]) -> 
 
 def _filter(job_type: JobType, jobs: Sequence[EnqueuedJob], expected: Mapping[str, Any]) -> list[EnqueuedJob]:
     defaults = {each.name: each.default for each in job_type.signature.parameters if not each.is_required}
-    return [job for job in jobs if expected.items() <= (defaults | job.arguments).items()]
+    return [job for job in jobs if _in_utc(expected).items() <= _in_utc(defaults | job.arguments).items()]
+
+
+def _in_utc(arguments: Mapping[str, Any]) -> dict[str, Any]:
+    """``==`` doesn't compare two datetimes correctly in the hour that repeats when the clocks go back."""
+    times = {name: each for name, each in arguments.items() if isinstance(each, datetime) and each.utcoffset()}
+    return {**arguments, **{name: each.astimezone(UTC) for name, each in times.items()}}
 
 
 def _load_jobs(job_type: JobType | None) -> list[EnqueuedJob]:

@@ -37,7 +37,7 @@ from django_pgbroker.domain.schedules.time_zones import UTC_NAME, list_zones
 from django_pgbroker.models import Tenant
 from django_pgbroker.operations.enqueue_by_hand import is_for_hands
 from django_pgbroker.operations.enqueue_form import OTHER_ARGUMENTS, list_fields
-from django_pgbroker.operations.schedules.occurrences import check_target
+from django_pgbroker.operations.schedules.occurrences import check_entered_target
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.schedule_secrets import keep_definition_secrets, redact_definition
 from django_pgbroker.tenancy import active_scope
@@ -192,7 +192,7 @@ class ScheduleForm(ScheduleFields):
         named = self.cleaned_data.get("name") or self.known_name or "new"
         try:
             spec = read_schedule(keep_definition_secrets(spec.as_json(), self._stored))
-            check_target(spec, self.cleaned_data.get("tenant") or self.known_tenant or DEFAULT_TENANT, named)
+            check_entered_target(spec, self.cleaned_data.get("tenant") or self.known_tenant or DEFAULT_TENANT, named)
         except PgbrokerError as error:
             self.blame(error)
 

@@ -2,10 +2,12 @@
 
 import inspect
 import sys
+import typing
+from collections import abc
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from enum import Enum
 from functools import lru_cache
-from types import SimpleNamespace
+from types import GenericAlias, SimpleNamespace
 from typing import (
     Annotated,
     Any,
@@ -26,21 +28,37 @@ if sys.version_info >= (3, 14):
     from annotationlib import Format
 
 #: These are understood even if they are imported only under ``TYPE_CHECKING``.
-_STANDARD_NAMES = {kind.__name__: kind for kind in SCALARS}
+_STANDARD_NAMES = {
+    **{name: vars(typing)[name] for name in ("Annotated", "Any", "Literal", "Optional", "Union")},
+    **{name: getattr(abc, name) for name in abc.__all__ if name != "ByteString"},
+    **{kind.__name__: kind for kind in SCALARS},
+}
+
+
+class _Unresolved:
+    """Stands for a name that is not defined at run time. It matches any value, and keeps the types in its brackets."""
+
+    __class_getitem__ = classmethod(GenericAlias)  # type: ignore[var-annotated]
 
 
 def evaluate(annotations: Mapping[str, Any], owner: Any) -> dict[str, Any]:
-    """Resolve the forward references in the annotations of a function or class. An unresolvable one becomes ``Any``."""
+    """Resolve the forward references in the annotations of a function or class. An invalid one becomes ``Any``."""
     module = sys.modules.get(getattr(owner, "__module__", ""))
     names = _STANDARD_NAMES | getattr(owner, "__globals__", vars(module) if module else {})
     nested = {name: each for name, each in getattr(owner, "__dict__", {}).items() if isinstance(each, type)}
-    hints: dict[str, Any] = {}
-    for name, annotation in annotations.items():
-        try:
-            hints |= get_type_hints(SimpleNamespace(__annotations__={name: annotation}), names, nested)
-        except Exception:
-            hints[name] = Any
-    return hints
+    return {name: _evaluate_one(annotation, names, nested) for name, annotation in annotations.items()}
+
+
+def _evaluate_one(annotation: Any, names: dict[str, Any], nested: dict[str, Any]) -> Any:
+    try:
+        hint = get_type_hints(SimpleNamespace(__annotations__={"hint": annotation}), names, nested)["hint"]
+    except NameError as error:
+        if error.name is None or error.name in names:
+            return Any
+        return _evaluate_one(annotation, names | {error.name: _Unresolved}, nested)
+    except Exception:
+        return Any
+    return Any if hint is _Unresolved else hint
 
 
 def field_hints(kind: type) -> dict[str, Any]:

@@ -10,7 +10,7 @@ from django_pgbroker.domain.arguments import Encrypted, HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidPayload, show_value
 from django_pgbroker.domain.payload import member_path
 from django_pgbroker.domain.typed.annotations import KnownClasses, evaluate, is_typed, walk_classes
-from django_pgbroker.domain.typed.conversion import convert, matches
+from django_pgbroker.domain.typed.conversion import Entered, convert, matches
 from django_pgbroker.domain.typed.decoding import decode
 
 type Upcaster = Callable[[dict[str, Any]], Mapping[str, Any]]
@@ -52,6 +52,16 @@ class HandlerTypes:
                         f"Argument {name!r} is annotated as {inspect.formatannotation(hint)}, but the handler will "
                         f"receive the {type(value).__name__} that was passed, without conversion."
                     )
+
+    def convert_entered(self, name: str, value: object, entered: Entered) -> object:
+        """Return an argument that was given as JSON as its annotated type. Raises ``ValueError`` if it is invalid."""
+        hint = self.typed_parameters.get(name) if name in self._signature.names else self._typed_keywords
+        return value if hint is None or value is None or type(value) is Encrypted else convert(value, hint, entered)
+
+    @cached_property
+    def _typed_keywords(self) -> Any:
+        hint = self.hints().get("**")
+        return hint if any(map(is_typed, walk_classes([hint]))) else None
 
     def restore(self, stored: Mapping[str, Any], version: int | None = None, *, lenient: bool = False) -> Any:
         """Return the handler's arguments for their stored form, upcast from ``version`` if it is given.

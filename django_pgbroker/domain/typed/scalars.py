@@ -8,7 +8,8 @@ from typing import Any, NamedTuple
 from uuid import UUID
 from zoneinfo import ZoneInfo
 
-_DURATION = re.compile(r"(-?)(?:PT)?(\d+)(?:\.(\d{1,6}))?S?")
+_SECONDS = re.compile(r"(-?)(?:PT)?([\d.]+)S?")
+_DURATION = re.compile(r"(-?)P(?=.)(?:(\d+)W)?(?:(\d+)D)?(?:T(?=.)(?:(\d+)H)?(?:(\d+)M)?(?:(\d+)(?:\.(\d{1,6}))?S)?)?")
 
 
 class Scalar(NamedTuple):
@@ -26,9 +27,13 @@ def _write_duration(value: timedelta) -> str:
 
 
 def _read_duration(text: str) -> timedelta:
+    if short := _SECONDS.fullmatch(text):
+        text = f"{short[1]}PT{short[2]}S"
     if not (found := _DURATION.fullmatch(text)):
-        raise ValueError("Expected a number of seconds")
-    value = timedelta(seconds=int(found[2]), microseconds=int((found[3] or "").ljust(6, "0")))
+        raise ValueError("Expected a number of seconds, or a duration such as P1DT2H30M")
+    weeks, days, hours, minutes, seconds = (int(each or 0) for each in found.groups()[1:-1])
+    microseconds = int((found[7] or "").ljust(6, "0"))
+    value = timedelta(days, seconds, microseconds, minutes=minutes, hours=hours, weeks=weeks)
     return -value if found[1] else value
 
 

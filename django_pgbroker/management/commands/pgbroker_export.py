@@ -13,6 +13,7 @@ from django.core.management.base import CommandError, CommandParser
 from django_pgbroker.domain.plurals import counted
 from django_pgbroker.management.data_command import DataCommand
 from django_pgbroker.management.exit_codes import ExitCode
+from django_pgbroker.management.printable_command import read_path
 from django_pgbroker.operations.personal_data.export import export_data
 from django_pgbroker.operations.personal_data.request import RequestReader
 
@@ -26,7 +27,9 @@ manage.py pgbroker_export --match user_id=42 --output user.jsonl --reveal --reas
 
     def add_arguments(self, parser: CommandParser) -> None:
         super().add_arguments(parser)
-        parser.add_argument("--output", required=True, metavar="FILE", help="Create this file. It must not exist.")
+        parser.add_argument(
+            "--output", required=True, type=read_path, metavar="FILE", help="Create this file. It must not exist."
+        )
         parser.add_argument(
             "--reveal", action="store_true", help="Decrypt sensitive arguments instead of redacting them."
         )

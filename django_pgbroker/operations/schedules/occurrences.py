@@ -105,6 +105,13 @@ def check_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
     return frozenset(queues)
 
 
+def check_entered_target(spec: ScheduleSpec, tenant: str, name: str) -> frozenset[str]:
+    """Like ``check_target()``, but also refuse an argument that cannot be converted to its annotated type."""
+    for plan in _plans_of(spec):
+        registry.get(plan.job).bind_stored(plan.arguments, warn=False)
+    return check_target(spec, tenant, name)
+
+
 def find_queues(spec: ScheduleSpec, tenant: str) -> frozenset[str]:
     """The queues of the jobs, as far as they can be told: one that has become impossible can still be disabled."""
     settings = get_settings()
@@ -330,4 +337,4 @@ def _store_group(
 def _sign(plan: JobPlan, tenant: str, schedule: str, /, **more: Any) -> Signature:
     job_type = registry.get(plan.job)
     options = plan.options(tenant=tenant, created_by=f"schedule {schedule}"[:LONGEST_TEXT], **more)
-    return Signature(job_type, job_type.bind_stored(plan.arguments, warn=False), options)
+    return Signature(job_type, job_type.bind_stored(plan.arguments, warn=False, strict=False), options)

@@ -12,7 +12,7 @@ from django_pgbroker.domain.schedules.schedule_spec import read_schedule, read_s
 from django_pgbroker.domain.schedules.schedule_words import describe_owner
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
-from django_pgbroker.operations.schedules.occurrences import check_target, require_local_queues
+from django_pgbroker.operations.schedules.occurrences import check_entered_target, require_local_queues
 from django_pgbroker.operations.schedules.schedule_changes import (
     LOCK_TIMEOUT_MILLISECONDS,
     add_schedule,
@@ -77,7 +77,7 @@ def create_schedule(
     if not isinstance(is_enabled, bool):
         raise InvalidOption(f"is_enabled must be True or False, got {show_value(is_enabled)}.")
     spec = read_schedule(definition)
-    queues = check_target(spec, owner, named)
+    queues = check_entered_target(spec, owner, named)
     require_for(acting, actions.CREATE_SCHEDULE, owner, queues)
     gateway = open_caller_gateway(alias_for_queue(min(queues, default=None), using))
     require_local_queues(queues, gateway.alias)
@@ -134,7 +134,7 @@ def edit_schedule(
                 "can still disable it."
             )
         spec = read_schedule(keep_definition_secrets(spec.as_json(), json.loads(held.definition)))
-        queues = check_target(spec, held.tenant, held.name)
+        queues = check_entered_target(spec, held.tenant, held.name)
         require_for(acting, verb, held.tenant, queues)
         require_local_queues(queues, gateway.alias)
         return replace_definition(gateway, held, spec, acting, verb)

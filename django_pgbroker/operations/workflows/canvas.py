@@ -225,7 +225,7 @@ def chord(
     refuse_keys(body, "the body of chord()")
     if not isinstance(header, Group) and not _is_several(header):
         raise InvalidOption(f"The header of chord() must be a group() or a list of steps, got {show_step(header)}.")
-    steps = header if isinstance(header, Group) else group(*header)
+    steps = header if isinstance(header, Group) else group(header)
     if name is not None:
         options["name"] = name
     if options:
@@ -257,14 +257,15 @@ def _is_several(given: object) -> bool:
 
 
 def _read_steps(shape: str, given: Sequence[Any]) -> tuple[Step, ...]:
-    steps = tuple(given[0]) if len(given) == 1 and _is_several(given[0]) else given
-    for step in steps:
+    steps = []
+    for step in given[0] if len(given) == 1 and _is_several(given[0]) else given:
         if not isinstance(step, Signature | Chain | Group | Chord):
             raise InvalidOption(
                 f"Each step of {shape}() must be a signature, such as handler.s(...), or a chain, group or chord, got "
                 f"{show_step(step)}."
             )
         refuse_keys(step, f"a step of {shape}()")
+        steps.append(step)
     return tuple(steps)
 
 

@@ -14,6 +14,7 @@ from django_pgbroker.domain.errors import (
     InvalidOption,
 )
 from django_pgbroker.domain.names import DEFAULT_TENANT
+from django_pgbroker.domain.options import read_handle_id
 from django_pgbroker.domain.workflows.dependencies import TargetKind
 from django_pgbroker.domain.workflows.dependency_states import GroupState
 from django_pgbroker.domain.workflows.group_counts import GroupProgress
@@ -107,7 +108,7 @@ class RunGroupHandle:
             BrokerDatabaseError: A database error occurred.
         """
         with self._reading() as gateway:
-            for found in find_run_groups(gateway, group_id=self.id):
+            for found in find_run_groups(gateway, group_id=self._row_id):
                 return found.state
         raise self._describe_missing()
 
@@ -129,8 +130,8 @@ class RunGroupHandle:
         """
         with self._reading() as gateway:
             # Read the seal first, or the counts could miss a member that was added just before it.
-            is_sealed = any(found.is_sealed for found in find_run_groups(gateway, group_id=self.id))
-            counts = count_group_members(gateway, [self.id], MOST_UNFOLDED).get(self.id)
+            is_sealed = any(found.is_sealed for found in find_run_groups(gateway, group_id=self._row_id))
+            counts = count_group_members(gateway, [self._row_id], MOST_UNFOLDED).get(self._row_id)
         if counts is None:
             raise self._describe_missing()
         progress = GroupProgress(*counts)
@@ -154,8 +155,8 @@ class RunGroupHandle:
             BrokerDatabaseError: A database error occurred.
         """
         with self._reading() as gateway:
-            found = find_parent_results(gateway, MOST_RESULTS + 1, group_id=self.id)
-            if not found and find_run_group(gateway, group_id=self.id) is None:
+            found = find_parent_results(gateway, MOST_RESULTS + 1, group_id=self._row_id)
+            if not found and find_run_group(gateway, group_id=self._row_id) is None:
                 raise self._describe_missing()
         return collect_results(found, MOST_RESULTS, f"Run group {self.name!r} has", registry.load_result)
 
@@ -180,10 +181,10 @@ class RunGroupHandle:
         gateway = open_caller_gateway(self.using)
         try:
             if not gateway.is_in_transaction:
-                announce_seal(gateway, [self.id])
+                announce_seal(gateway, [self._row_id])
             with gateway.all_or_nothing(SEAL_TIMEOUT_MILLISECONDS):
-                is_sealed = bool(seal_run_groups(gateway, [self.id]))
-                if not is_sealed and find_run_group(gateway, group_id=self.id) is None:
+                is_sealed = bool(seal_run_groups(gateway, [self._row_id]))
+                if not is_sealed and find_run_group(gateway, group_id=self._row_id) is None:
                     raise self._describe_missing()
         except (DatabaseError, InterfaceError) as error:
             raise wrap_database_error(error, f"seal run group {self.name!r}") from error
@@ -199,6 +200,10 @@ class RunGroupHandle:
             yield open_caller_gateway(self.using)
         except (DatabaseError, InterfaceError) as error:
             raise wrap_database_error(error, f"look up run group {self.name!r}") from error
+
+    @property
+    def _row_id(self) -> int:
+        return read_handle_id("Run group", self.id)
 
     def _describe_missing(self) -> GroupNotFound:
         return GroupNotFound(

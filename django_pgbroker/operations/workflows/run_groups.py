@@ -16,7 +16,7 @@ from django_pgbroker.domain.errors import (
     NameTaken,
     show_value,
 )
-from django_pgbroker.domain.options import Moment, read_moment, read_required_text, read_text
+from django_pgbroker.domain.options import Moment, read_handle_id, read_moment, read_required_text, read_text
 from django_pgbroker.domain.workflows.completion import Completion, read_completion
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind, read_links
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callback
@@ -193,7 +193,7 @@ def read_group(  # noqa: PLR0917
         name=read_required_text("The run group name", name),
         completion=read_completion(completion),
         fails_when_empty=bool(fails_when_empty),
-        parent_id=parent.id if parent else None,
+        parent_id=read_handle_id("Run group", parent.id) if parent else None,
         created_by=name_creator(read_text("created_by", created_by)),
     )
 

@@ -1,0 +1,53 @@
+"""Text on the command line is UTF-8, even if the locale is ASCII."""
+
+import json
+import os
+import subprocess
+import sys
+from io import BytesIO, TextIOWrapper
+
+import pytest
+from django.core.management import call_command
+
+from django_pgbroker.models import AuditEntry, JobPayload
+from tests.management.processes import PROJECT, database_url
+from tests.worker.handlers import declare  # noqa: F401
+
+pytestmark = pytest.mark.usefixtures("broker_database")
+
+TEXT = "Grüße 🙂"
+ARGUMENTS = json.dumps({"text": TEXT}, ensure_ascii=False)
+
+
+def as_ascii(text):
+    return text.encode().decode("ascii", "surrogateescape")
+
+
+@pytest.mark.parametrize("arguments", [as_ascii(ARGUMENTS), "-"], ids=["option", "stdin"])
+def test_arguments_and_other_options_are_read_as_utf8(declare, monkeypatch, arguments):  # noqa: F811
+    name = declare("tests.greet")(lambda text: None).name
+    monkeypatch.setattr(sys, "stdin", TextIOWrapper(BytesIO(ARGUMENTS.encode()), "ascii", "surrogateescape"))
+
+    call_command("pgbroker_jobs", "enqueue", name, "--arguments", arguments, "--reason", as_ascii(TEXT))
+
+    assert (JobPayload.objects.get().arguments, AuditEntry.objects.get().reason) == ({"text": TEXT}, TEXT)
+
+
+@pytest.mark.slow
+@pytest.mark.extended
+def test_a_process_with_an_ascii_locale_reads_and_prints_text_and_paths(tmp_path):
+    def manage(*words):
+        locale = {"LC_ALL": "C", "PYTHONUTF8": "0", "PYTHONCOERCECLOCALE": "0"}
+        environment = {**os.environ, **locale, "DATABASE_URL": database_url()}
+        done = subprocess.run(
+            [sys.executable, "manage.py", *words], cwd=PROJECT, env=environment, capture_output=True, check=False
+        )
+        assert b"Traceback" not in done.stderr, done.stderr.decode()
+        return done.stdout.decode()
+
+    manage("pgbroker_holds", "place", "default", "--reason", TEXT)
+    assert AuditEntry.objects.get().reason == TEXT
+    assert TEXT in manage("pgbroker_holds", "list")
+    assert TEXT in json.dumps(json.loads(manage("pgbroker_audit", "--json")), ensure_ascii=False)
+    manage("pgbroker_export", "--tenant", "default", "--output", str(tmp_path / TEXT))
+    assert (tmp_path / TEXT).exists()
