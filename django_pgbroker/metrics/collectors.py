@@ -1,8 +1,12 @@
 """Turn figures from the database and from this process into samples."""
 
 from collections import defaultdict
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
 
+import psycopg
+
+from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.maintenance.runner import MaintenanceRunner
@@ -27,7 +31,40 @@ _STATE_COUNTERS = {
 }
 
 
-def collect_jobs(samples: Samples, gateway: Gateway) -> None:
+#: The sources whose failure this process has logged, with their databases.
+_unavailable: set[tuple[str, str]] = set()
+
+
+class _Sources:
+    """Let each query of a scrape fail on its own, unless the database is unavailable or overloaded."""
+
+    def __init__(self, gateway: Gateway) -> None:
+        self._gateway = gateway
+        self._timeouts = 0
+
+    @contextmanager
+    def optional(self, source: str) -> Iterator[None]:
+        key = (self._gateway.alias, source)
+        try:
+            yield
+        except psycopg.Error as error:
+            self._timeouts += isinstance(error, psycopg.errors.QueryCanceled)
+            if self._gateway.connection.closed or self._timeouts > 1:
+                raise
+            if key not in _unavailable:
+                _unavailable.add(key)
+                telemetry.warning("metrics.unavailable", f"Some metrics are left out: {error}".strip(), source=source)
+        else:
+            _unavailable.discard(key)
+
+
+def collect_database(samples: Samples, gateway: Gateway) -> None:
+    sources = _Sources(gateway)
+    _collect_jobs(samples, gateway, sources)
+    _collect_postgresql(samples, gateway, sources)
+
+
+def _collect_jobs(samples: Samples, gateway: Gateway, sources: _Sources) -> None:
     settings, queues = get_settings(), metrics.read_queues(gateway)
     declared = settings.queues or {}
     labels = {
@@ -35,16 +72,20 @@ def collect_jobs(samples: Samples, gateway: Gateway) -> None:
         for index, queue in enumerate(queues)
     }
     _collect_queues(samples, queues, labels)
-    for queue_id, tenant, count in metrics.read_tenant_depths(gateway, MOST_TENANTS, settings.tenants):
-        if queue_id in labels:
-            samples.add("tenant_pending_jobs", count, labels[queue_id], tenant or OTHER)
-    for name, latency in measure_latencies(gateway, labels.items()).items():
-        samples.add("latency_objective_seconds", latency.objective_seconds, name)
-        samples.add("latency_burn_rate", latency.burn_rate_5m, name, "5m")
-        samples.add("latency_burn_rate", latency.burn_rate_1h, name, "1h")
-    for name, value in metrics.read_cluster(gateway)._asdict().items():
-        samples.add(name, value)
-    _collect_totals(samples, gateway, labels)
+    with sources.optional("tenants"):
+        for queue_id, tenant, count in metrics.read_tenant_depths(gateway, MOST_TENANTS, settings.tenants):
+            if queue_id in labels:
+                samples.add("tenant_pending_jobs", count, labels[queue_id], tenant or OTHER)
+    with sources.optional("latency"):
+        for name, latency in measure_latencies(gateway, labels.items()).items():
+            samples.add("latency_objective_seconds", latency.objective_seconds, name)
+            samples.add("latency_burn_rate", latency.burn_rate_5m, name, "5m")
+            samples.add("latency_burn_rate", latency.burn_rate_1h, name, "1h")
+    with sources.optional("cluster"):
+        for name, value in metrics.read_cluster(gateway)._asdict().items():
+            samples.add(name, value)
+    with sources.optional("totals"):
+        _collect_totals(samples, gateway, labels)
 
 
 def _collect_queues(samples: Samples, queues: list[metrics.QueueFigures], labels: Mapping[int, str]) -> None:
@@ -85,27 +126,36 @@ def _collect_totals(samples: Samples, gateway: Gateway, queues: Mapping[int, str
             samples.add("attempts_total", 0, *pair, outcome.label)
 
 
-def collect_postgresql(samples: Samples, gateway: Gateway) -> None:
-    for table in database_health.read_tables(gateway):
-        samples.add("table_size_bytes", table.size_bytes, table.name)
-        samples.add("table_live_rows", table.live_rows, table.name)
-        samples.add("table_dead_rows", table.dead_rows, table.name)
-        samples.add("table_bloat_ratio", table.bloat_ratio, table.name)
-    for index in database_health.read_hot_indexes(gateway):
-        samples.add("index_size_bytes", index.size_bytes, index.name)
-        samples.add("index_bloat_ratio", index.bloat_ratio, index.name)
-    for vacuum in database_health.read_vacuums(gateway):
-        samples.add("vacuum_duration_seconds", vacuum.seconds, vacuum.table)
-        samples.add("vacuum_progress_ratio", vacuum.progress, vacuum.table)
-    for standby in database_health.read_replication_lag(gateway):
-        samples.add("replication_lag_seconds", standby.lag_seconds, standby.name)
-        samples.add("replication_lag_bytes", standby.lag_bytes, standby.name)
-    connections = database_health.read_connections(gateway)
-    samples.add("connections", connections.used)
-    samples.add("connections_limit", connections.limit)
-    samples.add("wal_bytes_total", database_health.read_wal_position(gateway))
-    samples.add("lock_waits", database_health.count_lock_waits(gateway))
-    samples.add("transaction_id_age", database_health.read_transaction_id_age(gateway))
+def _collect_postgresql(samples: Samples, gateway: Gateway, sources: _Sources) -> None:
+    with sources.optional("tables"):
+        for table in database_health.read_tables(gateway):
+            samples.add("table_size_bytes", table.size_bytes, table.name)
+            samples.add("table_live_rows", table.live_rows, table.name)
+            samples.add("table_dead_rows", table.dead_rows, table.name)
+            samples.add("table_bloat_ratio", table.bloat_ratio, table.name)
+    with sources.optional("indexes"):
+        for index in database_health.read_hot_indexes(gateway):
+            samples.add("index_size_bytes", index.size_bytes, index.name)
+            samples.add("index_bloat_ratio", index.bloat_ratio, index.name)
+    with sources.optional("vacuums"):
+        for vacuum in database_health.read_vacuums(gateway):
+            samples.add("vacuum_duration_seconds", vacuum.seconds, vacuum.table)
+            samples.add("vacuum_progress_ratio", vacuum.progress, vacuum.table)
+    with sources.optional("replication"):
+        for standby in database_health.read_replication_lag(gateway):
+            samples.add("replication_lag_seconds", standby.lag_seconds, standby.name)
+            samples.add("replication_lag_bytes", standby.lag_bytes, standby.name)
+    with sources.optional("connections"):
+        connections = database_health.read_connections(gateway)
+        samples.add("connections", connections.used)
+        samples.add("connections_limit", connections.limit)
+    for name, read in [
+        ("wal_bytes_total", database_health.read_wal_position),
+        ("lock_waits", database_health.count_lock_waits),
+        ("transaction_id_age", database_health.read_transaction_id_age),
+    ]:
+        with sources.optional(name):
+            samples.add(name, read(gateway))
 
 
 def collect_claims(samples: Samples, stats: ClaimStats) -> None:

@@ -14,7 +14,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError, InvalidName
 from django_pgbroker.domain.names import check_queue_name
 from django_pgbroker.maintenance.runner import MaintenanceRunner
-from django_pgbroker.metrics.collectors import collect_claims, collect_jobs, collect_maintenance, collect_postgresql
+from django_pgbroker.metrics.collectors import collect_claims, collect_database, collect_maintenance
 from django_pgbroker.metrics.samples import CONTENT_TYPE, Samples
 from django_pgbroker.operations.overview import STALE_AFTER_SECONDS
 from django_pgbroker.runtime.connections import open_gateway
@@ -112,8 +112,7 @@ class Exporter:
             if not try_exporter_lock(gateway):
                 return samples
             self._active_until = time.monotonic() + ACTIVE_SECONDS
-        collect_jobs(samples, gateway)
-        collect_postgresql(samples, gateway)
+        collect_database(samples, gateway)
         samples.add("exporter_active", 1)
         return samples
 

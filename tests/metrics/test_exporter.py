@@ -6,13 +6,15 @@ import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
+import psycopg
 import pytest
 from django.core.management import CommandError, call_command
 
 from django_pgbroker.maintenance import runner
 from django_pgbroker.maintenance.duty import Duty
-from django_pgbroker.metrics import exporter
+from django_pgbroker.metrics import collectors, exporter
 from django_pgbroker.metrics.exporter import Exporter
+from django_pgbroker.store.gateway import Gateway
 from tests.maintenance.waiting import wait_until
 from tests.metrics.scraping import Scrape, fetch, scrape
 from tests.scenarios import jobs
@@ -54,13 +56,49 @@ def test_a_lost_connection_costs_no_scrape(exporters, rows):
     assert scrape(exporters[0])("exporter_active") == 1
 
 
-def test_a_failed_scrape_has_no_partial_figures(shop, exporters, rival, caplog):
+def test_a_scrape_that_cannot_read_the_queues_fails(shop, exporters, rival, caplog):
     with rival.transaction():
-        rival.connection.execute("lock pgbroker.stat_total")
+        rival.connection.execute("lock pgbroker.job")
         found = scrape(exporters[0])
     assert (found("up"), found("jobs")) == (0, None)
     assert [record.event for record in caplog.records] == ["metrics.failed"]
     wait_until(lambda: scrape(exporters[1])("jobs") == 0, "another takes over")
+
+
+def break_statements(monkeypatch, names, error):
+    send = Gateway.send
+
+    def send_or_fail(gateway, name, *args, **kwargs):
+        if name in names:
+            raise error
+        return send(gateway, name, *args, **kwargs)
+
+    monkeypatch.setattr(Gateway, "send", send_or_fail)
+    monkeypatch.setattr(collectors, "_unavailable", set())
+
+
+@pytest.mark.parametrize(
+    ("statement", "metric"),
+    [
+        ("inspect_wal_position", "wal_bytes_total"),
+        ("inspect_table_bloat", "table_size_bytes"),
+        ("read_cluster_metrics", "workers"),
+        ("read_stat_totals", "attempts_total"),
+    ],
+)
+def test_an_unavailable_metric_removes_only_itself(shop, monkeypatch, caplog, statement, metric):
+    shop.fill(1)
+    break_statements(monkeypatch, [statement], psycopg.errors.ObjectNotInPrerequisiteState())
+    for _ in range(2):
+        found = scrape()
+        names = ("jobs", "workers", "attempts_total", "table_size_bytes", "wal_bytes_total", "lock_waits")
+        assert ([name for name in names if found(name) is None], found("up")) == ([metric], 1)
+    assert [record.event for record in caplog.records] == ["metrics.unavailable"]
+
+
+def test_a_second_timeout_ends_the_scrape(exporters, monkeypatch):
+    break_statements(monkeypatch, ["read_stat_totals", "inspect_vacuums"], psycopg.errors.QueryCanceled())
+    assert scrape(exporters[0])("up") == 0
 
 
 def test_only_metrics_need_the_extra(exporters, monkeypatch):
