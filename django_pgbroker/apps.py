@@ -1,6 +1,8 @@
 """The Django app: connects the migrate hooks and checks, and finds the job types of the project."""
 
+import re
 from collections.abc import Mapping
+from contextlib import suppress
 from importlib import import_module
 from types import ModuleType
 from typing import Any
@@ -48,6 +50,7 @@ class PgbrokerConfig(AppConfig):
         Raises:
             ConfigurationError: ``settings.PGBROKER`` is wrong; no process starts with it.
         """
+        _hide_setting_in_error_reports()
         get_settings()
         telemetry.enable_loggers()
         # Django demands it: these modules need the loaded app registry.
@@ -64,6 +67,16 @@ class PgbrokerConfig(AppConfig):
         declare_forwarders()
         if tasks := _import_task_registration():
             tasks.discover_tasks()
+
+
+def _hide_setting_in_error_reports() -> None:
+    """Django hides values by their names, and would show outbox URLs and the sensitive arguments of schedules."""
+    # A project's own filter need not have the attribute.
+    with suppress(ImportError, AttributeError):
+        report_filter = import_string(settings.DEFAULT_EXCEPTION_REPORTER_FILTER)
+        hidden = report_filter.hidden_settings
+        if not hidden.search("PGBROKER"):
+            report_filter.hidden_settings = re.compile(f"{hidden.pattern}|^PGBROKER$", hidden.flags)
 
 
 def default_worker_queues() -> list[str]:

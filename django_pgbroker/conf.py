@@ -9,6 +9,7 @@ from typing import Any
 
 from django.conf import settings as django_settings
 from django.core.signals import setting_changed
+from django.views.decorators.debug import sensitive_variables
 
 from django_pgbroker.domain.destinations import Destination, read_destinations
 from django_pgbroker.domain.encryption_keys import read_keys_setting
@@ -266,6 +267,7 @@ class Settings:
         (),
         "A dict that maps schedule names to definitions. `migrate` and `pgbroker_schedules sync` sync them to the "
         "database.",
+        is_secret=True,
     )
     schedule_owner: str = _setting(
         "code",
@@ -387,6 +389,7 @@ def current_database() -> str:
     return selected_database.get() or settings.database_of(settings.default_queue)
 
 
+@sensitive_variables()
 def read_settings(given: Any, databases: Iterable[str]) -> Settings:
     """Turn a ``PGBROKER`` dict into ``Settings``.
 
@@ -426,6 +429,8 @@ def _check_value(key: str, declared: Field[Any], value: Any) -> Any:
             raise _bad(key, value, "must be True or False")
     elif isinstance(default, str) or (declared.type == str | None and value is not None):
         if not isinstance(value, str) or not value:
+            if not declared.repr:
+                raise ConfigurationError(f"PGBROKER[{key!r}] must be a non-empty string.")
             raise _bad(key, value, "must be a non-empty string")
     elif low is not None:
         is_whole = declared.type in (int, int | None)

@@ -7,6 +7,7 @@ from django.db import connections, transaction
 from django.http import HttpRequest, HttpResponse, JsonResponse
 from django.utils.crypto import constant_time_compare
 from django.views.decorators.cache import never_cache
+from django.views.decorators.debug import sensitive_variables
 from django.views.decorators.http import require_safe
 
 from django_pgbroker.conf import get_settings
@@ -31,6 +32,7 @@ def _make_view(endpoint: str) -> Callable[[HttpRequest], HttpResponse]:
     return view
 
 
+@sensitive_variables()
 def _has_token(request: HttpRequest) -> bool:
     # A token that was read from a file often ends with a newline.
     token = (get_settings().metrics_token or "").strip()
