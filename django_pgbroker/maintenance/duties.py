@@ -64,11 +64,12 @@ REAPER_DUTIES: tuple[type[Duty], ...] = (
     LimitSweeper,
     LimitKeyPruner,
     JobKeyPruner,
-    PayloadFilePruner,
     FairIndexer,
     Reorderer,
     Reindexer,
     FrozenSessions,
+    # Last, so that a storage outage doesn't keep --once from running the others.
+    PayloadFilePruner,
 )
 
 #: What a worker runs unless it is started with ``--no-maintenance``.

@@ -50,6 +50,8 @@ class Duty(ABC):
     in_transaction: bool = True
     #: How long after a run the task can be skipped for lack of work. See ``OnDemandTask``.
     max_skip_seconds: float = 0
+    #: Whether the task waits for a service other than the database. It then gets its own thread and connection.
+    calls_service: bool = False
 
     @cached_property
     def grace(self) -> GracePeriod:

@@ -2,8 +2,7 @@
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.maintenance.duty import Duty, Swept
-from django_pgbroker.runtime.payload_files import list_files
-from django_pgbroker.runtime.payloads import get_storage
+from django_pgbroker.runtime.payload_files import delete_file, list_files
 from django_pgbroker.store.database_roles import require_worker_access
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.held_jobs import find_existing
@@ -15,12 +14,13 @@ class PayloadFilePruner(Duty):
 
     name = "payload_file_pruner"
     interval_seconds = 3600
-    # Each deletion can be a network request, and the other maintenance tasks wait.
+    # Each deletion can be a network request.
     batch_size = 50
     in_transaction = False
 
     def __init__(self) -> None:
         self._files: list[tuple[int, str]] = []
+        self.calls_service = get_settings().payload_storage is not None
 
     def tick(self, gateway: Gateway, batch: int) -> Swept:
         """Check the next ``batch`` files."""
@@ -32,9 +32,14 @@ class PayloadFilePruner(Duty):
         existing = find_existing(gateway, [job_id for job_id, _ in files])
         # A job that row-level security hides would look deleted.
         require_worker_access(gateway)
-        unused = [name for job_id, name in files if job_id not in existing]
-        for name in unused:
-            get_storage().delete(name)
+        unused = [(job_id, name) for job_id, name in files if job_id not in existing]
+        for index, (_, name) in enumerate(unused):
+            try:
+                delete_file(name)
+            except Exception:
+                # Only this file waits for the next listing.
+                self._files += unused[index + 1 :]
+                raise
         return Swept(len(unused), has_more=bool(self._files))
 
 

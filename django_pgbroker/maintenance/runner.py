@@ -76,6 +76,9 @@ class MaintenanceRunner:
 
     def __init__(self, alias: str, duties: Sequence[type[Duty]], stopping: threading.Event, *, label: str = "") -> None:
         self._alias = alias
+        self._label = label
+        self._isolated: list[MaintenanceRunner] = []
+        self._has_logged_stall = False
         self._paces = [Pace(duty()) for duty in duties]
         self._grace = GracePeriod()
         for pace in self._paces:
@@ -92,7 +95,14 @@ class MaintenanceRunner:
         self._thread = threading.Thread(target=self._run, name="pgbroker-maintenance", daemon=True)
 
     def start(self) -> None:
-        """Begin the loop."""
+        """Begin the loop. A task that calls another service gets its own, which affects neither health nor shutdown."""
+        for pace in list(self._paces):
+            if pace.duty.calls_service and len(self._paces) > 1:
+                self._paces.remove(pace)
+                runner = MaintenanceRunner(self._alias, [type(pace.duty)], self._stopping, label=self._label)
+                self._isolated.append(runner)
+                self.totals |= runner.totals
+                runner.start()
         self._thread.start()
 
     def describe_failure(self) -> str | None:
@@ -148,8 +158,19 @@ class MaintenanceRunner:
                 pace = min(self._paces, key=lambda each: each.due_at)
                 if not self._wait(pace.wait_seconds):
                     self._take_turn(pace)
+                    if pace.duty.calls_service:
+                        self._disconnect()
+                for runner in self._isolated:
+                    runner._log_stall()
         finally:
             self._disconnect()
+
+    def _log_stall(self) -> None:
+        is_stalled = self.liveness_failure() is not None
+        if is_stalled and not self._has_logged_stall:
+            message = "A maintenance task is still waiting for another service. Check the service and its timeouts."
+            telemetry.warning("maintenance.stalled", message, duty=self._paces[0].duty.name)
+        self._has_logged_stall = is_stalled
 
     def _wait(self, seconds: float) -> bool:
         """Return whether the runner was stopped meanwhile."""

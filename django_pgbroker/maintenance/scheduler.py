@@ -13,6 +13,7 @@ from django_pgbroker.maintenance.replanning import Replanning
 from django_pgbroker.operations.schedules.scheduling import make_due_occurrences, retry_failed_schedules
 from django_pgbroker.operations.schedules.tick_report import FailedSchedule, MissedOccurrences, ScheduleTick
 from django_pgbroker.runtime.django_connections import discard_connection
+from django_pgbroker.runtime.service_calls import service_timeout
 from django_pgbroker.store.errors import is_read_only
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.maintenance_work import Work
@@ -25,6 +26,9 @@ _LOOK_BACK_SECONDS = 10.0
 
 #: A clock that goes back by less is waited for.
 _STEP_BACK = timedelta(minutes=1)
+
+#: A schedule fails and is retried if its payload storage or key function takes longer. The other schedules wait.
+SERVICE_TIMEOUT_SECONDS = 5.0
 
 
 class Scheduler(OnDemandTask):
@@ -130,7 +134,8 @@ def _run_tick(alias: str, make: Callable[[], ScheduleTick | None]) -> Swept:
         # DATABASES says AUTOCOMMIT: False, and nobody would commit here
         connection.set_autocommit(True)
     try:
-        tick = make()
+        with service_timeout(SERVICE_TIMEOUT_SECONDS):
+            tick = make()
     except DatabaseError as error:
         if is_read_only(error):
             discard_connection(connection)

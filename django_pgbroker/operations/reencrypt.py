@@ -22,7 +22,8 @@ from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pipeline.offload import offload
 from django_pgbroker.operations.real_job_type import find_real_type
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.payloads import encrypt_payload, get_storage, read_payload
+from django_pgbroker.runtime.payload_files import delete_file
+from django_pgbroker.runtime.payloads import encrypt_payload, read_payload
 from django_pgbroker.runtime.schedule_secrets import encrypt_definition, redact_definition
 from django_pgbroker.store.held_jobs import HeldJob, find_existing, lock_jobs
 from django_pgbroker.store.job_changes import find_job_to_clone
@@ -116,5 +117,5 @@ class Reencryption:
             return False
         rewrite_arguments(gateway, job, offload(gateway, job.id, job.job_type, new), stored.spec.version)
         if file := json.loads(stored.arguments).get(FILE_KEY):
-            transaction.on_commit(partial(get_storage().delete, file), using=gateway.alias)
+            transaction.on_commit(partial(delete_file, file), using=gateway.alias)
         return True

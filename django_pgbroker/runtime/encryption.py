@@ -3,7 +3,7 @@
 import json
 from collections.abc import Collection, Mapping
 from contextlib import suppress
-from functools import cached_property
+from functools import cached_property, partial
 from importlib import import_module
 from types import ModuleType
 from typing import Any
@@ -18,6 +18,7 @@ from django_pgbroker.domain.redaction import REDACTED
 from django_pgbroker.domain.sensitive import StoredArguments, list_sensitive, redact_stored
 from django_pgbroker.plugins import load_function
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.service_calls import call_service
 
 
 def import_fernet() -> ModuleType:
@@ -81,7 +82,7 @@ def _find_keys(tenant: str) -> Keys:
     if not isinstance(setting, str):
         return setting
     try:
-        keys = load_function("ENCRYPTION_KEYS", setting)(tenant)
+        keys = call_service("ENCRYPTION_KEYS", partial(load_function("ENCRYPTION_KEYS", setting), tenant))
     except Exception as error:
         raise ConfigurationError(
             f"The key function {setting}({tenant!r}) raised {type(error).__name__}. Call it in a shell for details."

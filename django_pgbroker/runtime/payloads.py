@@ -2,8 +2,9 @@
 
 import json
 import re
-from collections.abc import Mapping
-from contextlib import suppress
+import traceback
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
 from typing import Any
 
 from django.core.files.storage import Storage, storages
@@ -20,6 +21,7 @@ from django_pgbroker.domain.errors import (
 from django_pgbroker.domain.failures.tracebacks import summarize_error
 from django_pgbroker.domain.forwarding import forwarding_target
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, LARGEST_PAYLOAD_BYTES, TYPES_KEY, encode_arguments
+from django_pgbroker.domain.redaction import Secrets, find_secret_options
 from django_pgbroker.domain.sensitive import (
     StoredArguments,
     hiding_invalid,
@@ -34,6 +36,9 @@ from django_pgbroker.runtime.redaction import redacting, remember_secrets
 
 #: ``store/sql/name_payload_file.sql`` builds these names.
 FILE_NAME = re.compile(r"pgbroker/[0-9a-f]+/(?P<job>\d{1,18})-(?P<transaction>\d{1,18})-\w+\.json")
+
+#: The credentials in a signed URL of Azure, S3 or Google Cloud Storage.
+_URL_CREDENTIAL = re.compile(r"[?&][\w-]*(?:sig|signature|token|credential)=([^&\s'\"]+)", re.IGNORECASE)
 
 
 def dump_arguments(job_type: JobType, arguments: Mapping[str, object], settings: Settings, tenant: str | None) -> str:
@@ -192,13 +197,31 @@ def read_payload(text: str) -> str:
         return text
     if not FILE_NAME.fullmatch(str(name)):
         raise InvalidPayload("arguments", f"{show_value(name)} is not the name of a payload file.")
+    with using_storage() as storage:
+        try:
+            with storage.open(name) as file:
+                return str(file.read(), "utf-8")
+        except Exception as error:
+            # AzureStorage lets the exception of its client through.
+            if not isinstance(error, FileNotFoundError) and type(error).__name__ != "ResourceNotFoundError":
+                raise
+    raise InvalidPayload(
+        "arguments", f"The file {name!r} is not in PAYLOAD_STORAGE. Check that all servers use the same storage."
+    )
+
+
+@contextmanager
+def using_storage() -> Iterator[Storage]:
+    """Yield the storage. An exception that quotes its credentials is replaced by a redacted ``OSError``."""
+    storage = get_storage()
     try:
-        with get_storage().open(name) as file:
-            return str(file.read(), "utf-8")
-    except FileNotFoundError as error:
-        raise InvalidPayload(
-            "arguments", f"The file {name!r} is not in PAYLOAD_STORAGE. Check that all servers use the same storage."
-        ) from error
+        yield storage
+    except Exception as error:
+        text, secrets = "".join(traceback.format_exception(error, limit=0)), Secrets()
+        secrets.add([*find_secret_options(vars(storage)), *_URL_CREDENTIAL.findall(text)])
+        if secrets.redact(text) == text:
+            raise
+        raise OSError(f"PAYLOAD_STORAGE raised {type(error).__name__}: {secrets.redact(str(error))}") from None
 
 
 def get_storage() -> Storage:

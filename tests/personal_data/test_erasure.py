@@ -202,6 +202,22 @@ def test_a_file_that_cannot_be_deleted_is_reported_and_deleted_next_time(shop, m
     assert erase(*BY_MATCH).json["rows"] == {"payload_file": 1}
 
 
+def test_a_storage_that_lists_whole_paths(shop, monkeypatch):
+    """As AzureStorage of django-storages does."""
+    shop.echo.enqueue([LARGE, ADA])
+    monkeypatch.setattr(FileSystemStorage, "listdir", lambda *_: ([], list(map(str, shop.files()))))
+    assert (erase(*BY_MATCH).status, shop.files()) == (0, [])
+
+
+@pytest.mark.parametrize("method", ["listdir", "delete"])
+def test_a_storage_that_fails_silently_is_reported(shop, monkeypatch, method):
+    shop.echo.enqueue([LARGE, ADA])
+    with monkeypatch.context() as patch:
+        patch.setattr(FileSystemStorage, method, lambda *_: ([], []))
+        assert erase(*BY_MATCH).json["is_complete"] is False
+    assert (erase(*BY_MATCH).status, shop.files()) == (0, [])
+
+
 def test_files_out_of_reach_are_reported(shop, settings):
     shop.echo.enqueue(ADA, LARGE)
     configured = settings.PGBROKER

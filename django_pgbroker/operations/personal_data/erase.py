@@ -26,7 +26,7 @@ from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.files import find_files, report_foreign_files
 from django_pgbroker.operations.personal_data.request import Request, require_autocommit
 from django_pgbroker.operations.personal_data.selection import UNKNOWN_TENANT, Batch, Selection
-from django_pgbroker.runtime.payloads import get_storage
+from django_pgbroker.runtime.payload_files import delete_file
 from django_pgbroker.store import job_changes
 from django_pgbroker.store.errors import is_locked_out, is_passing
 from django_pgbroker.store.failures.error_groups import fold_error_deltas
@@ -271,5 +271,5 @@ def _linked(link: Link) -> list[Table]:
 
 def _delete_files(names: list[str]) -> Counts:
     for name in names:
-        get_storage().delete(name)
+        delete_file(name)
     return {FILES: len(names)}

@@ -9,6 +9,7 @@ from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.operations.personal_data.arguments import Problems
 from django_pgbroker.operations.personal_data.selection import BATCH, Selection, in_batches
 from django_pgbroker.runtime.payload_files import PayloadFile, list_files
+from django_pgbroker.runtime.payloads import get_storage
 from django_pgbroker.store.payload_files import find_folder
 from django_pgbroker.store.personal_data.lookup import StoredJob, find_finished_transactions, find_jobs
 
@@ -53,6 +54,7 @@ def report_foreign_files(selection: Selection, problems: Problems) -> None:
     """A restored or copied database refers to the original's files, and must not delete them."""
     gateway = selection.request.gateway
     folder = find_folder(gateway)[0]
+    own: dict[str, int] = {}
     for batch in in_batches(selection.jobs):
         for job_id, job in find_jobs(gateway, batch).items():
             if job.file and not get_settings().payload_storage:
@@ -60,3 +62,16 @@ def report_foreign_files(selection: Selection, problems: Problems) -> None:
                 selection.drop_job(job_id)
             elif job.file and not job.file.startswith(f"{folder}/"):
                 problems.add(job.file, "The file belongs to the database that this one is a copy of. Delete it there.")
+            elif job.file:
+                own[job.file] = job_id
+    if own:
+        _report_unlisted_files(selection, problems, folder, own)
+
+
+def _report_unlisted_files(selection: Selection, problems: Problems, folder: str, own: dict[str, int]) -> None:
+    """Keep a job whose file is missing from the listing, because nothing could find the file afterwards."""
+    with problems.catching("payload files"):
+        for name in own.keys() - {file.name for file in list_files(folder)}:
+            if get_storage().exists(name):
+                problems.add(name, "PAYLOAD_STORAGE does not list this file. Use a storage that supports listdir().")
+                selection.drop_job(own[name])

@@ -16,7 +16,8 @@ from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, TYPES_KEY
 from django_pgbroker.operations.pipeline.deduplicate import Stored
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.payloads import FILE_NAME, get_storage
+from django_pgbroker.runtime.payloads import FILE_NAME, using_storage
+from django_pgbroker.runtime.service_calls import call_service
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.payload_files import has_placeholder, name_file, set_file
 
@@ -55,7 +56,9 @@ def _is_oversize(text: str) -> bool:
 
 
 def _write_file(gateway: CallerGateway, job_id: int, text: str) -> str:
-    name = get_storage().save(name_file(gateway, job_id), ContentFile(text.encode()))
+    wanted = name_file(gateway, job_id)
+    with using_storage() as storage:
+        name = call_service("PAYLOAD_STORAGE", lambda: storage.save(wanted, ContentFile(text.encode())))
     if not FILE_NAME.fullmatch(name):
         raise ConfigurationError(f"PAYLOAD_STORAGE renamed a file to {name!r}. Use a storage that keeps file names.")
     return name

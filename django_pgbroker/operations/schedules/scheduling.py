@@ -12,9 +12,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from typing import NamedTuple
 
-from django.db import DatabaseError
-
-from django_pgbroker.domain.errors import NameTaken
 from django_pgbroker.domain.schedules.schedule_plan import DueSchedule
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.schedules.tick_report import ScheduleTick
@@ -109,7 +106,7 @@ class _Tick:
                 due = find_due_schedules(self._gateway, batch)
                 tied = work.add_all(due.plain)
                 plain = _cut(work.store_named())
-        except (DatabaseError, NameTaken) as error:
+        except Exception as error:  # A payload storage can raise anything.
             if not due.plain:
                 raise
             self._hurry_after(error)
