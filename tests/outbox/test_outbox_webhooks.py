@@ -169,6 +169,7 @@ def test_informational_responses_are_skipped(endpoint):
     assert len(endpoint.clients) == 1
 
 
+@pytest.mark.extended
 def test_a_refusal_before_the_body_is_read(endpoint, settings, monkeypatch):
     def refuse(request):
         request.reply(413)
