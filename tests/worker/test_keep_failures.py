@@ -1,10 +1,21 @@
 """With keep="failures", a success leaves no history unless something needs it."""
 
+from datetime import UTC, datetime
+
 import pytest
 
-from django_pgbroker import ConfigurationError, JobNotFound, JobState, Snooze, group, redrive_jobs
-from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, JobTag, StatMinute
-from django_pgbroker.testing import run_jobs
+from django_pgbroker import (
+    ConfigurationError,
+    Dependency,
+    JobNotFound,
+    JobState,
+    Snooze,
+    create_schedule,
+    group,
+    redrive_jobs,
+)
+from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, JobTag, Schedule, StatMinute
+from django_pgbroker.testing import freeze_clock, run_jobs
 
 
 @pytest.fixture
@@ -54,6 +65,24 @@ def test_workflows_keep_their_jobs(work, run_until_empty):
     work.enqueue()
     run_until_empty()
     assert archived() == expected
+
+
+@pytest.mark.parametrize("overlap", ["allow", "skip", "queue_behind", "cancel_previous"])
+def test_a_scheduled_job_is_deleted_unless_another_job_waits_for_its_key(work, db, overlap):
+    with freeze_clock(datetime(2030, 1, 1, 0, 30, tzinfo=UTC)) as clock:
+        create_schedule(
+            "hourly", {"job": work.name, "cron": "0 * * * *", "tz": "UTC", "overlap": overlap}, actor="test"
+        )
+        key = f"schedule:{Schedule.objects.get().pk}:2030-01-01T03:00:00+00:00"
+        waiting = work.using(
+            depends_on=Dependency({"kind": "job", "key": key}, deferred=True, deadline=86_400)
+        ).enqueue()
+        runs = []
+        for _ in range(3):
+            clock.advance(hours=1)
+            runs += run_jobs(schedules=True)
+    assert len(runs) == 4
+    assert archived() == {runs[2].id, waiting.id}
 
 
 def test_an_idempotency_key_outlives_the_job(work, db):

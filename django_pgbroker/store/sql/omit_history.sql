@@ -3,8 +3,10 @@
 -- returns: nothing of use
 -- moves:
 -- locks:   the tags of locked jobs
--- index:   job_dependency_parent, job_dependency_child, job_name_job, job_tag_job, execution_pkey
+-- index:   job_dependency_parent, job_dependency_child, job_name_job, job_tag_job, execution_pkey, job_payload_pkey,
+--          job_dependency_wanted
 -- This is a separate statement so that it sees every dependency that was committed before the jobs were locked.
+-- A schedule gives each of its jobs a key, which keeps the job only if a deferred dependency waits for it.
 with given as materialized (
     select {{ passed('pgbroker.successes', bigint[]) }} as ids
 ),
@@ -16,7 +18,14 @@ omitted as materialized (
         union all
         select job_id from pgbroker.job_dependency where job_id = any ((select ids from given)::bigint[])
         union all
-        select job_id from pgbroker.job_name where job_id = any ((select ids from given)::bigint[])
+        select job_id from pgbroker.job_name
+        where job_id = any ((select ids from given)::bigint[])
+          and (
+              (select headers ? 'pgbroker.schedule' from pgbroker.job_payload where job_payload.job_id = job_name.job_id) is not true
+              or name = any (array(
+                  select wanted ->> 'key' from pgbroker.job_dependency where wanted is not null and not satisfied and failed_at is null
+              ))
+          )
         union all
         select job_id from pgbroker.execution
         where job_id = any ((select ids from given)::bigint[])
