@@ -7,6 +7,7 @@ import psycopg
 
 from django_pgbroker.domain.limits.rules import DEFAULT_WEIGHT
 from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import Gateway
 
 #: Looks at the whole claim index.
@@ -121,3 +122,12 @@ def claim_jobs(
             floor=floor,
         )
     )
+
+
+def lease_again(
+    gateway: Gateway, claims: Iterable[ClaimedJob], worker_id: int, lease_seconds: float
+) -> list[ClaimedJob]:
+    """Give interrupted claims a new fencing token and their old keys. Only safe if no other worker is running."""
+    key_ids = {claim.id: claim.key_ids for claim in claims}
+    params = {"ids": array_of_integers(key_ids), "lease_seconds": lease_seconds, "worker_id": worker_id}
+    return [each._replace(key_ids=key_ids[each.id]) for each in read_claimed_jobs(gateway.send("lease_again", params))]

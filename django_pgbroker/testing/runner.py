@@ -84,7 +84,9 @@ def run_jobs(
                 raise AssertionError(_describe_loop(runs))
             verdicts = worker.execute(claims)
             if deliver_twice:
+                first_runs = [claim for claim in claims if claim.id not in delivered]
                 verdicts = [_drop_first_success(verdict, delivered) for verdict in verdicts]
+                worker.repeat([claim for claim in first_runs if claim.id in delivered])
             for run in worker.acknowledge(claims, verdicts):
                 if run.error is not None or not forwarding_target(run.job_type):
                     runs.append(run)

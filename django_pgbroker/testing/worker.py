@@ -15,7 +15,7 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.database_clock import DatabaseClock
 from django_pgbroker.runtime.signal_sender import HookCall, Sending, captured
 from django_pgbroker.store.arrays import array_of_integers
-from django_pgbroker.store.claim import NO_FLOOR
+from django_pgbroker.store.claim import NO_FLOOR, lease_again
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.identifiers import find_job_type_ids
 from django_pgbroker.testing.isolation import worker_environment
@@ -84,13 +84,23 @@ class InlineWorker:
         self._session = Session(options, gateway, _WORKER_ID, self._directory, [], clock)
         self._link = RecordingLink(clock.now)
         self._executor = _Executor(self._directory, self._link)
+        self._repeats: list[ClaimedJob] = []
 
     def claim(self) -> list[ClaimedJob]:
         """Claim the next job or chunk. If there is none, check whether maintenance unblocks one."""
+        repeats, self._repeats = self._repeats, []
+        if repeats and (
+            claims := lease_again(self._session.gateway, repeats, _WORKER_ID, get_settings().lease_seconds)
+        ):
+            return claims
         if claims := self._claim_waiting():
             return claims
         run_maintenance(self._session.gateway)
         return self._claim_waiting()
+
+    def repeat(self, claims: Sequence[ClaimedJob]) -> None:
+        """Make these interrupted jobs the next claim. They don't wait for their limits or use up a rate limit again."""
+        self._repeats = [*claims]
 
     def _claim_waiting(self) -> list[ClaimedJob]:
         """Poll the queues that have pending jobs, or parked jobs that a poll may wake."""

@@ -12,7 +12,9 @@ from django_pgbroker import (
     Dependency,
     InvalidOption,
     JobState,
+    RateLimit,
     Snooze,
+    Unique,
     UnknownJobType,
     chain,
     chord,
@@ -249,6 +251,27 @@ def test_deliver_twice_repeats_only_unprotected_work(note):
     assert key == second_key
     assert token < second_token
     assert (handle.status(), Execution.objects.filter(job_id=handle.id).count()) == (JobState.COMPLETED, 2)
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"rate_limit": RateLimit(2, per=3600, burst=2)},
+        {"rate_limit": RateLimit(1, per=3600, key="{text}")},
+        {"concurrency": 1},
+        {"sequence_key": "all"},
+        {"unique": True},
+        {"unique": Unique(period=600)},
+    ],
+)
+def test_deliver_twice_is_not_held_up_by_limits_or_keys(options):
+    limited = job("t.limited", **options)(write)
+    handles = [limited.enqueue(text) for text in "ab"]
+
+    run_jobs(deliver_twice=True)
+
+    assert written() == list("aabb")
+    assert {handle.status() for handle in handles} == {JobState.COMPLETED}
 
 
 @pytest.mark.parametrize(
