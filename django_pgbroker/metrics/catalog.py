@@ -15,7 +15,11 @@ JOB_METRICS = {
     "oldest_pending_age_seconds": Metric(
         "gauge", "queue", "How long the oldest pending job has been due. 0 if there is none."
     ),
-    "jobs": Metric("gauge", "queue state", "Unfinished jobs, counted up to 100,001."),
+    "jobs": Metric(
+        "gauge",
+        "queue state",
+        "Unfinished jobs, counted up to 100,001. A due job is pending, even before a worker has moved it.",
+    ),
     "tenant_pending_jobs": Metric(
         "gauge", "queue tenant", "A tenant's share of the queue's first 10,000 pending jobs."
     ),

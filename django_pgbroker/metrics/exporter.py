@@ -19,7 +19,7 @@ from django_pgbroker.metrics.samples import CONTENT_TYPE, Samples
 from django_pgbroker.operations.overview import STALE_AFTER_SECONDS
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
-from django_pgbroker.store.metrics import read_cluster, read_queues, try_exporter_lock
+from django_pgbroker.store.metrics import QueueFigures, read_cluster, read_queues, try_exporter_lock
 from django_pgbroker.worker.claim_stats import ClaimStats
 from django_pgbroker.worker.health import Response, json_response
 
@@ -80,11 +80,10 @@ class Exporter:
             return error_response(HTTPStatus.BAD_REQUEST, str(error))
         if (queues := self._read(lambda gateway: read_queues(gateway, names or None))) is None:
             return _UNAVAILABLE
-        claimable = [queue for queue in queues if not (queue.is_paused or queue.is_held)]
-        age = max((queue.oldest_pending_seconds for queue in claimable), default=0)
+        work = [_count_work(queue) for queue in queues if not queue.is_paused]
         figures = {
-            "oldest_pending_age_seconds": round(age, 3),
-            "pending": sum(queue.pending for queue in claimable),
+            "oldest_pending_age_seconds": round(max((seconds for _, seconds in work), default=0), 3),
+            "pending": sum(jobs for jobs, _ in work),
             "running": sum(queue.running for queue in queues),
             "unknown_queues": sorted(set(names) - {queue.name for queue in queues}),
         }
@@ -158,6 +157,12 @@ class Exporter:
         if self._gateway is not None:
             self._gateway.connection.close()
         self._gateway, self._active_until = None, -math.inf
+
+
+def _count_work(queue: QueueFigures) -> tuple[int, float]:
+    """Return how many jobs a worker could take, and how long the oldest has waited."""
+    jobs, seconds = (0, 0.0) if queue.is_held else (queue.pending, queue.oldest_pending_seconds)
+    return (jobs, seconds) if queue.probe_seconds is None else (jobs + 1, max(seconds, queue.probe_seconds))
 
 
 def error_response(status: HTTPStatus, reason: str) -> Response:

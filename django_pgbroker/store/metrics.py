@@ -25,6 +25,8 @@ class QueueFigures(NamedTuple):
     scheduled: int
     blocked: int
     parked: int
+    #: How long a circuit breaker has waited for a worker to run a probe, if it does.
+    probe_seconds: float | None
 
 
 class ClusterFigures(NamedTuple):

@@ -44,7 +44,7 @@ def test_depth_and_age_need_no_worker(shop, rows):
     found = scrape()
     assert 1000 <= found("oldest_pending_age_seconds", queue="default") < 1300
     assert found("oldest_pending_age_seconds", queue="empty") == 0
-    assert [found("jobs", state=state) for state in ("pending", "scheduled", "running", "parked")] == [2, 1, 2, 0]
+    assert [found("jobs", state=state) for state in ("pending", "scheduled", "running", "parked")] == [3, 1, 1, 0]
     assert (found("expired_leases"), found("workers"), found("up")) == (1, 0, 1)
     shop.fill(7)
     assert scrape()("jobs_enqueued_total") - found("jobs_enqueued_total") == 7
