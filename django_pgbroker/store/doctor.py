@@ -195,6 +195,14 @@ def find_held_dependants(gateway: Gateway, batch: int) -> tuple[dict[int, str], 
     return {job_id: reason for job_id, reason, is_live in rows if is_live}, len(rows) >= batch
 
 
+def find_sequence_waits(gateway: Gateway, batch: int) -> dict[int, list[int]]:
+    """Return what each job or run group waits for, as far as a sequence could deadlock it. Groups have negated IDs."""
+    waits: dict[int, list[int]] = {}
+    for waiting, awaited in gateway.fetch("find_sequence_waits", {"batch": batch}):
+        waits.setdefault(waiting, []).append(awaited)
+    return waits
+
+
 def find_quarantined_jobs(gateway: Gateway, batch: int) -> list[int]:
     """Ids of up to ``batch`` jobs that wait in quarantine by themselves, not for their type."""
     return [job_id for (job_id,) in gateway.fetch("find_quarantined_jobs", {"batch": batch})]

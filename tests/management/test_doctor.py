@@ -362,6 +362,7 @@ def test_a_role_that_may_little_is_told_what_it_could_not_see(subject, rival, ro
         "claim_plan",
         "payload_size",
         "default_partitions",
+        "deadlocks",
         "held_jobs",
         "quarantine",
         "retention",

@@ -41,6 +41,7 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
     "untaken_types": workers.examine_untaken_types,
     "versions": workers.examine_versions,
     "held_jobs": waiting.examine_held_jobs,
+    "deadlocks": waiting.examine_deadlocks,
     "quarantine": waiting.examine_quarantine,
     "limits": waiting.examine_limits,
     "schedules": schedules.examine_schedules,

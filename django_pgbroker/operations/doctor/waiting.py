@@ -1,5 +1,6 @@
 """Examine what waits for a person, and goes on by no other means. Listed in ``examination``."""
 
+from graphlib import CycleError, TopologicalSorter
 from shlex import quote
 
 from django_pgbroker.domain.limits.rules import LimitScope
@@ -7,7 +8,7 @@ from django_pgbroker.domain.plurals import counted
 from django_pgbroker.models import JobType, Limit, Queue
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.operations.limits.overview import read_usage
-from django_pgbroker.store.doctor import HEAD, find_held_dependants, find_quarantined_jobs
+from django_pgbroker.store.doctor import HEAD, find_held_dependants, find_quarantined_jobs, find_sequence_waits
 
 #: So many jobs are counted.
 _MOST = 10_000
@@ -35,6 +36,26 @@ def examine_held_jobs(subject: Subject, most: int = _MOST) -> Finding:
             figures,
         )
     return Finding(Level.OK, "No jobs are held by a failed dependency.", figures=figures)
+
+
+def examine_deadlocks(subject: Subject) -> Finding:
+    """Check whether a job depends on a job that is behind it in a sequence, directly or through others."""
+    try:
+        TopologicalSorter(find_sequence_waits(subject.gateway, _MOST)).prepare()
+    except CycleError as error:
+        cycle = error.args[1][:0:-1]  # Each waits for the next, and the last for the first.
+        first = min(each for each in cycle if each > 0)
+        cycle = cycle[cycle.index(first) :] + cycle[: cycle.index(first)]
+        names = [f"job {each}" if each > 0 else f"run group {-each}" for each in cycle[1:HEAD]]
+        return Finding(
+            Level.ALARM,
+            f"A sequence key and a dependency have deadlocked job {first}. It waits for itself through "
+            f"{', '.join(names)}{' and others' if len(cycle) > HEAD else ''}.",
+            f"Cancel one of these jobs, or run job {first} now with `manage.py pgbroker_jobs release {first}`. Don't "
+            "make a job depend on a later job of its own sequence, or on a run group that has one.",
+            {"jobs": [each for each in cycle if each > 0][:HEAD]},
+        )
+    return Finding(Level.OK, "No jobs are deadlocked by a sequence key.", figures={"jobs": []})
 
 
 def examine_quarantine(subject: Subject) -> Finding:
