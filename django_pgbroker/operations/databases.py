@@ -54,6 +54,11 @@ def _has_transaction(alias: str) -> bool:
     return connection.connection is not None and has_open_transaction(connection)
 
 
+def alias_for_tenant(tenant: str) -> str:
+    """Return the alias for a tenant's run groups and signals: that of its own queue, if it has one."""
+    return alias_for_queue(get_settings().tenant(tenant).queue, None)
+
+
 def alias_for_queue(queue: str | None, using: str | None) -> str:
     """Return the alias for an operation on a queue. The caller's or the admin's choice comes first."""
     if using or selected_database.get() or not isinstance(queue, str):

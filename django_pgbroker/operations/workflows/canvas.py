@@ -13,7 +13,7 @@ from django_pgbroker.domain.errors import InvalidOption
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.options import describe_unknown
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Dependency, read_policy
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
@@ -21,6 +21,7 @@ from django_pgbroker.operations.pipeline.route import choose_workflow_connection
 from django_pgbroker.operations.signatures import Chainable, Signature, refuse_keys, show_step
 from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
 from django_pgbroker.operations.workflows.run_groups import fill_group, read_callbacks, read_group
+from django_pgbroker.tenancy import choose_tenant
 
 type Step = Signature | Chain | Group | Chord
 
@@ -233,8 +234,7 @@ def chord(
         for option in sorted(own.keys() & options.keys()):
             raise InvalidOption(f"{option}= is set on both chord() and its group(). Remove one of them.")
         steps = group(steps.steps, on_failure=steps.on_failure, **own, **options)
-    tenant = options.get("tenant") or getattr(options.get("parent"), "tenant", None)
-    if tenant and body.options.tenant is None:
+    if (tenant := _tenant_of(steps)) and body.options.tenant is None:
         body = body.using_options(tenant=tenant)
     return Chord(steps, body, read_policy(on_failure).label)
 
@@ -269,20 +269,31 @@ def _read_steps(shape: str, given: Sequence[Any]) -> tuple[Step, ...]:
     return tuple(steps)
 
 
-def _list_signatures(step: Step) -> Iterator[Signature]:
+def _list_queues(step: Step, tenant: str | None) -> Iterator[str]:
+    """Yield the queue of each job. ``tenant`` is that of the enclosing group."""
     if isinstance(step, Signature):
-        yield step
+        tenant = step.options.tenant or getattr(step.options.group, "tenant", None) or tenant
+        yield decide(step.job_type, replace(step.options, tenant=tenant), get_settings()).queue
         return
-    for part in (step.header, step.body) if isinstance(step, Chord) else step.steps:
-        yield from _list_signatures(part)
+    parts = (step.header, step.body) if isinstance(step, Chord) else step.steps
+    if isinstance(step, Group):
+        tenant = _tenant_of(step) or tenant
+        parts += tuple(filter(None, _choose(dict(step.options), _CALLBACKS).values()))
+    for part in parts:
+        yield from _list_queues(part, tenant)
+
+
+def _tenant_of(step: Step) -> str | None:
+    options = dict(step.options) if isinstance(step, Group) else {}
+    return options.get("tenant") or getattr(options.get("parent"), "tenant", None)
 
 
 def _choose_database(step: Step) -> str:
     """A workflow is stored in the database of its first job."""
     settings = get_settings()
-    first = next(_list_signatures(step), None) if settings.has_several_databases else None
-    queue = decide(first.job_type, first.options, settings).queue if first else settings.default_queue
-    return choose_workflow_connection(settings.database_of(queue), "A workflow")
+    queue = next(_list_queues(step, None), None) if settings.has_several_databases else settings.default_queue
+    alias = settings.database_of(queue) if queue else alias_for_tenant(choose_tenant(_tenant_of(step)))
+    return choose_workflow_connection(alias, "A workflow")
 
 
 def _store_all(step: Step, using: str | None) -> Tail:
@@ -297,9 +308,11 @@ class _Storing:
 
     Args:
         alias: of the database.
+        tenant: The default for steps that are part of a group without being members of it.
     """
 
     alias: str
+    tenant: str | None = None
 
     def store(self, step: Step, after: tuple[Dependency, ...] = (), within: RunGroupHandle | None = None) -> Tail:
         """Store one step.
@@ -326,7 +339,7 @@ class _Storing:
             return self._store_in_order(steps, on_failure, after, None)[0]
         if on_failure == "release" or not earlier:
             if earlier:
-                _, after = self._store_in_order(earlier, on_failure, after, None)
+                _, after = replace(self, tenant=within.tenant)._store_in_order(earlier, on_failure, after, None)
             return self.store(last, after, within)
         spec = read_group(f"chain:{uuid4()}", parent=within)._replace(is_chain=True)
         with fill_group(spec, {}, self.alias, within) as handle:
@@ -358,6 +371,8 @@ class _Storing:
             raise InvalidOption(
                 "A nested group() cannot set parent= because the enclosing group() is its parent. Remove parent=."
             )
+        if within is None and _tenant_of(step) is None:
+            options["tenant"] = self.tenant
         if step.on_failure is not None:
             after = tuple(replace(each, on_failure=step.on_failure) for each in after)
         name = f"group:{uuid4()}" if step.name is None else step.name
@@ -377,6 +392,8 @@ class _Storing:
                 "A step of group() cannot set group= because it already belongs to that run group. Remove group=."
             )
         changes: dict[str, Any] = {"group": within} if within is not None else {}
+        if within is None and step.options.group is None and step.options.tenant is None:
+            changes["tenant"] = self.tenant
         if after:
             changes["depends_on"] = (*_read_own(step.options.depends_on), *after)
         return prepare_job(step.job_type, step.arguments, replace(step.options, **changes), self.alias)

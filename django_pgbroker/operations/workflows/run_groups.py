@@ -7,7 +7,6 @@ from typing import Any
 
 from django.db import DatabaseError, IntegrityError, InterfaceError
 
-from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import (
     ForeignDependency,
     GroupNotFound,
@@ -20,7 +19,7 @@ from django_pgbroker.domain.options import Moment, read_handle_id, read_moment, 
 from django_pgbroker.domain.workflows.completion import Completion, read_completion
 from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target, TargetKind, read_links
 from django_pgbroker.domain.workflows.dependency_states import AtDeadline, Callback
-from django_pgbroker.operations.databases import is_same_database, open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_tenant, is_same_database, open_caller_gateway
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.pipeline.prepare import NO_ARGUMENTS, prepare_job
 from django_pgbroker.operations.pipeline.route import choose_workflow_connection
@@ -68,7 +67,7 @@ def run_group(
         fails_when_empty: Whether a group without members fails instead of completing.
         tenant: The tenant that owns the group. Defaults to the parent's tenant, then to `"default"`.
         created_by: Who requested the group, up to 200 characters.
-        using: The database alias. Defaults to that of the parent, then to the `DATABASE` setting.
+        using: The database alias. Defaults to that of the parent, then to that of the tenant's queue.
 
     Yields:
         The handle of the new group.
@@ -101,7 +100,7 @@ def fill_group(
     spec: GroupSpec, callbacks: Mapping[Callback, Signature], using: str | None, parent: RunGroupHandle | None
 ) -> Iterator[RunGroupHandle]:
     """``run_group`` for a group that ``read_group`` has read."""
-    gateway = _open(using, parent)
+    gateway = _open(using, parent, spec.tenant)
     with gateway.all_or_nothing():
         group = _create(gateway, spec, callbacks)
         yield group
@@ -139,7 +138,7 @@ def open_group(
         seal_by=read_moment("seal_by", seal_by), at_deadline=_read_at_deadline(at_deadline)
     )
     callbacks = read_callbacks(on_completed, on_failed, on_ended)
-    gateway = _open(using, parent)
+    gateway = _open(using, parent, spec.tenant)
     with gateway.all_or_nothing():
         return _create(gateway, spec, callbacks)
 
@@ -150,7 +149,7 @@ def find_group(name: str, *, tenant: str | None = None, using: str | None = None
     Args:
         name: The run group's name.
         tenant: The tenant that owns the group. Defaults to the active tenant, then `"default"`.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to that of the tenant's queue.
 
     Raises:
         GroupNotFound: The run group does not exist or is not visible to your transaction.
@@ -158,7 +157,7 @@ def find_group(name: str, *, tenant: str | None = None, using: str | None = None
     """
     named = read_required_text("The run group name", name)
     owner = require_tenant(tenant)
-    gateway = open_caller_gateway(using or current_database())
+    gateway = open_caller_gateway(using or alias_for_tenant(owner))
     try:
         found = find_run_group(gateway, tenant=owner, name=named)
     except (DatabaseError, InterfaceError) as error:
@@ -231,9 +230,9 @@ def read_callbacks(
     return {ending: signature for ending, signature in given.items() if signature is not None}
 
 
-def _open(using: str | None, parent: RunGroupHandle | None) -> CallerGateway:
+def _open(using: str | None, parent: RunGroupHandle | None, tenant: str) -> CallerGateway:
     gateway = open_caller_gateway(
-        using or (parent.using if parent else choose_workflow_connection(current_database(), "A run group"))
+        using or (parent.using if parent else choose_workflow_connection(alias_for_tenant(tenant), "A run group"))
     )
     if parent and not is_same_database(gateway.alias, parent.using):
         raise ForeignDependency(

@@ -3,13 +3,13 @@
 from asgiref.sync import sync_to_async
 from django.db import DatabaseError, InterfaceError
 
-from django_pgbroker.conf import current_database, get_settings
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.options import read_required_text
 from django_pgbroker.domain.payload import encode_memory
 from django_pgbroker.operations.action_runner import ActionRun
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.databases import open_caller_gateway
+from django_pgbroker.operations.databases import alias_for_tenant, open_caller_gateway
 from django_pgbroker.operations.permissions import require
 from django_pgbroker.operations.pipeline.route import choose_workflow_connection
 from django_pgbroker.operations.workflows.signal_locks import lock_signals
@@ -48,7 +48,7 @@ def send_signal(
             only if you pass an actor.
         source: The origin to record in the audit log, such as `"code"`, `"command"` or `"ui"`.
         reason: The reason to record in the audit log, up to 200 characters.
-        using: The database alias. Defaults to the `DATABASE` setting.
+        using: The database alias. Defaults to that of the tenant's queue.
 
     Returns:
         `True` if the signal was sent, or `False` if it had already been sent. The original payload is then kept.
@@ -76,7 +76,7 @@ def send_signal(
     if acting is not None:
         require(acting, actions.SEND_SIGNAL, tenant=owner)
     text = None if payload is None else encode_memory(payload, "payload", settings.payload_limit_bytes)
-    gateway = open_caller_gateway(using or choose_workflow_connection(current_database(), "A signal"))
+    gateway = open_caller_gateway(using or choose_workflow_connection(alias_for_tenant(owner), "A signal"))
     try:
         with gateway.all_or_nothing():
             woken = _send(gateway, owner, named, text, acting)
