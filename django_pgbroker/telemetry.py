@@ -1,10 +1,13 @@
 """What happened, in words: the only place that writes log lines. Called by worker, duties and operations."""
 
 import logging
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
 from typing import Any
 
 from django_pgbroker.domain.failures.tracebacks import (
+    cut_stack,
     is_oversized,
     is_safe_to_print,
     summarize_error,
@@ -14,6 +17,13 @@ from django_pgbroker.domain.job_identity import JobIdentity
 from django_pgbroker.domain.text import abridge, bounded_str, make_printable
 
 _LONGEST_MESSAGE = 4_000
+
+#: The correlation IDs of a job that reports an error, such as by email, and of a job that reports a failed report.
+_REPORT, _LAST_REPORT = "pgbroker.error-report", "pgbroker.error-report.last"
+
+#: While an error is being logged: the correlation ID of the jobs that log handlers enqueue.
+report_correlation_id: ContextVar[str | None] = ContextVar("pgbroker_report_correlation_id", default=None)
+_is_about_last_report: ContextVar[bool] = ContextVar("pgbroker_is_about_last_report", default=False)
 
 
 class OversizedError(Exception):
@@ -37,11 +47,37 @@ def _escape_record(record: logging.LogRecord) -> bool:
         if record.exc_info and (error := record.exc_info[1]) is not None and not is_safe_to_print(error):
             record.exc_text = summarize_traceback(error).removesuffix("\n")
             if is_oversized(error):
-                record.exc_info = (OversizedError, OversizedError(summarize_error(error)), record.exc_info[2])
+                record.exc_info = (
+                    OversizedError,
+                    OversizedError(summarize_error(error)),
+                    cut_stack(record.exc_info[2]),
+                )
     return True
 
 
+@contextmanager
+def reporting_error(correlation_id: str | None) -> Iterator[None]:
+    """Mark the jobs that are enqueued while an error is logged. Pass the correlation ID of the job that failed.
+
+    If error mail is sent by a job that fails, each mail causes another. The marks let ``end_error_loop`` stop that.
+    """
+    with ExitStack() as stack:
+        next_id = _LAST_REPORT if correlation_id in (_REPORT, _LAST_REPORT) else _REPORT
+        stack.callback(report_correlation_id.reset, report_correlation_id.set(next_id))
+        stack.callback(_is_about_last_report.reset, _is_about_last_report.set(correlation_id == _LAST_REPORT))
+        yield
+
+
+def end_error_loop(record: logging.LogRecord) -> bool:
+    """A log filter that lowers an error to a warning if it is about the report of a failed report."""
+    if record.levelno < logging.ERROR or not _is_about_last_report.get():
+        return True
+    record.levelno, record.levelname = logging.WARNING, logging.getLevelName(logging.WARNING)
+    return logging.getLogger(record.name).isEnabledFor(logging.WARNING)
+
+
 logger = get_logger("django_pgbroker")
+logger.addFilter(end_error_loop)
 
 
 def enable_loggers() -> None:
@@ -101,4 +137,6 @@ def warning(event: str, message: str, **fields: Any) -> None:
 
 def error(event: str, message: str, **fields: Any) -> None:
     """An event that needs somebody."""
-    emit(logging.ERROR, event, message, **fields)
+    about = fields.get("about")
+    with reporting_error(about.correlation_id if about else None):
+        emit(logging.ERROR, event, message, **fields)

@@ -20,16 +20,16 @@ from django_pgbroker.backend.framework import (
     to_json_types,
 )
 from django_pgbroker.backend.registration import register_task, skipped_modules, warn_if_undiscovered
-from django_pgbroker.backend.results import PgBrokerTaskResult, read_result, to_project_time, write_header
+from django_pgbroker.backend.results import PgBrokerTaskResult, make_result, read_result, to_project_time, write_header
 from django_pgbroker.backend.settings import broker_queue, read_job_options
 from django_pgbroker.backend.task import PgBrokerTask, job_type_name, list_declarations
 from django_pgbroker.conf import get_settings
-from django_pgbroker.domain.errors import ConfigurationError, InvalidName, show_value
+from django_pgbroker.domain.errors import ConfigurationError, InvalidName, ResultNotStored, show_value
 from django_pgbroker.domain.names import check_queue_name, suggest
 from django_pgbroker.domain.options import JobOptions, read_number
 from django_pgbroker.operations.enqueue import enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.job_history import read_enqueue_time
+from django_pgbroker.operations.job_history import read_enqueue_time, read_history
 from django_pgbroker.operations.pipeline.prepare import prepare_job
 from django_pgbroker.registry import registry
 
@@ -89,12 +89,13 @@ class PgBrokerBackend(BaseTaskBackend):
         headers = write_header(task, self.alias, positional)
         [handle] = enqueue_jobs([prepare_job(job_type, arguments, options, None, own_headers=headers)])
         warn_if_undiscovered(task)
-        if handle.is_duplicate:
-            return read_result(handle)
+        if handle.is_duplicate and (original := read_history(handle)):
+            return make_result(handle, original)
         result = PgBrokerTaskResult(
             task=task,
             id=str(handle.id),
-            status=TaskResultStatus.READY,
+            # The original has finished and been deleted. Failures are kept unless an operator discards them.
+            status=TaskResultStatus.SUCCESSFUL if handle.is_duplicate else TaskResultStatus.READY,
             enqueued_at=to_project_time(read_enqueue_time(handle)),
             started_at=None,
             last_attempted_at=None,
@@ -105,7 +106,11 @@ class PgBrokerBackend(BaseTaskBackend):
             errors=[],
             worker_ids=[],
         )
-        send_signal("task_enqueued", result)
+        if handle.is_duplicate:
+            error = ResultNotStored(f"Task result {handle.id} has been deleted by retention or keep='failures'.")
+            object.__setattr__(result, "_return_value", error)
+        else:
+            send_signal("task_enqueued", result)
         return result
 
     def get_result(self, result_id: str) -> AnyResult:
@@ -113,7 +118,10 @@ class PgBrokerBackend(BaseTaskBackend):
         job_id = read_number(str(result_id))
         if job_id is None:
             raise missing_result(f"Task result {show_value(result_id)} does not exist. IDs look like '42'.")
-        return read_result(JobHandle(job_id))
+        result = read_result(JobHandle(job_id))
+        # Several forwarded duplicates lead to one job. Each caller keeps its own ID.
+        object.__setattr__(result, "id", str(job_id))
+        return result
 
     def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
         """Return the system check messages for this entry of `TASKS`."""

@@ -1,5 +1,6 @@
 """The job handler that runs a task, passes its context and sends its signals."""
 
+import logging
 from collections.abc import Callable
 from copy import deepcopy
 from dataclasses import replace
@@ -10,8 +11,9 @@ from asgiref.sync import iscoroutinefunction, sync_to_async
 from django.db import transaction
 from django.utils import timezone
 
+from django_pgbroker import telemetry
 from django_pgbroker.backend.framework import AnyResult, TaskContext, TaskResultStatus, send_signal, to_json_types
-from django_pgbroker.backend.results import InvalidReturnValue, read_result
+from django_pgbroker.backend.results import InvalidReturnValue, make_result, read_result, require_history
 from django_pgbroker.backend.task import Declaration, find_declaration
 from django_pgbroker.domain.errors import JobFailed
 from django_pgbroker.domain.records import ErrorRecord
@@ -22,6 +24,10 @@ from django_pgbroker.registry import registry
 from django_pgbroker.signals import job_dead
 from django_pgbroker.worker.handlers.context import JobContext
 from django_pgbroker.worker.handlers.executor import take_value
+
+# The Tasks framework and its backport log each failed task as an error.
+for _name in ("django.tasks", "django_tasks"):
+    logging.getLogger(_name).addFilter(telemetry.end_error_loop)
 
 
 def make_handler(declaration: Declaration) -> Callable[..., Any]:
@@ -88,11 +94,14 @@ def report_failure(
     """
     if find_declaration(job_type) is None:
         return
-    result = read_result(JobHandle(job_id))
+    handle = JobHandle(job_id)
+    job = require_history(handle)
+    result = make_result(handle, job)
     if result.status != TaskResultStatus.FAILED:  # Already redriven.
         return
     state = JobState.DEAD if signal is job_dead else JobState.CANCELLED
     try:
         raise JobFailed(job_id, state.label, *((error.error_class, error.message) if error else (None, reason)))
     except JobFailed:  # Receivers, including Django's own, read sys.exc_info().
-        send_signal("task_finished", result)
+        with telemetry.reporting_error(job.correlation_id):
+            send_signal("task_finished", result)

@@ -1,7 +1,9 @@
 """Build a ``TaskResult`` from a job and its executions."""
 
 import json
+import pkgutil
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from datetime import datetime
 from typing import Any
 
@@ -35,8 +37,22 @@ _ERROR_CLASSES = {
 }
 
 
+class PgBrokerTaskError(TaskError):
+    """A task error that can also find a nested exception class, such as ``User.DoesNotExist``."""
+
+    __slots__ = ()
+
+    @property
+    def exception_class(self) -> type[BaseException]:
+        with suppress(ImportError, AttributeError, ValueError):
+            found = pkgutil.resolve_name(self.exception_class_path)
+            if isinstance(found, type) and issubclass(found, BaseException):
+                return found
+        return super().exception_class
+
+
 class PgBrokerTaskResult(AnyResult):
-    """A task result whose ``id`` is the ID of its job."""
+    """A task result whose ``id`` is the ID of its job, or of the job that forwarded it to its database."""
 
     __slots__ = ()
 
@@ -67,11 +83,20 @@ def write_header(task: AnyTask, alias: str, positional: Sequence[str]) -> dict[s
 
 def read_result(handle: JobHandle, arguments: Mapping[str, Any] | None = None) -> AnyResult:
     """Return a job's task result, or raise ``TaskResultDoesNotExist``. Pass ``arguments`` if they are loaded."""
+    return make_result(handle, require_history(handle), arguments)
+
+
+def require_history(handle: JobHandle) -> JobHistory:
     job = read_history(handle)
     if job is None:
         raise missing_result(
-            f"Task result {handle.id} does not exist. It was never committed or has been deleted by retention."
+            f"Task result {handle.id} does not exist. It was never committed, or has been deleted by retention or "
+            "keep='failures'."
         )
+    return job
+
+
+def make_result(handle: JobHandle, job: JobHistory, arguments: Mapping[str, Any] | None = None) -> AnyResult:
     declaration = find_declaration(job.job_type)
     if declaration is None:
         raise missing_result(
@@ -89,7 +114,7 @@ def read_result(handle: JobHandle, arguments: Mapping[str, Any] | None = None) -
     ]
     result = PgBrokerTaskResult(
         task=task,
-        id=str(job.id),
+        id=header.get("result_id", str(job.id)),
         status=_status_of(job.state),
         enqueued_at=to_project_time(job.created_at),
         started_at=to_project_time(job.runs[0].leased_at) if job.runs else None,
@@ -133,4 +158,6 @@ def _list_errors(job: JobHistory) -> list[TaskError]:
     errors = [(run.error_class, run.traceback or "") for run in job.runs if run.error_class]
     if job.state in (JobState.CANCELLED, JobState.EXPIRED) or (job.state is JobState.DEAD and not errors):
         errors.append((name_class(JobFailed), str(JobFailed(job.id, job.state.label, None, job.reason))))
-    return [TaskError(exception_class_path=_ERROR_CLASSES.get(path, path), traceback=text) for path, text in errors]
+    return [
+        PgBrokerTaskError(exception_class_path=_ERROR_CLASSES.get(path, path), traceback=text) for path, text in errors
+    ]

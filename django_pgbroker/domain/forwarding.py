@@ -14,7 +14,7 @@ from django_pgbroker.domain.job_spec import JobSpec, NewJob
 from django_pgbroker.domain.limits.deduplication import JobKey, KeyRule, make_idempotency_key
 from django_pgbroker.domain.names import FORWARD_PREFIX, OUTBOX_QUEUE
 from django_pgbroker.domain.options import Instant
-from django_pgbroker.domain.own_headers import FORWARD_HEADER, SEQUENCE_HEADER
+from django_pgbroker.domain.own_headers import FORWARD_HEADER, SEQUENCE_HEADER, TASK_HEADER
 
 #: With the default backoff, these attempts take more than a day.
 _MAX_ATTEMPTS = 1000
@@ -100,3 +100,12 @@ def unwrap(
         ignores_quotas=envelope["ignores_quotas"],
         tags=tuple(envelope["tags"]),
     )
+
+
+def with_result_id(job: NewJob, forwarding_id: int) -> NewJob:
+    """If the job is a task, record the ID that its caller received."""
+    headers = json.loads(job.headers or "{}")
+    if TASK_HEADER not in headers:
+        return job
+    headers[TASK_HEADER]["result_id"] = str(forwarding_id)
+    return job._replace(headers=json.dumps(headers))

@@ -20,7 +20,7 @@ from django_pgbroker.domain.errors import (
     QuotaExceeded,
 )
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
-from django_pgbroker.domain.forwarding import forwarding_target, read_envelope, unwrap
+from django_pgbroker.domain.forwarding import forwarding_target, read_envelope, unwrap, with_result_id
 from django_pgbroker.domain.job_spec import NewJob
 from django_pgbroker.domain.names import FORWARD_PREFIX, OUTBOX_QUEUE
 from django_pgbroker.operations.databases import committing
@@ -61,7 +61,7 @@ def _forward(target: str, chunk: Sequence[Any]) -> None:
         claim, enqueued_at = item.claim, cache(partial(_read_enqueue_time, item))
         try:
             envelope, arguments = read_envelope(claim.headers), read_payload(claim.arguments)
-            jobs[item] = unwrap(envelope, arguments, claim.tenant_name, target, enqueued_at)
+            jobs[item] = with_result_id(unwrap(envelope, arguments, claim.tenant_name, target, enqueued_at), item.id)
         except Exception as error:
             item.fail(error)
     if jobs:

@@ -6,6 +6,7 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 from django_pgbroker.domain.failures.tracebacks import (
+    cut_stack,
     format_traceback,
     is_oversized,
     summarize_error,
@@ -88,4 +89,4 @@ def _redact_exception(record: logging.LogRecord) -> None:
         if not is_oversized(error) and REDACTED not in format_traceback(error):
             return
         summary, record.exc_text = summarize_error(error), redact(summarize_traceback(error)).removesuffix("\n")
-    record.exc_info = (RedactedError, RedactedError(summary), record.exc_info[2])
+    record.exc_info = (RedactedError, RedactedError(summary), cut_stack(record.exc_info[2]))

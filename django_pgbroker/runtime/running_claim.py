@@ -5,6 +5,7 @@ from contextvars import ContextVar
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.domain.records import ClaimedJob
+from django_pgbroker.telemetry import report_correlation_id
 from django_pgbroker.tenancy import active_scope, scope_of_job
 
 running_claim: ContextVar[ClaimedJob | None] = ContextVar("pgbroker_running_claim", default=None)
@@ -25,6 +26,8 @@ def name_creator(given: str | None) -> str | None:
 
 def inherit(spec: JobSpec) -> JobSpec:
     """Fill in the creator and correlation ID from the running job."""
+    if (report := report_correlation_id.get()) and not spec.correlation_id:
+        spec = spec._replace(correlation_id=report)
     if (parent := running_claim.get()) is None:
         return spec
     return spec._replace(

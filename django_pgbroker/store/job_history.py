@@ -30,6 +30,7 @@ class JobHistory(NamedTuple):
     version: int
     arguments: str
     headers: str | None
+    correlation_id: str | None
 
 
 def find_job_history(gateway: CallerGateway, job_id: int) -> JobHistory | None:

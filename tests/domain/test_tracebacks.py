@@ -1,10 +1,13 @@
 """Tracebacks are those of Python, also the second time, and whatever led to the error."""
 
+import logging
 import sys
-from traceback import format_exception
+from traceback import format_exception, walk_tb
+from types import TracebackType
 
 import pytest
 
+from django_pgbroker import telemetry
 from django_pgbroker.domain.failures import stack_memory
 from django_pgbroker.domain.failures.stack_memory import StackMemory
 from django_pgbroker.domain.failures.tracebacks import format_traceback
@@ -132,3 +135,38 @@ def test_only_so_many_stacks_are_remembered_and_one_that_was_forgotten_is_read_a
     assert not read
     assert memory.recall(raised(failures[0]).__traceback__) == "<made 0>"
     assert len(read) == 1
+
+
+def deep(frames):
+    error = raised(fail, ValueError("deep"))
+    traceback = error.__traceback__
+    for _ in range(frames):
+        traceback = TracebackType(traceback, sys._getframe(), 0, 1)
+    return error.with_traceback(traceback)
+
+
+def caused_by(cause):
+    error = KeyError("outer")
+    error.__cause__ = cause
+    return error
+
+
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda: deep(20_000),
+        lambda: caused_by(deep(20_000)),
+        lambda: ExceptionGroup("many", [deep(500) for _ in range(40)]),
+    ],
+    ids=["stack", "cause", "group"],
+)
+def test_a_huge_stack_is_cut_before_it_is_formatted_or_logged(make, monkeypatch, caplog):
+    error, lines = make(), []
+    monkeypatch.setattr("linecache.getline", lambda *args: lines.append(args) or "")
+
+    text = format_traceback(error)
+    telemetry.emit(logging.ERROR, "job.dead", "Dead.", exc_info=error)
+
+    assert len(lines) < 1_000
+    assert all(part in text for part in ("in fail", "in deep", "ValueError: deep", "frames omitted"))
+    assert len(list(walk_tb(caplog.records[0].exc_info[2]))) < 1_000

@@ -11,10 +11,15 @@ from django.db import connections, transaction
 
 import django_pgbroker as broker
 from django_pgbroker import CancelResult, JobHandle, JobState
+from django_pgbroker.backend import handler
 from django_pgbroker.models import ArchivedJob, Execution, Job, JobPayload, Queue
 from django_pgbroker.operations import forwarder
+from django_pgbroker.registry import registry
+from django_pgbroker.testing import run_jobs
 from tests.primaries.conftest import MAPPED
 from tests.shell.clones import wait_until
+from tests.tasks import functions
+from tests.tasks.api import BROKER, task
 
 pytestmark = pytest.mark.oldest
 
@@ -292,6 +297,60 @@ def test_a_workflow_stays_in_one_database(report, local, shape):
         shape(report.s(), report.s()).enqueue()
     assert live("default") == live("jobs") == []
     assert shape(report.s(), report.s()).enqueue().using == "jobs"
+
+
+def released(step):
+    return broker.chain(step, step, on_failure="release")
+
+
+def in_run_group(step):
+    with broker.run_group("nightly", tenant="t", on_completed=step) as group:
+        group.add(step)
+    return broker.find_group("nightly", tenant="t")
+
+
+def after_signal(step):
+    broker.send_signal("paid", tenant="t")
+    paid = broker.Dependency({"kind": "signal", "name": "paid"}, deadline=3600)
+    return step.using_options(tenant="t", depends_on=paid).enqueue()
+
+
+TENANT_WORKFLOWS = {
+    "chord": lambda step: broker.chord([step, step], step, tenant="t").enqueue(),
+    "chord of a group": lambda step: broker.chord(broker.group(step, tenant="t"), step).enqueue(),
+    "group": lambda step: broker.group(step | step, broker.group(step), tenant="t").enqueue(),
+    "released chain": lambda step: broker.group(released(step), released(broker.group(step)), tenant="t").enqueue(),
+    "chain": lambda step: (broker.group(step, tenant="t") | step.using_options(tenant="t")).enqueue(),
+    "callback": lambda step: broker.group(on_completed=step, tenant="t").enqueue(),
+    "parent": lambda step: broker.chord([step], step, parent=broker.open_group("open", tenant="t")).enqueue(),
+    "member": lambda step: broker.chain(step.using_options(group=broker.open_group("open", tenant="t"))).enqueue(),
+    "run_group": in_run_group,
+    "signal": after_signal,
+}
+
+
+@pytest.mark.parametrize("name", TENANT_WORKFLOWS)
+def test_a_workflow_runs_in_the_database_of_its_tenants_queue(local, settings, name):
+    settings.PGBROKER = {**MAPPED, "TENANTS": {"t": {"queue": "reports"}}}
+    assert TENANT_WORKFLOWS[name](local.s()).using == "jobs"
+    assert run_jobs()
+    assert live("default") == live("jobs") == []
+    assert set(ArchivedJob.objects.using("jobs").values_list("tenant__name", "state")) == {("t", JobState.COMPLETED)}
+
+
+def test_a_task_has_one_id_for_its_caller_its_context_and_its_signals(settings, monkeypatch):
+    monkeypatch.setattr(registry, "_by_name", dict(registry._by_name))
+    settings.TASKS = {"default": {"BACKEND": BROKER, "QUEUES": ["reports"]}}
+    seen = []
+    monkeypatch.setattr(handler, "send_signal", lambda name, result: seen.append(result.id))
+    result = in_transaction(task(takes_context=True, queue_name="reports")(functions.flaky), 0)
+    [run] = run_jobs()
+    result.refresh()
+    assert [result.return_value[0], *seen] == [result.id] * 3
+
+    clone = broker.clone_job(run.id, actor="test")
+    run_jobs()
+    assert clone.result()[0] == str(clone.id)
 
 
 def test_a_dedicated_database_stores_every_queue(local, settings, forward):

@@ -3,6 +3,8 @@
 import asyncio
 from functools import wraps
 
+from django.contrib.auth import get_user_model
+
 from django_pgbroker import JobHandle, Snooze, current_job
 
 
@@ -61,3 +63,11 @@ def snooze_once(context):
 
 def return_set():
     return {1}
+
+
+def find_nobody():
+    get_user_model().objects.get(username="nobody")
+
+
+def send_email(subject):
+    raise ConnectionRefusedError

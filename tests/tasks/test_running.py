@@ -1,8 +1,9 @@
 """Tasks run on a worker, and their results and signals report what happened."""
 
 import pytest
+from django.contrib.auth import get_user_model
 
-from django_pgbroker import JobFailed, ResultNotStored, enqueue
+from django_pgbroker import JobFailed, ResultNotStored, Unique, enqueue
 from django_pgbroker.models import Worker
 from django_pgbroker.testing import run_jobs
 from tests.tasks import functions
@@ -165,3 +166,23 @@ def test_run_jobs(configure, sent, *, function, atomic, failures, status):
 
     assert (result.status, result.attempts) == (status, 3)
     assert sent()[-1] == ("finished", status)
+
+
+def test_a_duplicate_of_a_deleted_success_is_successful(configure, db):
+    configure(unique=Unique(period=600), keep="failures")
+    add = task(functions.add)
+    first = add.enqueue(1)
+    run_jobs()
+
+    duplicate = add.enqueue(1)
+
+    assert (duplicate.id, duplicate.status, duplicate.args, run_jobs()) == (first.id, "SUCCESSFUL", [1], [])
+    with pytest.raises(ResultNotStored):
+        _ = duplicate.return_value
+
+
+def test_a_nested_exception_class_can_be_read(db):
+    result = task(functions.find_nobody).enqueue()
+    run_jobs(raise_errors=False)
+    result.refresh()
+    assert result.errors[0].exception_class is get_user_model().DoesNotExist

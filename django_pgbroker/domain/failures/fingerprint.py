@@ -85,16 +85,16 @@ def _describe(error: BaseException) -> list[str]:
 
 
 def _describe_group(group: BaseExceptionGroup[BaseException]) -> list[str]:
-    leaves, left = set(), [group]
+    leaves, left = {}, [group]
     seen = 0
     while left and seen < _LEAVES:
         for each in left.pop().exceptions[:_LEAVES]:
             seen += 1
             if isinstance(each, BaseExceptionGroup):
                 left.append(each)
-            else:
-                leaves.add(fingerprint_error(each))
-    return [_name_class(group), shape_message(bounded_str(group.message)), *map(str, sorted(leaves))]
+            elif id(each) not in leaves:
+                leaves[id(each)] = fingerprint_error(each)
+    return [_name_class(group), shape_message(bounded_str(group.message)), *map(str, sorted(set(leaves.values())))]
 
 
 def _find_causes(error: BaseException) -> list[BaseException]:

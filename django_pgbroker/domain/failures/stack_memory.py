@@ -8,6 +8,9 @@ from types import CodeType, TracebackType
 #: So many ways through the code are remembered.
 _MOST_KNOWN = 256
 
+#: A longer key is replaced by its hash, so that huge tracebacks don't fill the memory.
+_LONGEST_KEY = 4_000
+
 
 class StackMemory[Made]:
     """What a function makes of tracebacks, made once for each way through the code.
@@ -34,6 +37,8 @@ class StackMemory[Made]:
             places += (id(code), step.tb_lasti)
             step = step.tb_next
         key = tuple(places)
+        if len(key) > _LONGEST_KEY:
+            key, codes = (hash(key),), list({id(code): code for code in codes}.values())
         with self._lock:
             if found := self._known.get(key):
                 self._known.move_to_end(key)

@@ -1,9 +1,11 @@
 """Write tracebacks as Python does, quickly where the same fault comes again and again. For the record of an error."""
 
+from collections import deque
 from collections.abc import Iterator
 from itertools import islice
 from textwrap import indent
 from traceback import format_exception, format_exception_only, format_tb
+from types import TracebackType
 
 from django_pgbroker.domain.failures.stack_memory import StackMemory
 from django_pgbroker.domain.redaction import redact
@@ -21,7 +23,11 @@ _LONGEST_CHAIN = 20
 #: With more causes, group members and notes than this, an exception is summarized.
 _MOST_PARTS = 100
 
+#: Or with more frames in all of them. A RecursionError at Python's default limit has fewer.
+_MOST_FRAMES = 2_000
+
 #: The limits of a summary.
+_SHOWN_FRAMES_PER_END = 20
 _SHOWN_EXCEPTIONS = 12
 _SHOWN_PER_LIST = 5
 _SHOWN_MESSAGE = 1_000
@@ -54,10 +60,12 @@ def format_traceback(error: BaseException) -> str:
 
 
 def is_oversized(error: BaseException) -> bool:
-    """Return whether an exception has too many parts, or too much text, for Python's ``traceback`` module."""
-    size = 0
+    """Return whether an exception has too many parts or frames, or too much text, for Python's ``traceback`` module."""
+    size = frames = 0
     for count, part in enumerate(_walk(error)):
-        if count >= _MOST_PARTS or not is_cheap_to_print(part):
+        if isinstance(part, BaseException):
+            frames += sum(1 for _ in islice(_follow_frames(part.__traceback__), _MOST_FRAMES + 1))
+        if count >= _MOST_PARTS or frames > _MOST_FRAMES or not is_cheap_to_print(part):
             return True
         size += len(_read_text(part))
     return size > TRACEBACK_LIMIT
@@ -95,7 +103,7 @@ def _summarize_chain(error: BaseException, allowance: Iterator[int]) -> list[str
 
 def _summarize_link(error: BaseException, allowance: Iterator[int]) -> Iterator[str]:
     if error.__traceback__ is not None:
-        yield _HEAD + make_lines_printable(abridge(_stacks.recall(error.__traceback__), _SHOWN_STACK))
+        yield _HEAD + make_lines_printable(_summarize_stack(error.__traceback__))
     yield f"{summarize_error(error)}\n"
     notes = _list_notes(error)
     yield from (f"  Note: {_summarize_text(note)}\n" for note in notes[:_SHOWN_PER_LIST])
@@ -107,6 +115,41 @@ def _summarize_link(error: BaseException, allowance: Iterator[int]) -> Iterator[
             yield f"  [{len(members) - number:,} more sub-exceptions omitted]\n"
             break
         yield f"  +---- {number + 1} ----\n{indent(text, '  | ', lambda _: True)}"
+
+
+def _summarize_stack(traceback: TracebackType) -> str:
+    outer, omitted, inner = _split_stack(traceback)
+    if not omitted:
+        return abridge(_stacks.recall(traceback), _SHOWN_STACK)
+    first, last = (abridge("".join(format_tb(_join_frames(end))), _SHOWN_STACK // 2) for end in (outer, inner))
+    return f"{first}  [{omitted:,} frames omitted]\n{last}"
+
+
+def cut_stack(traceback: TracebackType | None) -> TracebackType | None:
+    """Return a traceback that log handlers can format quickly: only both ends of a huge one."""
+    outer, omitted, inner = _split_stack(traceback)
+    return _join_frames([*outer, *inner]) if omitted > _MOST_FRAMES // 2 else traceback
+
+
+def _split_stack(traceback: TracebackType | None) -> tuple[list[TracebackType], int, list[TracebackType]]:
+    """Return the outermost frames, the number of frames in between, and the innermost frames."""
+    frames = _follow_frames(traceback)
+    outer = list(islice(frames, _SHOWN_FRAMES_PER_END))
+    inner = deque(enumerate(frames), maxlen=_SHOWN_FRAMES_PER_END)
+    return outer, inner[0][0] if inner else 0, [frame for _, frame in inner]
+
+
+def _follow_frames(traceback: TracebackType | None) -> Iterator[TracebackType]:
+    while traceback is not None:
+        yield traceback
+        traceback = traceback.tb_next
+
+
+def _join_frames(frames: list[TracebackType]) -> TracebackType | None:
+    joined = None
+    for each in reversed(frames):
+        joined = TracebackType(joined, each.tb_frame, each.tb_lasti, each.tb_lineno or 0)
+    return joined
 
 
 def _summarize_text(value: object) -> str:

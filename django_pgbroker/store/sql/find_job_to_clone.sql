@@ -5,8 +5,10 @@
 -- moves:
 -- locks:   none
 -- index:   job_pkey, job_payload_pkey, archived_job_pkey, job_tag_job
+-- The clone of a forwarded task has its own result ID.
 select
-    (select name from pgbroker.tenant where tenant.id = tenant_id), arguments::text, headers::text,
+    (select name from pgbroker.tenant where tenant.id = tenant_id), arguments::text,
+    (headers #- '{pgbroker.task,result_id}')::text,
     (to_jsonb(original) - 'arguments' - 'headers' - 'run_group_id')::text,
     array(select tag from pgbroker.job_tag where job_id = %(id)s::bigint)
 from (
