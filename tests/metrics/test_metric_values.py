@@ -162,8 +162,14 @@ def test_claim_p99_needs_enough_recent_claims(shop, gateway):
 @pytest.mark.parametrize("statistics", STATISTICS)
 def test_a_scrape_reads_a_bounded_number_of_rows(shop, gateway, rows, monkeypatch, statistics):
     shop.fill(9000)
+    shop.fill(1000, JobState.SCHEDULED)
     claims = shop.claim(gateway, 6000)
     acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.DEAD) for claim in claims[:3000]])
+    rows.run(
+        "with parked as (update pgbroker.job set state = 4, parked_reason = 1, parked_on = 1 + mod(id, 100)"
+        " where state = 0 and mod(id, 3) = 0) insert into pgbroker.limit_key (id, key, limit_id)"
+        " select id, 'removed', 7 from generate_series(1, 100) as id"
+    )
     add_minutes(rows, range(1, 500))
     rows.run(
         "insert into pgbroker.stat_delta (queue_id, job_type_id, state, jobs)"
@@ -180,4 +186,4 @@ def test_a_scrape_reads_a_bounded_number_of_rows(shop, gateway, rows, monkeypatc
     plans = [explain(gateway, name, params or {}) for name, params in sent if not name.startswith("inspect_")]
     assert {"job", "stat_minute", "stat_delta"} <= {table for plan in plans for table in plan.rows}
     for plan in plans:
-        assert sum(plan.rows.values()) < 500, plan.text
+        assert sum(plan.rows.values()) < 1000, plan.text

@@ -42,15 +42,18 @@ movable as materialized (
     ) as running
     where lease_expires_at < (select pgbroker.clock())
     union all
-    select parked.queue_id, {{ job.parked }}, greatest(
-        (select available_at from pgbroker.job where job.id = parked.id), coalesce(keys.wake_at, keys.used_at)
+    (
+        select parked.queue_id, {{ job.parked }}, greatest(
+            (select available_at from pgbroker.job where job.id = parked.id), coalesce(keys.wake_at, keys.used_at)
+        )
+        from keys
+        cross join lateral (
+            {{ parked_jobs(keys.id) }}
+            limit least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), %(bound)s::bigint)::bigint
+        ) as parked
+        where not is_sequence or (select parked_on from pgbroker.job where job.id = head_id) = keys.id
+        limit %(bound)s::bigint
     )
-    from keys
-    cross join lateral (
-        {{ parked_jobs(keys.id) }}
-        limit least(floor(greatest(room, 0) / greatest(next_cost, 0.001)), %(head)s::bigint)::bigint
-    ) as parked
-    where not is_sequence or (select parked_on from pgbroker.job where job.id = head_id) = keys.id
 ),
 moved as materialized (
     select
