@@ -26,7 +26,7 @@ from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import CLONE_JOB, EDIT_JOB, ENQUEUE_JOB
 from django_pgbroker.domain.errors import NotPermitted, PgbrokerError, UnknownJobType
 from django_pgbroker.domain.sensitive import redact_stored
-from django_pgbroker.models import Job
+from django_pgbroker.models import Job, JobStep
 from django_pgbroker.operations.enqueue_by_hand import enqueue_by_name, is_for_hands
 from django_pgbroker.operations.enqueue_form import list_fields
 from django_pgbroker.operations.handles import JobHandle
@@ -183,6 +183,9 @@ def _answer_about_one(  # noqa: PLR0917
         )
         screen.message_user(request, words, messages.ERROR)
     if CONFIRMED not in request.POST or is_outdated:
+        if action is EDIT_JOB and JobStep.objects.filter(job_id=pk).exists():
+            words = _("This job has saved steps. If you change its arguments, all of its steps will run again.")
+            screen.message_user(request, words, messages.WARNING)
         form = form_class(fields_of_type=fields, action=action)
         return draw_page(screen, request, title, {**context, "form": form})
     form = form_class(request.POST, fields_of_type=fields, action=action)

@@ -13,6 +13,7 @@ from django_pgbroker.conf import Settings, get_settings
 from django_pgbroker.domain.arguments import Encrypted
 from django_pgbroker.domain.errors import (
     ConfigurationError,
+    EncryptionKeyUnavailable,
     InvalidArguments,
     InvalidPayload,
     PayloadTooLarge,
@@ -167,7 +168,7 @@ def load_for_editing(job_type: JobType, text: str, version: int | None, tenant: 
 def load_key_arguments(job_type: JobType, text: str, version: int | None = None, tenant: str = "") -> dict[str, Any]:
     """Return the arguments to compute a job's unique and sequence keys from, upcast from ``version`` if it is given."""
     # A missing file or a failing upcaster must not prevent an edit, or the redrive of other jobs.
-    with suppress(InvalidPayload):
+    with suppress(InvalidPayload, EncryptionKeyUnavailable):
         text = read_payload(text)
         text = json.dumps(load_for_editing(job_type, text, version, tenant))
     arguments: dict[str, Any] = job_type.types.restore(json.loads(text), lenient=True)

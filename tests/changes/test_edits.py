@@ -6,6 +6,7 @@ from django.db import transaction
 from django_pgbroker import ActionRefused, Debounce, Unique, clone_job, edit_job, redrive_jobs, retry_jobs
 from django_pgbroker.models import AuditEntry, JobPayload
 from django_pgbroker.testing import run_jobs
+from tests.admin.screens import list_url
 from tests.enqueue.jobs import arguments_of, move_to
 
 KEYED = [{"unique": True}, {"unique": Unique("{account}", period=600)}, {"debounce": Debounce(5)}]
@@ -141,3 +142,16 @@ def test_steps_are_only_reused_for_the_same_arguments(deploy, max_attempts, acco
     run_jobs()
 
     assert handle.result() == expected
+
+
+def test_the_admin_warns_before_an_edit_deletes_steps(deploy, admin_client):
+    def sync(ctx):
+        ctx.save_cursor(1)
+        raise ValueError
+
+    url = f"{list_url('job')}{deploy('sync', sync, max_attempts=2).enqueue().id}/edit/"
+    assert not list(admin_client.post(url).context["messages"])
+
+    run_jobs(raise_errors=False)
+
+    assert [each.level_tag for each in admin_client.post(url).context["messages"]] == ["warning"]

@@ -20,7 +20,8 @@ from django_pgbroker.maintenance.work_check import WorkCheck
 from django_pgbroker.migrations._schema_change import SchemaChange
 from django_pgbroker.models import AuditEntry, Job
 from django_pgbroker.operations.doctor.examination import examine
-from django_pgbroker.operations.installation import has_stored_work
+from django_pgbroker.operations.installation import has_stored_work, prepare_database
+from django_pgbroker.registry import registry
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.gateway import Gateway
 from django_pgbroker.store.statement import statement, statement_names
@@ -340,3 +341,22 @@ def test_the_check_for_maintenance_work_sees_every_tenant(roles, echo):
     with tenant("acme"):
         echo.enqueue()
     assert not is_idle()
+
+
+def test_a_worker_follows_a_rename_and_an_upcaster(roles, declare, run_until_empty):
+    old = declare("tests.old", concurrency=broker.Concurrency(1, key="{account}"), schedule=broker.every(3600))
+    with tenant("acme"):
+        handle = old(lambda account=0: None).enqueue(7)
+    prepare_database("default")
+    registry.forget("tests.old")
+    options = {"version": 2, "upcasters": {1: lambda old: {"number": old["account"]}}, "schedule": broker.every(3600)}
+    new = declare("tests.new", aliases=["tests.old"], concurrency=broker.Concurrency(1, key="{number}"), **options)
+    new(lambda number=0: number)
+
+    with roles.login("worker"), all_tenants():
+        run_until_empty()
+        assert handle.result() == 7
+        assert broker.sync_schedules().changed == ["tests.new"]
+
+    assert run_sql("select name from pgbroker.job_limit") == [("tests.new:{number}",)]
+    assert ("7",) in run_sql("select key from pgbroker.limit_key")
