@@ -13,11 +13,17 @@ from django_pgbroker.store.names import Names, add_names
 
 def sync_limits(alias: str) -> None:
     """Make the database match the code. A renamed job type keeps its quarantine. Call ``declare_names`` first."""
-    settings, gateway = get_settings(), CallerGateway(alias)
+    gateway = CallerGateway(alias)
+    # First, because after migrating backwards its error is the one that the caller ignores.
+    _store_limits(gateway)
     for job_type in registry.all():
         if job_type.aliases:
             with gateway.all_or_nothing(read_committed=True):
                 share_quarantine(gateway, job_type.names)
+
+
+def _store_limits(gateway: CallerGateway) -> None:
+    settings = get_settings()
     queues = settings.queues or {}
     limits = [*registry.limits(), *list_setting_limits(queues, settings.tenants)]
     fair = [name for name, queue in queues.items() if queue.fair]

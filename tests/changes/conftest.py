@@ -1,4 +1,7 @@
+from concurrent.futures import ThreadPoolExecutor
+
 import pytest
+from django.db import connection, transaction
 
 from django_pgbroker import job, sync_schedules
 from django_pgbroker.registry import registry
@@ -6,6 +9,7 @@ from django_pgbroker.runtime.declared_limits import sync_limits
 from django_pgbroker.runtime.new_names import declare_names
 from tests.admission.conftest import connect
 from tests.maintenance.connections import gateway, rival, rows
+from tests.maintenance.waiting import wait_until
 from tests.worker.handlers import gate
 from tests.worker.workers import quick_settings, run_until_empty, start
 
@@ -27,3 +31,26 @@ def deploy(broker_database, monkeypatch):
         return declared
 
     return deploy
+
+
+@pytest.fixture
+def race(rival):
+    """Calls ``first`` in a transaction that commits once ``second`` waits for it. Returns the result of ``second``."""
+
+    def in_thread(function):
+        try:
+            return function()
+        finally:
+            connection.close()
+
+    def race(first, second):
+        with ThreadPoolExecutor(1) as pool:
+            with transaction.atomic():
+                first()
+                future = pool.submit(in_thread, second)
+                wait_until(
+                    lambda: rival.connection.execute("select from pg_locks where not granted").rowcount, "a wait"
+                )
+            return future.result()
+
+    return race

@@ -79,6 +79,14 @@ def test_an_edit_keeps_the_idempotency_key_of_the_request(deploy):
     assert sync.enqueue(1) == handle
 
 
+def test_an_edit_and_an_enqueue_cannot_both_take_a_key(deploy, race):
+    sync = deploy("sync", unique=True)
+    handle = sync.enqueue(1)
+
+    assert not race(lambda: sync.enqueue(2), lambda: edit(handle, account=2))
+    assert race(lambda: edit(handle, account=3), lambda: sync.enqueue(3)) == handle
+
+
 def test_an_edit_does_not_wait_for_a_producer_that_may_be_waiting_for_the_job(deploy, rival):
     handle = deploy("sync", debounce=Debounce(5)).enqueue(1)
 

@@ -1,10 +1,9 @@
 """A renamed job type keeps its limits and everything that operators have set."""
 
 import threading
-from concurrent.futures import ThreadPoolExecutor
 
 import pytest
-from django.db import connection, transaction
+from django.db import connection
 
 from django_pgbroker import (
     CircuitBreaker,
@@ -13,6 +12,7 @@ from django_pgbroker import (
     close_breaker,
     disable_schedule,
     every,
+    job,
     open_breaker,
     quarantine_job_type,
     release_job_type,
@@ -23,10 +23,13 @@ from django_pgbroker.maintenance.retention import RETENTION_TASKS
 from django_pgbroker.maintenance.runner import MaintenanceRunner
 from django_pgbroker.models import ArchivedJob, Breaker, Job, JobType, Limit, Schedule
 from django_pgbroker.operations.installation import prepare_database
+from django_pgbroker.registry import registry
+from django_pgbroker.runtime.declared_breakers import list_declared_breakers
 from django_pgbroker.runtime.declared_limits import sync_limits
+from django_pgbroker.runtime.new_names import declare_names
+from django_pgbroker.store.failures.breakers import declare_breakers
 from django_pgbroker.testing import freeze_clock, run_jobs
 from tests.admission.claimers import ids
-from tests.maintenance.waiting import wait_until
 
 
 @pytest.mark.parametrize("reset_name", ["old", "new"])
@@ -107,18 +110,13 @@ def test_a_quarantine_applies_to_the_new_name(deploy):
     assert len(run_jobs()) == 2
 
 
-def test_a_starting_worker_does_not_undo_a_concurrent_release(deploy, rows, rival):
+def test_a_starting_worker_does_not_undo_a_concurrent_release(deploy, rows, race):
     deploy("old")
     quarantine_job_type("old", actor="ada")
     deploy("new", aliases=["old"])
     rows.run("update pgbroker.job_type set quarantined_at = null where name = 'new'")
 
-    with ThreadPoolExecutor(1) as pool:
-        with transaction.atomic():
-            release_job_type("new", actor="ada")
-            sync = pool.submit(lambda: (sync_limits("default"), connection.close()))
-            wait_until(lambda: rival.connection.execute("select from pg_locks where not granted").rowcount, "the sync")
-        sync.result()
+    race(lambda: release_job_type("new", actor="ada"), lambda: sync_limits("default"))
 
     assert not JobType.objects.exclude(quarantined_at=None).exists()
 
@@ -136,6 +134,28 @@ def test_an_open_breaker_stays_open_until_it_is_closed(deploy, connect, closed_n
     ]
     assert close_breaker(closed_name, actor="ada")
     assert connect().claim() == ids([first, second])
+
+
+def test_a_starting_worker_does_not_reopen_a_breaker_that_is_being_closed(deploy, gateway, race):
+    deploy("old", breaker=CircuitBreaker())
+    declare_breakers(gateway, list_declared_breakers())
+    open_breaker("type:old", actor="ada")
+    deploy("new", aliases=["old"], breaker=CircuitBreaker())
+
+    race(lambda: close_breaker("type:new", actor="ada"), lambda: declare_breakers(gateway, list_declared_breakers()))
+
+    assert not Breaker.objects.exclude(state=0).exists()
+
+
+def test_a_hold_that_is_set_during_the_deploy_is_kept(deploy, race):
+    deploy("old", concurrency=5)
+    registry.forget("old")
+    job("new", aliases=["old"], concurrency=5)(lambda: None)
+    declare_names("default")
+
+    race(lambda: set_limit("new", concurrency=0, actor="ada"), lambda: sync_limits("default"))
+
+    assert list(Limit.objects.values_list("name", "maximum")) == [("new", 0)]
 
 
 def test_a_disabled_schedule_stays_disabled(deploy):

@@ -11,7 +11,7 @@ with locked as materialized (
     from pgbroker.breaker
     where name = any (%(former_names)s::text[] || %(name)s::text)
       and exists (select from pgbroker.breaker where name = any (%(former_names)s::text[]) and state > {{ breaker.closed }})
-    order by name
+    order by name collate "C"
     for no key update
 ),
 source as materialized (
