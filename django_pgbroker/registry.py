@@ -2,11 +2,8 @@
 
 import inspect
 import json
-import os
-import warnings
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from pathlib import Path
 from typing import Any
 
 from asgiref.sync import iscoroutinefunction
@@ -21,6 +18,7 @@ from django_pgbroker.domain.arguments import (
     bind_arguments,
     read_signature,
 )
+from django_pgbroker.domain.caller_warnings import warn_caller
 from django_pgbroker.domain.errors import (
     ArgumentTypeWarning,
     ConfigurationError,
@@ -66,8 +64,6 @@ HOOKS = ("on_failure", "on_dead", "on_lost")
 
 #: As many jobs as one call of a chunked handler may take.
 LARGEST_CHUNK = 1_000
-
-_OWN_FILES = (f"{Path(__file__).parent}{os.sep}",)
 
 
 @dataclass(frozen=True, eq=False)
@@ -182,10 +178,10 @@ class JobType:
         self._check_keep()
         self._read_failure_options()
         with blaming(f"Job type {self.name!r}"):
+            types = HandlerTypes(self.arguments or self.handler, self.signature, self.version, self.upcasters)
+            object.__setattr__(self, "types", types)
             self._read_limits()
             self._read_sensitive()
-            types = HandlerTypes(self.arguments or self.handler, self.signature, self.version, self.upcasters)
-        object.__setattr__(self, "types", types)
 
     def __repr__(self) -> str:
         return f"<job type {self.name!r}>"
@@ -197,7 +193,10 @@ class JobType:
             sequence = KeyTemplate.parse("sequence_key", self.sequence_key)
             sequence.check("sequence_key", self.signature)
             object.__setattr__(self, "sequence", sequence)
-        deduplication = read_deduplication(self.name, self.signature, self.unique, self.debounce, self.sequence)
+        deduplication = read_deduplication(
+            self.names, self.signature, self.types,
+            unique=self.unique, debounce=self.debounce, sequence=self.sequence,
+        )  # fmt: skip
         object.__setattr__(self, "deduplication", deduplication)
 
     def _read_sensitive(self) -> None:
@@ -326,7 +325,7 @@ class JobType:
         if warn and self.types.typed_parameters:
             for mismatch in self.types.find_mismatches(bound):
                 message = f"Job type {self.name!r}: {mismatch} Convert the value or change the annotation."
-                warnings.warn(message, ArgumentTypeWarning, skip_file_prefixes=_OWN_FILES)
+                warn_caller(message, ArgumentTypeWarning)
         return bound
 
     def bind_stored(

@@ -49,7 +49,8 @@ def wrap(job: NewJob, target: str) -> NewJob:
             "id": uuid4().hex,
             **{name: getattr(spec, name) for name in (*_PLAIN_OPTIONS, *_TIME_OPTIONS)},
             "headers": job.headers,
-            "keys": job.keys,
+            "keys": [key[:3] for key in job.keys],
+            "former_keys": {key.id: key.former for key in job.keys if key.former},
             "tags": job.tags,
             "ignores_quotas": job.ignores_quotas,
         }
@@ -90,7 +91,8 @@ def unwrap(
 
     options = {name: envelope[name] for name in _PLAIN_OPTIONS}
     options |= {name: read_time(*envelope[name]) for name in _TIME_OPTIONS}
-    keys = (JobKey(key, KeyRule(*rule), request) for key, rule, request in envelope["keys"])
+    former = envelope.get("former_keys", {})
+    keys = (JobKey(key, KeyRule(*rule), request, tuple(former.get(key, ()))) for key, rule, request in envelope["keys"])
     return NewJob(
         JobSpec(tenant=tenant, **options),
         arguments,

@@ -45,6 +45,7 @@ class NewJob(NamedTuple):
         item: its position in ``enqueue_many()``, for errors.
         keys: its idempotency key, then its unique or debounce key. The first key that is held decides.
         ignores_quotas: whether it is stored even if its queue is full or its tenant is over a quota.
+        is_audited: whether the audit log records the caller, even if the job is a duplicate.
     """
 
     spec: JobSpec
@@ -57,3 +58,4 @@ class NewJob(NamedTuple):
     keys: tuple[JobKey, ...] = ()
     ignores_quotas: bool = False
     tags: tuple[str, ...] = ()
+    is_audited: bool = False

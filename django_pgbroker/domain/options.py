@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import islice
-from typing import Any, NamedTuple, TypedDict
+from typing import Any, Literal, NamedTuple, TypedDict
 from uuid import UUID
 
 from django_pgbroker.domain.celery_hints import JOB_HINTS
@@ -61,6 +61,7 @@ class EnqueueOptions(TypedDict, total=False):
     key: str | None
     idempotency_key: str | int | UUID | None
     tags: Any
+    idempotency_conflict: Literal["raise", "ignore"] | None
 
 
 @dataclass(frozen=True)
@@ -85,12 +86,17 @@ class JobOptions:
     key: str | None = None
     idempotency_key: str | int | UUID | None = None
     tags: Any = None
+    idempotency_conflict: Literal["raise", "ignore"] | None = None
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
         # Options are reused. isinstance() would evaluate a lazy request.user, which fails in async code.
         if self.tags is not None and issubclass(type(self.tags), Iterator):
             object.__setattr__(self, "tags", tuple(islice(self.tags, MOST_TAGS + 1)))
+        if self.idempotency_conflict not in (None, "raise", "ignore"):
+            raise InvalidOption(
+                f"idempotency_conflict must be 'raise' or 'ignore', got {show_value(self.idempotency_conflict)}."
+            )
         if self.delay is not None and self.run_at is not None:
             raise InvalidOption("delay and run_at cannot be used together.")
         if self.expires is None and self.deadline is None:

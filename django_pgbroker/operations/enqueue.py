@@ -60,6 +60,8 @@ def enqueue(
         key: A name that is unique within the tenant, up to 200 characters.
         idempotency_key: A string, integer or UUID that identifies the request. For `IDEMPOTENCY_SECONDS`, enqueueing
             with the same key in the same tenant returns the same job.
+        idempotency_conflict: What a repeat of `idempotency_key` with different arguments does. `"raise"`, the default,
+            raises `IdempotencyKeyReused`. `"ignore"` returns the existing job.
         tags: A list of up to 100 strings or saved model instances to find the job by. See `jobs_for()`.
 
     Raises:

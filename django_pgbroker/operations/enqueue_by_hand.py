@@ -12,10 +12,10 @@ from django_pgbroker.domain.names import is_built_in
 from django_pgbroker.domain.options import OPTION_NAMES, JobOptions, describe_unknown
 from django_pgbroker.operations.actors import Acting, read_actor
 from django_pgbroker.operations.databases import alias_for_queue, open_caller_gateway
-from django_pgbroker.operations.enqueue import require_dict, store_job
+from django_pgbroker.operations.enqueue import enqueue_jobs, require_dict
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.permissions import require
-from django_pgbroker.operations.pipeline.prepare import decide
+from django_pgbroker.operations.pipeline.prepare import decide, prepare_job
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.store.audit import write_audit
 from django_pgbroker.store.errors import wrap_database_error
@@ -72,7 +72,7 @@ def enqueue_by_name(
     gateway = open_caller_gateway(alias_for_queue(spec.queue, using))
     try:
         with gateway.all_or_nothing():
-            handle = store_job(known, bound, asked, gateway.alias)
+            [handle] = enqueue_jobs([prepare_job(known, bound, asked, gateway.alias)._replace(is_audited=True)])
             write_audit(
                 gateway,
                 actor=who.name,

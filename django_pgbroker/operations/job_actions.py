@@ -21,9 +21,8 @@ from django_pgbroker.operations.redrive_keys import (
     RedriveKeys,
     describe_held_key,
     exchange_key,
-    find_holder,
+    find_key,
     is_unique,
-    list_keys,
 )
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.encryption import redact_arguments
@@ -243,11 +242,8 @@ def _clone(gateway: CallerGateway, held: Sequence[HeldJob], options: Options, ac
         clone = clone._replace(headers=_with_sequence(clone.headers, job.job_type, arguments))
     else:
         arguments = encrypt_payload(job.job_type, read_payload(clone.arguments), job.tenant)
-    keys = list_keys(job, arguments, spec.version) if is_unique(job) else []
-    if rival := find_holder(gateway, keys):
-        return Outcome([], {}, unchanged=describe_held_key(rival))
-    taken = tuple(key.on_conflict("ignore") for key in keys[:1])
-    stored = run_pipeline([clone._replace(spec=spec, arguments=arguments, keys=taken)])
+    keys = (find_key(job, arguments, spec.version).on_conflict("skip"),) if is_unique(job) else ()
+    stored = run_pipeline([clone._replace(spec=spec, arguments=arguments, keys=keys)])
     [new_id] = stored.ids
     if stored.duplicates:
         return Outcome([], {}, unchanged=describe_held_key(new_id))

@@ -4,22 +4,16 @@ from collections.abc import Iterable, Sequence
 
 from django_pgbroker.domain.limits.deduplication import JobKey
 from django_pgbroker.registry import registry
-from django_pgbroker.runtime.payloads import load_key_arguments
+from django_pgbroker.runtime.key_holders import compute_key, lock_and_find_holders
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import HeldJob
 from django_pgbroker.store.job_changes import lock_keys_of_job, release_keys
-from django_pgbroker.store.limits.deduplication import find_archived_arguments, lock_keys, take_keys
+from django_pgbroker.store.limits.deduplication import find_archived_arguments, take_keys
 
 
-def list_keys(job: HeldJob, arguments: str, version: int) -> list[JobKey]:
-    """Return the key of a job with this JSON text, followed by the keys that older code would have given it."""
-    known = registry.get(job.job_type)
-    assert known.deduplication is not None
-    forms = [load_key_arguments(known, arguments, version, job.tenant)]
-    if version < known.version:
-        forms.append(load_key_arguments(known, arguments))
-    declared = [known.deduplication._replace(job_type=name) for name in known.names]
-    return [each.key_of(job.tenant, form) for form in forms for each in declared]
+def find_key(job: HeldJob, arguments: str, version: int) -> JobKey:
+    """Return the unique or debounce key of a job with this JSON text."""
+    return compute_key(registry.get(job.job_type), job.tenant, arguments, version)
 
 
 def is_unique(job: HeldJob) -> bool:
@@ -28,18 +22,9 @@ def is_unique(job: HeldJob) -> bool:
     return declared is not None and declared.rule.wait is None
 
 
-def _lock(gateway: CallerGateway, keys: Iterable[JobKey]) -> dict[str, int]:
-    """Lock keys, and return the job that holds each of those that are held."""
-    return {key: holder.job_id for key, holder in lock_keys(gateway, {key.id for key in keys}).items()}
-
-
-def _find_rival(holders: dict[str, int], keys: Iterable[JobKey], job_id: int) -> int | None:
-    return next((holders[key.id] for key in keys if holders.get(key.id, job_id) != job_id), None)
-
-
-def find_holder(gateway: CallerGateway, keys: Sequence[JobKey]) -> int | None:
-    """Lock keys, and return a job that holds one of them."""
-    return min(_lock(gateway, keys).values(), default=None) if keys else None
+def _lock(gateway: CallerGateway, keys: Iterable[tuple[JobKey, str]]) -> dict[str, int]:
+    """Lock keys, each given with its tenant, and return the job that holds each of those that are held."""
+    return {key: holder.job_id for key, holder in lock_and_find_holders(gateway, keys).items()}
 
 
 class RedriveKeys:
@@ -52,16 +37,14 @@ class RedriveKeys:
         if not (unique := [job for job in jobs if is_unique(job)]):
             return
         payloads = find_archived_arguments(gateway, (job.id for job in unique))
-        keys = {job.id: list_keys(job, *payloads[job.id]) for job in unique}
-        holders = _lock(gateway, (key for each in keys.values() for key in each))
+        keys = {job.id: find_key(job, *payloads[job.id]) for job in unique}
+        holders = _lock(gateway, ((keys[job.id], job.tenant) for job in unique))
         # Of several jobs with one key, the newest has the newest arguments.
         for job in sorted(unique, key=lambda job: job.id, reverse=True):
-            if rival := _find_rival(holders, keys[job.id], job.id):
-                self.refused[job.id] = describe_held_key(rival)
+            if (holder := holders.setdefault(keys[job.id].id, job.id)) == job.id:
+                self._keys[job.id] = keys[job.id], job.id, job.tenant
             else:
-                key = keys[job.id][0]
-                holders[key.id] = job.id
-                self._keys[job.id] = key, job.id, job.tenant
+                self.refused[job.id] = describe_held_key(holder)
 
     def take(self, ids: Iterable[int]) -> None:
         """Give the keys to the jobs that were redriven."""
@@ -75,17 +58,17 @@ def exchange_key(gateway: CallerGateway, job: HeldJob, old: tuple[str, int], new
     """
     if registry.find_deduplication(job.job_type) is None:
         return None
-    keys = list_keys(job, *new)
-    is_same = keys[0] == list_keys(job, *old)[0]
+    key = find_key(job, *new)
+    is_same = key.id == find_key(job, *old).id
     if is_same and (job.state.is_finished or old[1] == new[1]):
         return None
     if (owned := lock_keys_of_job(gateway, job.id)) is None:
         return "another transaction is enqueueing a duplicate, try again"
-    if not job.state.is_finished and (rival := _find_rival(_lock(gateway, keys), keys, job.id)):
+    if not job.state.is_finished and (rival := _lock(gateway, [(key, job.tenant)]).get(key.id, job.id)) != job.id:
         return None if is_same else describe_held_key(rival)
     release_keys(gateway, job.id, owned)
     if not job.state.is_finished:
-        take_keys(gateway, [(keys[0], job.id, job.tenant)])
+        take_keys(gateway, [(key, job.id, job.tenant)])
     return None
 
 

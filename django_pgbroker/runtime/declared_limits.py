@@ -4,6 +4,7 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.limits.declared import list_setting_limits
 from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT
 from django_pgbroker.registry import registry
+from django_pgbroker.runtime.key_holders import update_older_keys
 from django_pgbroker.store.failures.quarantine import share_quarantine
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.limits.definitions import declare_limits, has_limits, lock_limits
@@ -12,7 +13,10 @@ from django_pgbroker.store.names import Names, add_names
 
 
 def sync_limits(alias: str) -> None:
-    """Make the database match the code. A renamed job type keeps its quarantine. Call ``declare_names`` first."""
+    """Make the database match the code. Call ``declare_names`` first.
+
+    A renamed job type keeps its quarantine, and jobs of older versions get the keys of their upcast arguments.
+    """
     gateway = CallerGateway(alias)
     # First, because after migrating backwards its error is the one that the caller ignores.
     _store_limits(gateway)
@@ -20,6 +24,8 @@ def sync_limits(alias: str) -> None:
         if job_type.aliases:
             with gateway.all_or_nothing(read_committed=True):
                 share_quarantine(gateway, job_type.names)
+        if job_type.upcasters and job_type.deduplication:
+            update_older_keys(gateway, job_type)
 
 
 def _store_limits(gateway: CallerGateway) -> None:

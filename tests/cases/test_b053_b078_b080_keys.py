@@ -146,8 +146,9 @@ def test_b079_a_manual_retry_into_a_held_key_leaves_a_dead_letter(declare, gatew
     assert (first.status(), second.status()) == (JobState.DEAD, JobState.PENDING)
 
 
+@pytest.mark.filterwarnings("ignore:A duplicate")
 def test_b080_duplicates_never_change_a_running_job(declare, start, gate):
-    @declare(unique=Unique("{k}", on_conflict="replace"))
+    @declare(unique=Unique("{k}"))
     def sync(k, value):
         gate.wait()
         return value

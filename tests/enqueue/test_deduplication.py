@@ -59,9 +59,11 @@ def test_what_a_duplicate_does_in_each_state(make, gateway, send, state):
     is_finished, is_unstarted = state in FINISHED, state in UNSTARTED
     assert repeat("ignore", unique=Unique("{k}")) == ("new" if is_finished else "same")
     assert repeat("raise", unique=Unique("{k}", on_conflict="raise")) == ("new" if is_finished else "error")
-    assert repeat("replace", unique=REPLACE) == ("new" if is_finished else "replaced" if is_unstarted else "same")
+    assert repeat("replace", unique=REPLACE) == ("replaced" if is_unstarted else "new")
     assert repeat("debounce", debounce=Debounce(0, key="{k}")) == ("replaced" if is_unstarted else "new")
-    assert repeat("period", unique=Unique("{k}", period=3600)) == "same"
+    assert repeat("period", unique=Unique("{k}", period=3600)) == (
+        "new" if state in ("cancelled", "expired") else "same"
+    )
     assert repeat("idempotent", idempotency_key="request", v="old") == "same"
 
 
@@ -78,7 +80,8 @@ def test_keys_are_separate_for_tenants_and_job_types_but_not_for_queues(make, se
     sync, other = make(unique=True), make("tests.second", unique=True)
 
     assert not any(send(each.s()).is_duplicate for each in (sync, sync.using(tenant="acme"), other))
-    assert send(sync.using(queue="elsewhere").s()).is_duplicate
+    with pytest.warns(RuntimeWarning, match="queue"):
+        assert send(sync.using(queue="elsewhere").s()).is_duplicate
     assert sorted(JobKey.objects.values_list("tenant__name", flat=True)) == ["acme", "default", "default"]
 
 
@@ -144,20 +147,13 @@ def test_repeats_delay_a_debounced_job_up_to_max_wait(make, move_clock):
     assert arguments_of(JobHandle(1)) == {"v": 24}
 
 
-def test_a_repeat_is_not_merged_into_a_job_that_would_expire_first(make, move_clock):
-    index = make(debounce=Debounce(60))
-    index.using(expires=100).enqueue()
-    move_clock("50 seconds")
-    assert not index.enqueue().is_duplicate
-
-
 def test_a_worker_is_notified_and_runs_a_replaced_job_in_its_place(make, heard, run_until_empty):
     sync = make(unique=REPLACE)
     first = sync.enqueue(v="old")
     assert heard() == {"default"}
     place = Job.objects.get().claim_order
 
-    sync.using(queue="ignored").enqueue(v="new")
+    sync.enqueue(v="new")
 
     assert heard() == {"default"}
     assert Job.objects.get().claim_order == place
@@ -221,7 +217,8 @@ def test_a_single_enqueue_is_one_statement_and_a_plain_job_touches_no_key(make):
     plain.enqueue(), sync.enqueue()
     with CaptureQueriesContext(connection) as queries:
         plain.enqueue(), sync.enqueue(k=2), sync.enqueue(k=2), plain.using(idempotency_key=1).enqueue()
-    assert ["insert_keyed_job" in query["sql"] for query in queries] == [False, True, True, True]
+    # A duplicate also reads the existing job.
+    assert ["insert_keyed_job" in query["sql"] for query in queries] == [False, True, True, False, True]
 
 
 def test_the_sql_function_has_the_current_definition(rows):
@@ -255,7 +252,6 @@ def test_pruning_deletes_only_free_keys_and_gets_past_held_ones(make, gateway, m
         lambda: {"unique": Unique("k")},
         lambda: {"unique": Unique(period=-1)},
         lambda: {"unique": Unique(on_conflict="update")},
-        lambda: {"unique": Unique(on_conflict="replace")},
         lambda: {"unique": REPLACE, "sequence_key": "{v}"},
         lambda: {"unique": True, "debounce": Debounce(1)},
         lambda: {"debounce": 5},

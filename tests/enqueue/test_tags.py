@@ -86,14 +86,14 @@ def test_invalid_tags_store_nothing(make):
         make("tests.other", tags=[7])
 
 
-def test_tags_roll_back_and_a_duplicate_adds_none(make):
+def test_tags_roll_back_and_a_duplicate_adds_its_own(make):
     sync = make(unique=True)
     with transaction.atomic():
         sync.using(tags="rolled back").enqueue()
         transaction.set_rollback(True)
     first, _, last = broker.enqueue_many(sync.using(tags=tag).s(k) for tag, k in [("a", 1), ("b", 1), ("c", 2)])
 
-    assert dict(JobTag.objects.values_list("tag", "job_id")) == {"a": first.id, "c": last.id}
+    assert dict(JobTag.objects.values_list("tag", "job_id")) == {"a": first.id, "b": first.id, "c": last.id}
 
 
 def test_an_argument_named_tags_is_not_a_tag(declare, run_until_empty):

@@ -103,7 +103,6 @@ def test_equal_values_have_the_same_unique_key(declare, run_until_empty, unique)
         (Decimal("1" * 40), Decimal("1" * 40 + ".0")),
         (Decimal("1" * 39 + "2"),) * 2,
         (noon, noon.astimezone(timezone(timedelta(hours=2)))),
-        (UUID(int=1), str(UUID(int=1))),
         (Status.PAID, "paid"),
         (LINE, Line(Decimal("1.1"))),
     ]

@@ -72,14 +72,13 @@ TABLES = {
     "job": Access(
         by_tenant(run_group_id="group"),
         producer="select insert delete update(state, available_at, claim_order, parked_on, parked_reason, unmet, "
-        "cancel_requested_at, cancel_requested_by, cancel_reason)",
-        operator="update(queue_id, priority, fair_tenant_id)",
+        "cancel_requested_at, cancel_requested_by, cancel_reason, queue_id, job_type_id, priority, max_attempts, "
+        "timeout_seconds, expires_at, deadline_at, fair_tenant_id, sequence_id)",
         worker="update",
     ),
     "job_payload": Access(
         policy(sees("live_job", "job_id"), check=sees("new_job", "job_id")),
-        producer="select insert delete update(arguments, version)",
-        worker="update(headers)",
+        producer="select insert delete update(arguments, version, headers, correlation_id)",
     ),
     "job_progress": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),
     "job_step": Access(policy(sees("job", "job_id")), producer="select delete", worker="insert update"),

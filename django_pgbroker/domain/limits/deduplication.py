@@ -1,23 +1,25 @@
 """``Unique``, ``Debounce`` and the keys that identify duplicate jobs."""
 
-import json
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import KW_ONLY, dataclass
 from hashlib import blake2b
-from typing import Literal, NamedTuple, get_args
+from typing import Any, Literal, NamedTuple, get_args
 from uuid import UUID
 
 from django_pgbroker.domain.arguments import HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
+from django_pgbroker.domain.limits.former_keys import write_former_key
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.options import Duration, read_duration
 from django_pgbroker.domain.plain import plain
-from django_pgbroker.domain.typed.encoding import for_key
+from django_pgbroker.domain.typed.handler_types import HandlerTypes
+from django_pgbroker.domain.typed.identity import Distinguish, identify, write_identity
 
 type OnConflict = Literal["ignore", "replace", "raise"]
-
-_CANONICAL = json.JSONEncoder(sort_keys=True, separators=(",", ":"), default=for_key)
+#: ``"skip"`` is like ``"ignore"``, but never changes the existing job.
+type ConflictAction = OnConflict | Literal["skip"]
 
 
 @dataclass(frozen=True)
@@ -28,8 +30,8 @@ class Unique:
         key: A template such as `"{account_id}"`. Defaults to all arguments.
         period: Also keep the key for this long after the job was enqueued, even if the job has finished. Pass a
             timedelta or seconds.
-        on_conflict: What a duplicate does. `"ignore"` returns the existing job. `"replace"` also gives it the new
-            arguments if it has not started. `"raise"` raises `DuplicateJob`.
+        on_conflict: What a duplicate does. `"ignore"` returns the existing job. `"replace"` gives it the new
+            arguments and options, or enqueues a job after it if it has started. `"raise"` raises `DuplicateJob`.
 
     Examples:
         ```python
@@ -50,16 +52,11 @@ class Unique:
                 raise InvalidOption(
                     f"on_conflict must be 'ignore', 'replace' or 'raise', got {show_value(self.on_conflict)}."
                 )
-            if self.on_conflict == "replace" and self.key is None:
-                raise InvalidOption(
-                    "on_conflict='replace' has no effect without a key, because duplicates then have the same "
-                    'arguments. Add a key such as key="{account_id}".'
-                )
 
 
 @dataclass(frozen=True)
 class Debounce:
-    """Merge a burst of enqueues into one job, which runs with the newest arguments.
+    """Merge a burst of enqueues into one job, which runs with the newest arguments and options.
 
     Args:
         wait: How long after the latest enqueue the job starts, as a timedelta or seconds.
@@ -88,7 +85,7 @@ class Debounce:
 class KeyRule(NamedTuple):
     """How a key is held. Durations are in seconds, and only a debounce has a ``wait``."""
 
-    on_conflict: OnConflict
+    on_conflict: ConflictAction
     period: float = 0
     wait: float | None = None
     max_wait: float | None = None
@@ -100,36 +97,58 @@ class JobKey(NamedTuple):
     Args:
         id: a hash of the tenant and the key, so keys can have any length and any characters.
         request: for an idempotency key, a hash of everything that must be the same in a duplicate.
+        former: other IDs that its holder may have, such as those of older code. For an idempotency key, other
+            values of ``request``.
     """
 
     id: str
     rule: KeyRule
     request: str | None = None
+    former: tuple[str, ...] = ()
 
-    def on_conflict(self, action: OnConflict) -> "JobKey":
+    def on_conflict(self, action: ConflictAction) -> "JobKey":
         """Return this key with a different action for a duplicate."""
         return self._replace(rule=self.rule._replace(on_conflict=action))
+
+    def list_kept(self) -> list["JobKey"]:
+        """Return the key that a started job keeps when a replacement takes this one, if the rule has replacements.
+
+        With it, the next replacement still finds the job if the first one has been cancelled or has expired.
+        """
+        is_replaced = self.rule.on_conflict == "replace" and self.rule.wait is None
+        return [JobKey(_hash(self.id, "kept"), KeyRule("skip"))] if is_replaced else []
 
 
 class Deduplication(NamedTuple):
     """The ``unique`` or ``debounce`` option of a job type."""
 
-    job_type: str
+    #: The job type's name, followed by its aliases.
+    names: tuple[str, ...]
     signature: HandlerSignature
+    types: HandlerTypes
     template: KeyTemplate | None
     rule: KeyRule
 
     def key_of(self, tenant: str, arguments: Mapping[str, object]) -> JobKey:
         """Return the key of a job with these arguments."""
         if self.template is None:
-            text = write_canonical(arguments, self.signature)
+            text = write_canonical(arguments, self.signature, self.types, Distinguish.ALL_TYPES)
         else:
-            text = self.template.render(arguments, self.signature)
-        return JobKey(_hash(tenant, self.job_type, text), self.rule)
+            text = self.template.render_distinct(arguments, self.signature, self.types.argument_hints)
+        texts = dict.fromkeys((text, write_former_key(self.template, arguments, self.signature)))
+        keys = [JobKey(_hash(tenant, name, each), self.rule) for name in self.names for each in texts]
+        others = (*keys[1:], *(kept for key in keys for kept in key.list_kept()))
+        return keys[0]._replace(former=tuple(each.id for each in others))
 
 
 def read_deduplication(
-    job_type: str, signature: HandlerSignature, unique: object, debounce: object, sequence: KeyTemplate | None
+    names: tuple[str, ...],
+    signature: HandlerSignature,
+    types: HandlerTypes,
+    *,
+    unique: object,
+    debounce: object,
+    sequence: KeyTemplate | None,
 ) -> Deduplication | None:
     """Return what ``@job`` declares. Raises ``ConfigurationError`` if an option is invalid."""
     if not isinstance(unique, bool | Unique | None):
@@ -147,7 +166,7 @@ def read_deduplication(
     else:
         return None
     if key is None:
-        return Deduplication(job_type, signature, None, rule)
+        return Deduplication(names, signature, types, None, rule)
     template = KeyTemplate.parse("key", key)
     template.check("key", signature)
     if rule.on_conflict == "replace" and sequence is not None and not {*sequence.names} <= {*template.names}:
@@ -155,7 +174,7 @@ def read_deduplication(
             f"Replacing a job's arguments could change its sequence_key={sequence.text!r}. Add the arguments of the "
             f"sequence key to key={key!r}."
         )
-    return Deduplication(job_type, signature, template, rule)
+    return Deduplication(names, signature, types, template, rule)
 
 
 def make_idempotency_key(given: object, tenant: str, seconds: float, request: tuple[str, ...]) -> JobKey:
@@ -164,16 +183,30 @@ def make_idempotency_key(given: object, tenant: str, seconds: float, request: tu
         raise InvalidOption(
             f"idempotency_key must be a non-empty string, an integer or a UUID, got {show_value(given)}."
         )
-    return JobKey(_hash(tenant, "", str(plain(given))), KeyRule("ignore", seconds), _hash(*request))
+    return JobKey(_hash(tenant, "", str(plain(given))), KeyRule("ignore", seconds), hash_request(request))
 
 
-def write_canonical(arguments: Mapping[str, object], signature: HandlerSignature) -> str:
+def hash_request(request: tuple[str, ...]) -> str:
+    """Return the ``request`` of an idempotency key."""
+    return _hash(*request)
+
+
+def write_canonical(
+    arguments: Mapping[str, object], signature: HandlerSignature, types: HandlerTypes, distinguish: Distinguish
+) -> str:
     """Return the same text for equivalent calls. Defaults are left out, so a new parameter changes no key."""
-    given = dict(arguments)
+    hints = types.argument_hints
+    given = {
+        name: identify(value, hints.get(name, hints.get("**", Any)), distinguish) for name, value in arguments.items()
+    }
     for name, is_required, _, default in signature.parameters:
-        if not is_required and name in given and type(given[name]) is type(default) and given[name] == default:
-            del given[name]
-    return _CANONICAL.encode(given)
+        if not is_required and name in given:
+            with suppress(TypeError, ValueError):  # The default cannot be stored.
+                pair = given[name], identify(default, hints[name], distinguish)
+                # Only the text tells True from 1.
+                if pair[0] == pair[1] and write_identity(pair[0]) == write_identity(pair[1]):
+                    del given[name]
+    return write_identity(given)
 
 
 def _hash(*parts: str) -> str:

@@ -5,13 +5,15 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from string import Formatter
-from typing import Self
+from typing import Any, Self
 
 from django_pgbroker.domain.arguments import HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, InvalidPayload, show_value
 from django_pgbroker.domain.names import suggest
 from django_pgbroker.domain.options import read_required_text
-from django_pgbroker.domain.typed.encoding import for_key, without_types
+from django_pgbroker.domain.typed.encoding import without_types
+from django_pgbroker.domain.typed.identity import Distinguish, identify, write_identity
+from django_pgbroker.domain.typed.records import dump_record, is_record
 
 
 @dataclass(frozen=True)
@@ -65,18 +67,42 @@ class KeyTemplate:
         for each in signature.parameters:
             if each.name in self.names and each.default is not None:
                 with suppress(InvalidPayload):
-                    found[each.name] = without_types(each.default)
+                    stored = without_types(each.default)
+                    # SQL only normalizes a string that has a stored type, and a default has none.
+                    found[each.name] = identify(each.default) if isinstance(stored, str) else stored
         return found
+
+    def list_values(self, arguments: Mapping[str, object], signature: HandlerSignature) -> list[object]:
+        """Return the argument or the default for each of ``names``."""
+        storable = self.defaults(signature)
+        values = {each.name: each.default for each in signature.parameters if each.name in storable} | dict(arguments)
+        return [values.get(name) for name in self.names]
 
     def render(self, arguments: Mapping[str, object], signature: HandlerSignature) -> str:
         """Return the key of a job. As in SQL, ``7`` and ``"7"`` give the same key, and ``None`` is empty."""
-        storable = self.defaults(signature)
-        values = {each.name: each.default for each in signature.parameters if each.name in storable} | dict(arguments)
-        return self.pattern % tuple(_write(values.get(name)) for name in self.names)
+        return self.pattern % tuple(map(_write, self.list_values(arguments, signature)))
+
+    def render_distinct(
+        self, arguments: Mapping[str, object], signature: HandlerSignature, hints: Mapping[str, Any]
+    ) -> str:
+        """Like ``render()``, but tell classes apart, and ``""`` from ``None``, and where one value ends."""
+        values = self.list_values(arguments, signature)
+        parts = list(map(_write, values))
+        marks = [_mark(value, hints.get(name, Any)) for name, value in zip(self.names, values, strict=True)]
+        separators = (self.pattern % (("\0",) * len(parts))).split("\0")[1:-1]
+        if any(marks) or any(separator[:1] in part for separator, part in zip(separators, parts, strict=False)):
+            return f"\0{write_identity([self.pattern, parts, marks])}"
+        return self.pattern % tuple(parts)
 
 
 def _write(value: object) -> str:
-    value = value if type(value) in (str, int) else for_key(value)
-    if value is None or isinstance(value, str):
-        return value or ""
-    return json.dumps(value, ensure_ascii=False, sort_keys=True, default=for_key)
+    data = identify(dump_record(value) if is_record(type(value)) else value)
+    if data is None or isinstance(data, str):
+        return data or ""
+    return json.dumps(data, ensure_ascii=False, sort_keys=True)
+
+
+def _mark(value: object, hint: Any) -> object:
+    """Return the classes of a value, which its text leaves out."""
+    typed = identify(value, hint, Distinguish.CLASSES)
+    return [typed] if value == "" or typed != identify(value) else None

@@ -37,9 +37,9 @@ def matches(value: Any, hint: Any) -> bool:
     if origin is Literal:
         return any(type(value) is type(part) and value == part for part in parts)
     if origin in _SEQUENCES and isinstance(value, list | tuple):
-        return isinstance(value, origin) and all(map(matches, value, _item_hints(origin, parts, len(value))))
+        return isinstance(value, origin) and all(map(matches, value, item_hints(origin, parts, len(value))))
     if (origin in _MAPPINGS or is_typeddict(origin)) and isinstance(value, Mapping):
-        return all(matches(value[key], each) for key, each in _member_hints(origin, parts, value).items())
+        return all(matches(value[key], each) for key, each in member_hints(origin, parts, value).items())
     if origin in (str, int, float, bool, NoneType, list, dict) or (isinstance(origin, type) and is_typed(origin)):
         return isinstance(value, int | float if origin is float else origin)
     return True
@@ -72,10 +72,10 @@ def convert(value: Any, hint: Any, entered: Entered | None = None) -> Any:
 
 def _build(value: Any, origin: Any, parts: tuple[Any, ...], entered: Entered | None) -> Any:
     if origin in _SEQUENCES and isinstance(value, list | tuple):
-        items = [convert(*pair, entered) for pair in zip(value, _item_hints(origin, parts, len(value)), strict=False)]
+        items = [convert(*pair, entered) for pair in zip(value, item_hints(origin, parts, len(value)), strict=False)]
         return tuple(items) if origin is tuple else items
     if (origin in _MAPPINGS or is_typeddict(origin) or is_record(origin)) and isinstance(value, Mapping):
-        members = {key: convert(value[key], each, entered) for key, each in _member_hints(origin, parts, value).items()}
+        members = {key: convert(value[key], each, entered) for key, each in member_hints(origin, parts, value).items()}
         return origin(**members) if is_record(origin) else members
     if is_pydantic(origin):
         return load_model(origin, without_types(value))
@@ -98,13 +98,13 @@ def _read_scalar(scalar: Scalar, value: str | float, entered: Entered | None) ->
     return found
 
 
-def _item_hints(origin: Any, parts: tuple[Any, ...], length: int) -> list[Any]:
+def item_hints(origin: Any, parts: tuple[Any, ...], length: int) -> list[Any]:
     if origin is tuple and ... not in parts:
         return [*parts, *[Any] * length]
     return [parts[0] if parts else Any] * length
 
 
-def _member_hints(origin: Any, parts: tuple[Any, ...], keys: Iterable[str]) -> dict[str, Any]:
+def member_hints(origin: Any, parts: tuple[Any, ...], keys: Iterable[str]) -> dict[str, Any]:
     if origin in _MAPPINGS:
         return dict.fromkeys(keys, parts[-1] if parts else Any)
     hints = field_hints(origin)

@@ -2,8 +2,6 @@
 
 import json
 from collections.abc import Mapping
-from datetime import UTC, datetime
-from decimal import MAX_EMAX, MAX_PREC, MIN_EMIN, Context, Decimal
 from enum import Enum
 from typing import Any
 
@@ -17,12 +15,10 @@ from django_pgbroker.domain.payload import (
     Encoder,
     encode_plain,
 )
-from django_pgbroker.domain.typed.annotations import KnownClasses, class_name, is_typed, needs_annotation
+from django_pgbroker.domain.typed.annotations import KnownClasses, class_name, needs_annotation
 from django_pgbroker.domain.typed.decoding import decode, split_types
-from django_pgbroker.domain.typed.records import dump_model, dump_record, is_pydantic, is_record, list_unset, load_model
+from django_pgbroker.domain.typed.records import dump_model, dump_record, is_pydantic, list_unset, load_model
 from django_pgbroker.domain.typed.scalars import SCALARS, find_scalar
-
-_EXACT = Context(MAX_PREC, Emin=MIN_EMIN, Emax=MAX_EMAX, traps=[])
 
 
 def encode(value: object, root: str, limit: int = LARGEST_PAYLOAD_BYTES, classes: KnownClasses | None = None) -> str:
@@ -67,22 +63,6 @@ def encode_result(value: object, limit: int = DEFAULT_LIMIT_BYTES, classes: Know
 def without_types(value: object) -> Any:
     """Return the plain JSON that is stored for a value."""
     return split_types(json.loads(encode(value, "value")))[0]
-
-
-def for_key(value: Any) -> Any:
-    """Return a JSON value that is the same for equal values. This is a ``default`` function for ``json.dumps()``."""
-    if isinstance(value, Enum):
-        return for_key(value.value)
-    if isinstance(value, Mapping):
-        return dict(value)
-    if is_record(type(value)):
-        return dump_record(value)
-    if isinstance(value, Decimal):
-        value = value.normalize(_EXACT)
-        return format(value, "f") if abs(value.adjusted()) < 100 else str(value)
-    if isinstance(value, datetime) and value.utcoffset() and datetime.min.year < value.year < datetime.max.year:
-        value = value.astimezone(UTC)
-    return without_types(value) if is_typed(type(value)) and type(value) is not tuple else value
 
 
 class _TypedEncoder(Encoder):

@@ -34,6 +34,11 @@ class HandlerTypes:
         return evaluate(annotations | dict(self._signature.other_annotations), self._owner)
 
     @cached_property
+    def argument_hints(self) -> dict[str, Any]:
+        """Like ``hints()``, but evaluated once, and ``Any`` where there is no annotation."""
+        return {name: Any if hint is inspect.Parameter.empty else hint for name, hint in self.hints().items()}
+
+    @cached_property
     def typed_parameters(self) -> dict[str, Any]:
         """The annotations of the parameters that contain a type that JSON lacks."""
         hints = self.hints()

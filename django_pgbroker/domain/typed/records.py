@@ -3,7 +3,7 @@
 import dataclasses
 import json
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import Any
 
 
@@ -36,9 +36,29 @@ def is_pydantic(kind: type) -> bool:
     return base is not None and hasattr(base, "model_dump_json") and base in kind.__mro__
 
 
-def dump_model(model: Any) -> Any:
-    """Return a pydantic model as plain JSON values."""
-    return json.loads(model.model_dump_json(by_alias=False, round_trip=True))
+def dump_model(model: Any, write: Callable[[Any, Any], Any] = lambda data, _: data) -> Any:
+    """Return a pydantic model as plain JSON values. Sets are sorted, because their order differs between processes.
+
+    Args:
+        write: receives the JSON and the original of each single value, and returns the JSON to use.
+    """
+    return _rewrite(json.loads(model.model_dump_json(by_alias=False, round_trip=True)), model, write)
+
+
+def _rewrite(data: Any, value: Any, write: Callable[[Any, Any], Any]) -> Any:
+    if getattr(type(value), "__pydantic_root_model__", False):
+        value = value.root
+    if not isinstance(data, dict | list):
+        return write(data, value)
+    if isinstance(data, dict) and not isinstance(value, Mapping):
+        return {name: _rewrite(each, getattr(value, name, None), write) for name, each in data.items()}
+    if not isinstance(value, Collection) or len(value) != len(data):  # The model has a serializer of its own.
+        return data
+    if isinstance(data, dict):
+        pairs = zip(data.items(), value.values(), strict=True)  # type: ignore[attr-defined]
+        return {name: _rewrite(each, part, write) for (name, each), part in pairs}
+    items = [_rewrite(each, part, write) for each, part in zip(data, value, strict=True)]
+    return sorted(items, key=json.dumps) if isinstance(value, set | frozenset) else items
 
 
 def list_unset(model: Any) -> list[str]:

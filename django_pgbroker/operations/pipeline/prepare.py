@@ -13,7 +13,7 @@ from django_pgbroker.domain.errors import InvalidOption, InvalidPayload, Unknown
 from django_pgbroker.domain.failures.backoff import RetryPolicy
 from django_pgbroker.domain.failures.stored_policy import write_retry
 from django_pgbroker.domain.job_spec import JobSpec, NewJob
-from django_pgbroker.domain.limits.deduplication import JobKey, make_idempotency_key, write_canonical
+from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, make_idempotency_key
 from django_pgbroker.domain.names import OWN_JOB_TYPES, check_queue_name, find_route, suggest
 from django_pgbroker.domain.options import (
     NO_OPTIONS,
@@ -36,9 +36,10 @@ from django_pgbroker.domain.workflows.dependencies import Links, read_links
 from django_pgbroker.operations.pipeline.route import choose_connection
 from django_pgbroker.plugins import capture_headers
 from django_pgbroker.registry import JobType
+from django_pgbroker.runtime.key_holders import describe_request
 from django_pgbroker.runtime.payloads import dump_arguments
 from django_pgbroker.runtime.running_claim import inherit
-from django_pgbroker.tenancy import choose_tenant, current_tenant
+from django_pgbroker.tenancy import choose_tenant
 
 NO_ARGUMENTS: Mapping[str, object] = MappingProxyType({})
 
@@ -68,7 +69,7 @@ def prepare_job(
         using = using or links.using
         options = options if options.tenant or not links.tenant else replace(options, tenant=links.tenant)
     spec = inherit(
-        _decide_by_defaults(job_type, current_tenant())
+        _decide_by_defaults(job_type, choose_tenant(None))
         if options is NO_OPTIONS
         else decide(job_type, options, settings)
     )
@@ -81,21 +82,33 @@ def prepare_job(
     is_occurrence = SCHEDULE_HEADER in own_headers
     keys: tuple[JobKey, ...] = ()
     if options.idempotency_key is not None:
-        # The request is stored as a plain hash, from which a short secret could be guessed.
-        public = {name: value for name, value in arguments.items() if name not in job_type.sensitive}
-        request = (job_type.name, write_canonical(public, job_type.signature), str(links and links.group_id))
-        keys = (make_idempotency_key(options.idempotency_key, spec.tenant, settings.idempotency_seconds, request),)
+        keys = (_make_request_key(job_type, arguments, options, spec.tenant, links and links.group_id),)
+    elif options.idempotency_conflict is not None:
+        raise InvalidOption("idempotency_conflict has no effect without idempotency_key. Add a key, or remove it.")
     if job_type.deduplication is not None:
         if links is not None and (links.group_id or not is_occurrence):
             raise InvalidOption(
                 f"Job type {job_type.name!r} uses unique or debounce, so its jobs cannot have depends_on, group or "
                 "key. Set these options on another job that enqueues this one."
             )
-        keys += (job_type.deduplication.key_of(spec.tenant, arguments),)
+        key = job_type.deduplication.key_of(spec.tenant, arguments)
+        if key.rule.wait and (options.delay or options.run_at):
+            # max_wait must not cut the caller's own delay short. The start time includes the wait already.
+            key = key._replace(rule=key.rule._replace(wait=0))
+        keys += (key,)
     ignores_quotas = is_occurrence or job_type.name in OWN_JOB_TYPES
     tags = job_type.tags if options.tags is None else job_type.tags + read_tags(options.tags)
     job = NewJob(spec, text, headers, using or settings.database, links, None, item, keys, ignores_quotas, tags)
     return job._replace(using=choose_connection(job)) if settings.has_several_databases and not using else job
+
+
+def _make_request_key(
+    job_type: JobType, arguments: Mapping[str, object], options: JobOptions, tenant: str, group_id: int | None
+) -> JobKey:
+    compared = None if options.idempotency_conflict == "ignore" else arguments
+    request, *former = describe_request(job_type, compared, group_id)
+    key = make_idempotency_key(options.idempotency_key, tenant, get_settings().idempotency_seconds, request)
+    return key._replace(former=tuple(map(hash_request, former)))
 
 
 def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping[str, Any]) -> str | None:
@@ -117,7 +130,7 @@ def _collect_headers(settings: Settings, retry: RetryPolicy | None, own: Mapping
 
 
 @lru_cache(maxsize=1024)
-def _decide_by_defaults(job_type: JobType, tenant: str | None) -> JobSpec:
+def _decide_by_defaults(job_type: JobType, tenant: str) -> JobSpec:
     return decide(job_type, JobOptions(tenant=tenant), get_settings())
 
 
@@ -146,7 +159,7 @@ def decide(job_type: JobType, options: JobOptions, settings: Settings) -> JobSpe
             MOST_ATTEMPTS,
         ),
         timeout_seconds=_decide_timeout(job_type, options.timeout, settings),
-        available=_debounce(job_type, _decide_start(options)),
+        available=_debounce(job_type, options, _decide_start(options)),
         expires=read_moment("expires", options.expires),
         deadline=read_moment("deadline", options.deadline),
         correlation_id=read_text("correlation_id", options.correlation_id),
@@ -182,9 +195,18 @@ def _decide_start(options: JobOptions) -> Instant:
     return NOT_GIVEN if options.run_at is None else Instant(at=read_time("run_at", options.run_at))
 
 
-def _debounce(job_type: JobType, start: Instant) -> Instant:
+def _debounce(job_type: JobType, options: JobOptions, start: Instant) -> Instant:
     wait = job_type.deduplication.rule.wait if job_type.deduplication else None
-    return start if wait is None else start._replace(seconds=max(wait, start.seconds or 0))
+    if wait is None:
+        return start
+    for name in ("expires", "deadline"):
+        seconds = read_moment(name, getattr(options, name)).seconds
+        if wait and seconds is not None and seconds <= wait:
+            raise InvalidOption(
+                f"{name} ({getattr(options, name)!r}) must be longer than the debounce wait of {job_type.name!r} "
+                f"({wait:g}s), or the job could never run."
+            )
+    return start._replace(seconds=max(wait, start.seconds or 0))
 
 
 def _first[T](*candidates: T | None) -> T:

@@ -11,7 +11,7 @@ from django_pgbroker.domain.workflows.dependencies import NO_LINKS, Edge, Target
 from django_pgbroker.operations.databases import open_caller_gateway
 from django_pgbroker.operations.pipeline.admit import admit, explain_taken_name, scope_of
 from django_pgbroker.operations.pipeline.backpressure import Demand, check_quotas, list_demands, record_usage
-from django_pgbroker.operations.pipeline.deduplicate import Deduplicator, Stored, check_duplicate
+from django_pgbroker.operations.pipeline.deduplicate import Deduplicator, Stored, accept_duplicate
 from django_pgbroker.operations.pipeline.offload import store_with_files
 from django_pgbroker.operations.pipeline.route import route
 from django_pgbroker.registry import registry
@@ -28,8 +28,8 @@ from django_pgbroker.store.errors import (
     wrap_database_error,
 )
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.limits.deduplication import insert_keyed_job
-from django_pgbroker.store.tags import insert_tags
+from django_pgbroker.store.limits.deduplication import find_holders, insert_keyed_job
+from django_pgbroker.store.tags import insert_tags, tag_existing_jobs
 from django_pgbroker.store.workflows.linked_jobs import StoredEdge, link_jobs
 from django_pgbroker.tenancy import Scope, require_tenant, unless_active
 
@@ -109,6 +109,8 @@ def store_jobs(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
         stored = _store_untagged(gateway, jobs)
         new = (position for position in range(len(jobs)) if position not in stored.duplicates)
         insert_tags(gateway, {stored.ids[position]: jobs[position] for position in new})
+        repeats = (position for position in stored.duplicates if jobs[position].keys[-1].rule.on_conflict != "skip")
+        tag_existing_jobs(gateway, [(stored.ids[position], jobs[position]) for position in repeats])
     return stored
 
 
@@ -131,12 +133,20 @@ def _store_rows(gateway: CallerGateway, jobs: Sequence[NewJob]) -> Stored:
         new = deduplicator.new
         if demands and has_keys:
             demands = list(list_demands(new, settings))
+            # A job that a duplicate moves is new to its queue, but not to its tenant.
+            if moved := deduplicator.list_moved():
+                check_quotas(
+                    gateway, [each for each in list_demands([*new, *moved], settings) if each.quota == "queue"]
+                )
         return deduplicator.finish(_store_within_quotas(gateway, new, demands) if new else [])
 
 
 def _try_one_statement(gateway: CallerGateway, job: NewJob) -> Stored | None:
     """Store a job that has a single key in one round trip. Return ``None`` if it needs the general path."""
     if len(job.keys) != 1 or job.links is not None:
+        return None
+    [key] = job.keys
+    if key.former and key.request is None and find_holders(gateway, key.former):
         return None
     try:
         result = insert_keyed_job(gateway, job)
@@ -149,13 +159,10 @@ def _try_one_statement(gateway: CallerGateway, job: NewJob) -> Stored | None:
         # Inside the general path's transaction, this would need a second connection.
         create_missing_names(gateway, {job.spec})
         return None
-    (job_id, request), is_duplicate = result
+    holder, is_duplicate = result
     if not is_duplicate:
-        return Stored([job_id])
-    if job.keys[0].rule.on_conflict == "replace":
-        return None
-    check_duplicate(job, job.keys[0], job_id, request)
-    return Stored([job_id], frozenset({0}))
+        return Stored([holder.job_id])
+    return Stored([holder.job_id], frozenset({0})) if accept_duplicate(gateway, job, holder) else None
 
 
 def _store_within_quotas(gateway: CallerGateway, jobs: Sequence[NewJob], demands: Sequence[Demand]) -> list[int]:

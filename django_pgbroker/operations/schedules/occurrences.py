@@ -285,7 +285,7 @@ def _prepare_single(
     job = _prepare(alias, spec.target, schedule, planned, more)
     # A schedule never changes an existing job. The scheduler skips a duplicate, and an operator gets an error.
     return job._replace(
-        keys=tuple(key.on_conflict("raise" if planned.cause in _BY_HAND else "ignore") for key in job.keys)
+        keys=tuple(key.on_conflict("raise" if planned.cause in _BY_HAND else "skip") for key in job.keys)
     )
 
 

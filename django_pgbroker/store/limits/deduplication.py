@@ -1,8 +1,7 @@
 """Lock, read, take and prune deduplication keys."""
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterable
 from datetime import UTC, datetime
-from itertools import batched
 from typing import NamedTuple
 
 from django_pgbroker.domain.job_spec import NewJob
@@ -11,22 +10,13 @@ from django_pgbroker.store.arrays import array_of_integers, array_of_numbers, ar
 from django_pgbroker.store.enqueue import write_spec
 from django_pgbroker.store.gateway import CallerGateway, Gateway
 
-#: Limits the size of one statement.
-_REPLACED_AT_ONCE = 500
-
 
 class Holder(NamedTuple):
-    """The job that holds a key, and the ``request`` of an idempotency key."""
+    """The job that holds a key, the ``request`` of an idempotency key, and the seconds left of the key's period."""
 
     job_id: int
     request: str | None
-
-
-class Unstarted(NamedTuple):
-    """A locked job that has not started. Both values are seconds."""
-
-    age: float
-    expires_in: float | None
+    held_for: float = 0
 
 
 class PrunePosition(NamedTuple):
@@ -59,7 +49,7 @@ def lock_keys(gateway: CallerGateway, keys: Collection[str]) -> dict[str, Holder
 
 def find_holders(gateway: CallerGateway, keys: Collection[str]) -> dict[str, Holder]:
     rows = gateway.fetch("find_key_holders", {"keys": array_of_texts(keys)})
-    return {key.hex: Holder(job_id, request and request.hex) for key, job_id, request in rows}
+    return {key.hex: Holder(job_id, request and request.hex, held_for) for key, job_id, request, held_for in rows}
 
 
 def take_keys(gateway: CallerGateway, taken: Collection[tuple[JobKey, int, str]]) -> None:
@@ -82,32 +72,15 @@ def release_key(gateway: CallerGateway, key: JobKey, job_id: int) -> None:
     gateway.execute("release_job_key", {"key": key.id, "job_id": job_id})
 
 
-def lock_unstarted_jobs(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, Unstarted]:
-    """Lock those of the jobs that have not started."""
-    rows = gateway.fetch("lock_unstarted_jobs", {"ids": array_of_integers(ids)})
-    return {job_id: Unstarted(age, expires_in) for job_id, age, expires_in in rows}
-
-
-def replace_arguments(gateway: CallerGateway, newest: Mapping[int, NewJob]) -> frozenset[str]:
-    """Give locked jobs the arguments of their duplicates, and return the names of their queues."""
-    queues: set[str] = set()
-    for ids in batched(sorted(newest), _REPLACED_AT_ONCE):
-        jobs = [newest[job_id] for job_id in ids]
-        params = {
-            "ids": array_of_integers(ids),
-            "arguments": array_of_texts(job.arguments for job in jobs),
-            "versions": array_of_integers(job.spec.version for job in jobs),
-            "waits": array_of_numbers(job.keys[-1].rule.wait for job in jobs),
-            "max_waits": array_of_numbers(job.keys[-1].rule.max_wait for job in jobs),
-        }
-        queues.update(queue for (queue,) in gateway.fetch("replace_arguments", params))
-    return frozenset(queues)
-
-
 def find_archived_arguments(gateway: CallerGateway, ids: Iterable[int]) -> dict[int, tuple[str, int]]:
     """Return the arguments of finished jobs as JSON text, and their versions."""
     rows = gateway.fetch("find_archived_arguments", {"ids": array_of_integers(ids)})
     return {job_id: (text, version) for job_id, text, version in rows}
+
+
+def find_older_jobs(gateway: CallerGateway, names: Iterable[str], version: int) -> list[tuple[int, str, float]]:
+    """Return the ID, tenant and age of each unfinished job with one of these names and an older version."""
+    return gateway.fetch("find_older_jobs", {"names": array_of_texts(names), "version": version})
 
 
 def prune_keys(gateway: Gateway, after: PrunePosition, batch: int) -> tuple[int, PrunePosition | None]:

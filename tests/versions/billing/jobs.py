@@ -2,8 +2,10 @@
 
 import time
 from dataclasses import dataclass
+from datetime import datetime
 from decimal import Decimal
 from pathlib import Path
+from uuid import UUID
 
 from django_pgbroker import Concurrency, Constant, Debounce, RateLimit, Unique, job
 
@@ -54,6 +56,10 @@ def notify(account):
 @job("billing.sync", unique=True)
 def sync(value, page=1):
     return value
+
+
+@job("billing.settle", unique=True)
+def settle(account: UUID, amount: Decimal | None, at: datetime, lines: list[Line]): ...
 
 
 @job("billing.refresh", unique=Unique(key="{value}", period=3600))

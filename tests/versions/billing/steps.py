@@ -89,9 +89,14 @@ def check_batches():
 
 def enqueue_keyed():
     """Enqueue jobs that hold their keys, whether they wait or finish, and return them with their results."""
+    typed = (UUID(int=7), Decimal("19.90"), TYPED[-1], LINES)
     for tenant in ("default", "acme"):
+        yield jobs.settle.using(tenant=tenant, delay=3600).enqueue(*typed), None
+        yield jobs.settle.using(tenant=tenant, delay=3600, idempotency_key="typed").enqueue(*typed[:3], []), None
         for number, value in enumerate(VALUES):
-            yield jobs.sync.using(tenant=tenant, delay=3600).enqueue(value), value
+            # Without an annotation, newer code adds the value's type to a unique key, so 0.2.0 cannot find it.
+            if recall()["is_from_0_2"] or not isinstance(value, UUID | Decimal | datetime):
+                yield jobs.sync.using(tenant=tenant, delay=3600).enqueue(value), value
             yield jobs.pay.using(tenant=tenant, idempotency_key=f"request-{number}").enqueue(value), value
         for value in SCALARS:
             yield jobs.refresh.using(tenant=tenant).enqueue(value), value
@@ -101,6 +106,7 @@ def enqueue_keyed():
 
 
 def take_keys():
+    remember(is_from_0_2=not hasattr(broker, "__version__"))
     handles = [handle for handle, _ in enqueue_keyed()]
     assert not any(handle.is_duplicate for handle in handles)
     remember(keyed=[handle.id for handle in handles])

@@ -1,0 +1,113 @@
+"""Decide what happens to an enqueue whose unique or debounce key is held by another job."""
+
+from enum import Enum, auto
+from math import inf
+from typing import NamedTuple
+
+from django_pgbroker.domain.limits.deduplication import KeyRule
+
+#: Start times that differ by fewer seconds count as the same.
+_TOLERANCE = 1.0
+
+
+class Terms(NamedTuple):
+    """The options of a job or an enqueue. Times are in seconds from now, and ``retry`` is its stored policy."""
+
+    queue: str
+    priority: int
+    max_attempts: int
+    timeout: int
+    retry: object
+    created_by: str | None
+    starts_in: float
+    expires_in: float = inf
+    deadline_in: float = inf
+
+
+class KeyHolder(NamedTuple):
+    """An unfinished job that holds a key.
+
+    Args:
+        age: the seconds since it was enqueued.
+        has_started: whether its handler has ever been called, or is about to be.
+        is_followed: whether a job of another type comes after it in its sequence.
+    """
+
+    job_type: str
+    version: int
+    terms: Terms
+    age: float = 0
+    is_running: bool = False
+    has_started: bool = False
+    is_cancelled: bool = False
+    is_followed: bool = False
+
+    @property
+    def can_run(self) -> bool:
+        return not self.is_cancelled and (self.is_running or self.terms.expires_in > 0)
+
+
+class Merge(Enum):
+    """The result for the newer call."""
+
+    #: It resolves to the existing job.
+    DUPLICATE = auto()
+    #: The existing job gets its arguments and options.
+    REPLACE = auto()
+    #: A new job takes the key, and starts after the existing job and the key's period have ended.
+    FOLLOW = auto()
+    #: A new job takes the key.
+    NEW = auto()
+    #: A new job leaves the key to the existing one, because it expires before it can start.
+    WITHOUT_KEY = auto()
+
+
+def decide_merge(rule: KeyRule, asked: Terms, holder: KeyHolder | None, *, is_own: bool = False) -> Merge:
+    """Return the result for a call with the options ``asked``.
+
+    Args:
+        holder: ``None`` for a finished job whose period still runs.
+        is_own: whether the call comes from the holder's own handler.
+    """
+    if rule.wait is not None:
+        # A stream of repeats could otherwise keep the row locked after max_wait, and keep workers away.
+        if holder is None or not _is_replaceable(holder) or holder.age >= (rule.max_wait or inf):
+            return Merge.NEW
+    elif holder is not None and not holder.can_run:
+        return Merge.FOLLOW if holder.is_running else Merge.NEW
+    if rule.on_conflict in ("raise", "skip"):
+        return Merge.DUPLICATE
+    if rule.on_conflict == "ignore":
+        # A job's own call without a delay is probably a side effect such as post_save, which would repeat forever.
+        is_next_run = is_own and asked.starts_in > 0
+        return Merge.FOLLOW if is_next_run or (holder and holder.is_followed) else Merge.DUPLICATE
+    if asked.expires_in <= asked.starts_in:
+        return Merge.WITHOUT_KEY
+    return Merge.REPLACE if holder and _is_replaceable(holder) else Merge.FOLLOW
+
+
+def _is_replaceable(holder: KeyHolder) -> bool:
+    return holder.can_run and not (holder.has_started or holder.is_followed)
+
+
+def asks_nothing_new(asked: Terms, holder: KeyHolder | None) -> bool:
+    """Return whether a job that has started can stand in for a call with the same arguments."""
+    is_fit = holder is None or (holder.can_run and not holder.is_followed and not list_ignored(asked, holder))
+    return is_fit and asked.starts_in == 0
+
+
+def needs_more_time(asked: Terms, holder: KeyHolder) -> bool:
+    """Return whether a waiting job could expire although its duplicate would not."""
+    terms = holder.terms
+    return not holder.is_running and (terms.expires_in < asked.expires_in or terms.deadline_in < asked.deadline_in)
+
+
+def list_ignored(asked: Terms, holder: KeyHolder) -> list[str]:
+    """Return the options of a duplicate that the existing job doesn't have."""
+    terms = holder.terms
+    names = ("queue", "priority", "max_attempts", "timeout", "retry")
+    ignored = [name for name in names if getattr(asked, name) != getattr(terms, name)]
+    is_late = not holder.has_started and terms.starts_in > asked.starts_in + _TOLERANCE
+    # Repeating a call with the same delay asks for nothing new.
+    is_early = asked.starts_in > terms.starts_in + holder.age + _TOLERANCE
+    return [*ignored, "start time"] if is_late or is_early else ignored

@@ -1,0 +1,131 @@
+"""Find the jobs that hold keys, including jobs that older code stored under another name, version or key."""
+
+from collections.abc import Iterable, Mapping
+from itertools import batched
+
+from django.db import OperationalError
+
+from django_pgbroker import telemetry
+from django_pgbroker.domain.forwarding import forwarding_target, read_envelope
+from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, write_canonical
+from django_pgbroker.domain.limits.former_keys import write_former_key
+from django_pgbroker.domain.typed.identity import Distinguish
+from django_pgbroker.registry import JobType, registry
+from django_pgbroker.runtime.payloads import load_key_arguments
+from django_pgbroker.store.gateway import CallerGateway
+from django_pgbroker.store.limits.deduplication import Holder, find_holders, find_older_jobs, lock_keys, take_keys
+from django_pgbroker.store.limits.merging import StoredCall, find_abandoned, find_stored_calls
+
+_JOBS_AT_ONCE = 500
+#: An open transaction that is enqueueing a duplicate must not keep a worker from starting.
+_LOCK_TIMEOUT_MILLISECONDS = 2_000
+
+
+def describe_request(
+    job_type: JobType, arguments: Mapping[str, object] | None, group_id: int | None
+) -> list[tuple[str, ...]]:
+    """Return everything that must be the same when an idempotency key is repeated, then its forms in older code.
+
+    ``arguments=None`` allows any arguments.
+    """
+    texts = [""]
+    if arguments is not None:
+        # The request is stored as a plain hash, from which a short secret could be guessed.
+        public = {name: value for name, value in arguments.items() if name not in job_type.sensitive}
+        signature = job_type.signature
+        # Under one key, a value and its text are the same request.
+        texts = [
+            write_canonical(public, signature, job_type.types, Distinguish.CLASSES),
+            write_former_key(None, public, signature),
+        ]
+    return [(name, text, str(group_id)) for name in job_type.names for text in dict.fromkeys(texts)]
+
+
+def is_same_request(gateway: CallerGateway, key: JobKey, tenant: str, holder: Holder) -> bool:
+    """Return whether a call repeats the one that took its idempotency key."""
+    if holder.request == key.request:
+        return True
+    call = find_stored_calls(gateway, [holder.job_id]).get(holder.job_id)
+    if call is None:
+        return holder.request in key.former
+    if forwarding_target(call.job_type):
+        envelope = read_envelope(call.headers)
+        call = call._replace(job_type=envelope.get("job_type", ""), version=envelope.get("version", 1))
+    if (known := registry.find(call.job_type)) is None:
+        return False
+    forms = (None, load_key_arguments(known, call.arguments, call.version, tenant))
+    return any(key.request == hash_request(describe_request(known, each, call.run_group_id)[0]) for each in forms)
+
+
+def lock_and_find_holders(gateway: CallerGateway, keys: Iterable[tuple[JobKey, str]]) -> dict[str, Holder]:
+    """Lock keys, each given with its tenant, and return the holders of those that are held."""
+    by_id = {key.id: (key, tenant) for key, tenant in keys}
+    holders = _without_abandoned(gateway, lock_keys(gateway, by_id))
+    wanted = {
+        former: (key, tenant)
+        for key, tenant in by_id.values()
+        if key.request is None and key.id not in holders
+        for former in key.former
+    }
+    found = _without_abandoned(gateway, find_holders(gateway, wanted)) if wanted else {}
+    calls = find_stored_calls(gateway, {holder.job_id for holder in found.values()})
+    # A job that was deleted within its period cannot be compared, and counts as the same.
+    return holders | {
+        wanted[former][0].id: holder
+        for former, holder in sorted(found.items(), key=lambda item: item[1].job_id)
+        if holder.job_id not in calls or has_key(calls[holder.job_id], *wanted[former])
+    }
+
+
+def _without_abandoned(gateway: CallerGateway, holders: dict[str, Holder]) -> dict[str, Holder]:
+    in_period = {name: each.job_id for name, each in holders.items() if each.request is None and each.held_for > 0}
+    abandoned = find_abandoned(gateway, in_period.values())
+    return {name: each for name, each in holders.items() if in_period.get(name) not in abandoned}
+
+
+def compute_key(job_type: JobType, tenant: str, arguments: str, version: int) -> JobKey:
+    """Return the unique or debounce key that today's code gives a job with this JSON text."""
+    assert job_type.deduplication is not None
+    return job_type.deduplication.key_of(tenant, load_key_arguments(job_type, arguments, version, tenant))
+
+
+def has_key(call: StoredCall, key: JobKey, tenant: str) -> bool:
+    """Return whether today's code would give a stored job this unique or debounce key."""
+    known = registry.find(call.job_type)
+    if known is None or known.deduplication is None:
+        return False
+    return compute_key(known, tenant, call.arguments, call.version).id == key.id
+
+
+def update_older_keys(gateway: CallerGateway, job_type: JobType) -> None:
+    """Give the unfinished jobs of older versions the keys of their upcast arguments, unless a duplicate has them."""
+    for jobs in batched(find_older_jobs(gateway, job_type.names, job_type.version), _JOBS_AT_ONCE):
+        calls = find_stored_calls(gateway, [job_id for job_id, _, _ in jobs])
+        wanted: dict[str, tuple[JobKey, int, str]] = {}
+        for job_id, tenant, age in jobs:
+            if call := calls.get(job_id):
+                key = compute_key(job_type, tenant, call.arguments, call.version)
+                rule = key.rule._replace(period=max(key.rule.period - age, 0))
+                wanted.setdefault(key.id, (key._replace(rule=rule), job_id, tenant))
+        try:
+            _take_unless_held(gateway, wanted)
+        except OperationalError as error:
+            message = f"Could not update the keys of older {job_type.name} jobs, so they may be enqueued again: {error}"
+            telemetry.warning("job.keys_not_updated", message)
+            return
+
+
+def _take_unless_held(gateway: CallerGateway, wanted: dict[str, tuple[JobKey, int, str]]) -> None:
+    held = find_holders(gateway, wanted)
+    if not (
+        missing := [name for name, (_, job_id, _) in wanted.items() if name not in held or held[name][0] != job_id]
+    ):
+        return
+    with gateway.all_or_nothing(_LOCK_TIMEOUT_MILLISECONDS):
+        holders = _without_abandoned(gateway, lock_keys(gateway, missing))
+        calls = find_stored_calls(gateway, {holder.job_id for holder in holders.values()})
+        for name, holder in holders.items():
+            key, _, tenant = wanted[name]
+            if holder.job_id not in calls or has_key(calls[holder.job_id], key, tenant):
+                missing.remove(name)
+        take_keys(gateway, [wanted[name] for name in missing])
