@@ -5,15 +5,20 @@ from contextvars import ContextVar, Token
 from typing import NamedTuple
 
 from django_pgbroker.conf import get_settings
+from django_pgbroker.domain.caller_warnings import warn_caller
 from django_pgbroker.domain.errors import WrongTenant
 from django_pgbroker.domain.names import DEFAULT_TENANT, check_tenant_name
 
 
 class Scope(NamedTuple):
-    """No tenant, some tenants or all of them."""
+    """No tenant, some tenants or all of them.
+
+    Unless there is exactly one, new objects belong to ``default``. That is ``None`` in a chunk of several tenants.
+    """
 
     names: tuple[str, ...] = ()
     is_all: bool = False
+    default: str | None = DEFAULT_TENANT
 
     def includes(self, name: str) -> bool:
         return self.is_all or name in self.names
@@ -72,7 +77,11 @@ def choose_tenant(given: str | None) -> str:
     """Return the tenant of a new object: the given one, then the active one, then the default."""
     if given is not None:
         return check_tenant_name(given)
-    return active_scope.get().only or DEFAULT_TENANT
+    scope = active_scope.get()
+    if scope.default is None:
+        message = f"This chunk has jobs of several tenants, so {DEFAULT_TENANT!r} is used. Pass tenant=job.ctx.tenant."
+        warn_caller(message)
+    return scope.only or scope.default or DEFAULT_TENANT
 
 
 def require_tenant(given: str | None) -> str:
@@ -91,7 +100,14 @@ def unless_active(scope: Scope) -> Scoped:
 
 def scope_of_job(name: str | None) -> Scope:
     """Return the scope for the handler, hooks and signal receivers of a job that belongs to this tenant."""
-    return Scope((name,)) if name and get_settings().tenancy else NO_TENANT
+    if not name:
+        return NO_TENANT
+    return Scope((name,)) if get_settings().tenancy else Scope(default=name)
+
+
+def scope_of_chunk(names: set[str]) -> Scope:
+    """Like ``scope_of_job()``. Only with ``TENANCY`` off can a chunk have jobs of several tenants."""
+    return scope_of_job(min(names)) if len(names) == 1 else Scope(default=None)
 
 
 def is_limited() -> bool:

@@ -15,7 +15,6 @@ from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.signal_sender import HookCall, Sending, send_later
 from django_pgbroker.runtime.waiting_log import tell_quarantined
 from django_pgbroker.signals import job_dead, job_failed, job_lost, job_retried
-from django_pgbroker.tenancy import scope_of_job
 
 
 class TakenBack(NamedTuple):
@@ -59,7 +58,7 @@ def _choose_signals(job: TakenBack, job_type: JobType | None) -> list[Sending]:
         "job_id": job.id,
         "job_type": job.job_type,
         "queue": job.queue,
-        "tenant": scope_of_job(job.tenant).only,
+        "tenant": job.tenant,
         "attempt": job.attempt,
     }
     ended = {**told, "outcome": job.outcome, "reason": job.reason, "error": None, "run_seconds": None}
@@ -89,7 +88,7 @@ def _describe(job: TakenBack) -> JobFailure:
         job_id=job.id,
         job_type=job.job_type,
         queue=job.queue,
-        tenant=scope_of_job(job.tenant).only,
+        tenant=job.tenant,
         attempt=job.attempt,
         outcome=job.outcome,
         next_state=job.next_state,

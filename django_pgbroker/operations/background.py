@@ -33,7 +33,7 @@ def background_job(name: str) -> Callable[[Callable[..., Any]], JobType]:
     def decorate(handler: Callable[..., Any]) -> JobType:
         @wraps(handler)
         def run(*, ctx: Any, **arguments: Any) -> Any:
-            names, is_all = ctx.headers.get(_SCOPE_HEADER, active_scope.get())
+            names, is_all = ctx.headers.get(_SCOPE_HEADER, active_scope.get()[:2])
             with Scoped(Scope(tuple(names), is_all)):
                 return handler(ctx=ctx, **arguments)
 

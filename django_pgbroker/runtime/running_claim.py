@@ -4,6 +4,7 @@ from contextvars import ContextVar
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.job_spec import JobSpec
+from django_pgbroker.domain.names import DEFAULT_TENANT
 from django_pgbroker.domain.records import ClaimedJob
 from django_pgbroker.telemetry import report_correlation_id
 from django_pgbroker.tenancy import active_scope, scope_of_job
@@ -14,7 +15,7 @@ running_claim: ContextVar[ClaimedJob | None] = ContextVar("pgbroker_running_clai
 def enter_job(claim: ClaimedJob) -> None:
     """Make the job and its tenant current. Call this in a context that is discarded when the job ends."""
     running_claim.set(claim)
-    if get_settings().tenancy:
+    if claim.tenant_name != DEFAULT_TENANT or get_settings().tenancy:
         active_scope.set(scope_of_job(claim.tenant_name))
 
 

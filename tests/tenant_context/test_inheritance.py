@@ -81,10 +81,9 @@ def test_follow_up_jobs_inherit(declare, child, settings, run_until_empty, *, ki
 
     for name, handle in handles.items():
         setting, plain, explicit = handle.result()
-        owner = name if is_on else "default"
         assert setting == (name if is_on else "")
-        assert describe(plain) == (owner, f"for {name}", f"job {handle.id}")
-        assert describe(explicit) == (owner, "own", "me")
+        assert describe(plain) == (name, f"for {name}", f"job {handle.id}")
+        assert describe(explicit) == (name, "own", "me")
 
 
 @dataclass
@@ -105,6 +104,40 @@ def test_a_chunk_has_one_tenant(declare, run_until_empty, is_inline):
 
     assert sorted(calls) == [("a", ["a"] * 3), ("b", ["b"] * 3)]
     assert current_tenant() is None
+
+
+@pytest.mark.parametrize("kind", ["handler", "chunk", "hook"])
+def test_without_tenancy_each_tenant_gets_its_own_unique_follow_up(declare, settings, kind):
+    settings.PGBROKER = {**settings.PGBROKER, "TENANCY": False}
+    follow_up = declare("tests.follow_up", unique=True)(lambda: None).using(delay=60)
+    options, handler = {
+        "handler": ({}, lambda: follow_up.enqueue().id),
+        "chunk": ({"chunk": 10, "arguments": dict}, lambda jobs: follow_up.enqueue() and None),
+        "hook": ({"max_attempts": 1, "on_dead": lambda failure: follow_up.enqueue()}, lambda: 1 / 0),
+    }[kind]
+    parent = declare("tests.parent", **options)(handler)
+
+    for name in ("acme", "globex"):
+        parent.using(tenant=name).enqueue()
+        run_jobs(raise_errors=False)
+
+    assert sorted(Job.objects.values_list("tenant__name", flat=True)) == ["acme", "globex"]
+
+
+def test_a_chunk_of_several_tenants_is_told_to_choose_one(declare, child, settings):
+    settings.PGBROKER = {**settings.PGBROKER, "TENANCY": False}
+
+    @declare(chunk=10, arguments=dict)
+    def collect(jobs):
+        for job in jobs:
+            child.using(tenant=job.ctx.tenant).enqueue()
+        with pytest.warns(RuntimeWarning, match="tenant="):
+            child.enqueue()
+
+    broker.enqueue_many(collect.using(tenant=name).s() for name in "ab")
+    run_jobs(collect)
+
+    assert sorted(Job.objects.values_list("tenant__name", flat=True)) == ["a", "b", "default"]
 
 
 @pytest.mark.parametrize("is_lost", [True, False])

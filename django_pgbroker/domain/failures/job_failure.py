@@ -16,7 +16,7 @@ class JobFailure:
         job_id: The job's ID.
         job_type: The name of the job type.
         queue: The name of the queue.
-        tenant: The name of the tenant, or `None` if the job was reclaimed from its worker and `TENANCY` is off.
+        tenant: The name of the tenant.
         attempt: The attempt number, starting at 1.
         outcome: How the attempt finished. `outcome.label` is a string such as `"failed"` or `"timed_out"`.
         next_state: The job's new state. In `on_lost`, this state was not applied.
@@ -30,7 +30,7 @@ class JobFailure:
     job_id: int
     job_type: str
     queue: str
-    tenant: str | None
+    tenant: str
     attempt: int
     outcome: Outcome
     next_state: JobState

@@ -30,7 +30,7 @@ from django_pgbroker.runtime.redaction import redacting
 from django_pgbroker.runtime.running_claim import enter_job
 from django_pgbroker.runtime.session_limits import find_exceeded, limit_sessions
 from django_pgbroker.runtime.tracing import find_tracer
-from django_pgbroker.tenancy import Scoped, scope_of_job
+from django_pgbroker.tenancy import Scoped, scope_of_chunk
 from django_pgbroker.worker.handlers.atomic import AtomicLink, run_atomic
 from django_pgbroker.worker.handlers.changed_code import ArgumentLoader, NotStarted, may_have_old_limit_keys
 from django_pgbroker.worker.handlers.chunk import ChunkJob, ChunkJudge
@@ -127,7 +127,8 @@ class Executor:
         """
         job_type = self._directory.job_types[claims[0].job_type_id]
         is_sensitive = any(has_secrets(job_type, claim.arguments) for claim in claims)
-        with Scoped(scope_of_job(claims[0].tenant_name)), redacting() if is_sensitive else nullcontext():
+        scope = scope_of_chunk({claim.tenant_name for claim in claims})
+        with Scoped(scope), redacting() if is_sensitive else nullcontext():
             if self._tracer is None:
                 return self._execute_chunk(claims, region)
             with self._tracer.process(claims, self._directory.identify, is_chunk=True) as verdicts:
