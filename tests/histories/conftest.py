@@ -6,7 +6,9 @@ import pytest
 
 from tests.histories.database import BrokerOfHistories
 
-pytest.register_assert_rewrite("tests.histories.machine", "tests.histories.limit_machine")
+pytest.register_assert_rewrite(
+    "tests.histories.machine", "tests.histories.limit_machine", "tests.histories.feature_machine"
+)
 
 
 @pytest.fixture
