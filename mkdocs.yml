@@ -60,11 +60,7 @@ nav:
           - how-to/errors.md
           - how-to/breakers.md
           - how-to/quarantine.md
-      - Control the flow:
-          - how-to/unique-jobs.md
-          - how-to/limits.md
-          - how-to/fair-queues.md
-          - how-to/backpressure.md
+      - how-to/limits.md
       - Workflows and schedules:
           - how-to/workflows.md
           - how-to/workflow-operations.md
@@ -97,7 +93,6 @@ nav:
           - how-to/tags.md
           - how-to/operate.md
           - how-to/queues.md
-          - how-to/change-limits.md
           - how-to/permissions.md
           - how-to/doctor.md
       - Protect data:

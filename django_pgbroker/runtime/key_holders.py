@@ -9,6 +9,7 @@ from django_pgbroker import telemetry
 from django_pgbroker.domain.forwarding import forwarding_target, read_envelope
 from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, write_canonical
 from django_pgbroker.domain.limits.former_keys import write_former_key
+from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.typed.identity import Distinguish
 from django_pgbroker.registry import JobType, registry
 from django_pgbroker.runtime.payloads import load_key_arguments
@@ -103,7 +104,8 @@ def update_older_keys(gateway: CallerGateway, job_type: JobType) -> None:
         calls = find_stored_calls(gateway, [job_id for job_id, _, _ in jobs])
         wanted: dict[str, tuple[JobKey, int, str]] = {}
         for job_id, tenant, age in jobs:
-            if call := calls.get(job_id):
+            # A storage outage must not keep a worker from starting.
+            if (call := calls.get(job_id)) and FILE_KEY not in call.arguments:
                 key = compute_key(job_type, tenant, call.arguments, call.version)
                 rule = key.rule._replace(period=max(key.rule.period - age, 0))
                 wanted.setdefault(key.id, (key._replace(rule=rule), job_id, tenant))
