@@ -113,7 +113,7 @@ def update_older_keys(gateway: CallerGateway, job_type: JobType) -> None:
             _take_unless_held(gateway, wanted)
         except OperationalError as error:
             message = f"Could not update the keys of older {job_type.name} jobs, so they may be enqueued again: {error}"
-            telemetry.warning("job.keys_not_updated", message)
+            telemetry.warning("keys.not_updated", message)
             return
 
 

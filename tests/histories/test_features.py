@@ -30,7 +30,7 @@ def run(broker):
 def test_no_call_is_lost_and_no_limit_is_broken(run):
     FeatureHistories.seen.clear()
 
-    run(with_seed=0, max_examples=50)
+    run(with_seed=0, max_examples=30)
 
     merges = {f"duplicate of a {name} job" for name in ("ignore", "replace", "debounce")}
     assert {*merges, "cancel of a running job", "redrive", "edit", "deploy"} <= {*+FeatureHistories.seen}

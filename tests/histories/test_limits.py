@@ -56,7 +56,7 @@ MUTANTS = [
     ("admit_jobs", "set state = 4,", "set state = 4, attempt = attempt + 1,"),
     ("admit_jobs", "and (rank <= free or not needs_free_slot)", ""),
     ("lock_job_keys", "where scope = 2 and", "where false and"),
-    ("lock_job_keys", "select given ->> jsonb_array_elements_text", "select '{}'::jsonb ->> jsonb_array_elements_text"),
+    ("lock_job_keys", "given -> argument", "'{}'::jsonb -> argument"),
     ("lock_job_keys", "and own.kind = job_limit.kind", "and false"),
     ("wake_parked_jobs", "where is_sequence and jobs > 0", "where false"),
     ("wake_parked_jobs", "parked_on = null", "parked_on = null, claim_order = pgbroker.clock()"),

@@ -23,8 +23,8 @@ def test_once_runs_each_duty_and_says_what_it_did(rows, capsys):
         "retention_rules", "audit_pruner", "sampler",
         "stat_pruner", "stat_summarizer",
         "unknown_types", "error_grouper", "error_pruner", "blocked_sweeper", "workflow_pruner",
-        "group_sealer", "limit_sweeper", "limit_key_pruner", "job_key_pruner", "payload_file_pruner",
-        "fair_indexer", "reorderer", "reindexer", "frozen_sessions",
+        "group_sealer", "limit_sweeper", "limit_key_pruner", "job_key_pruner",
+        "fair_indexer", "reorderer", "reindexer", "frozen_sessions", "payload_file_pruner",
     ]  # fmt: skip
     assert rows.state_of(job) is JobState.EXPIRED
 

@@ -1,6 +1,6 @@
 -- purpose: move the expiry and the deadline of waiting jobs, if the given ones are later
--- params:  ids bigint[] (sorted, unique), and by the same position, in seconds from now or null for never: expiries float8[],
---          deadlines float8[]
+-- params:  ids bigint[] (sorted, unique), and by the same position: expiries float8[] and deadlines float8[] (seconds from
+--          now, or null for never)
 -- returns: nothing
 -- moves:
 -- locks:   the jobs' rows, which the caller holds
