@@ -8,7 +8,7 @@ from django.db import OperationalError
 from django_pgbroker import telemetry
 from django_pgbroker.domain.forwarding import forwarding_target, read_envelope
 from django_pgbroker.domain.limits.deduplication import JobKey, hash_request, write_canonical
-from django_pgbroker.domain.limits.former_keys import write_former_key
+from django_pgbroker.domain.limits.former_keys import list_key_texts
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.typed.identity import Distinguish
 from django_pgbroker.registry import JobType, registry
@@ -33,13 +33,10 @@ def describe_request(
     if arguments is not None:
         # The request is stored as a plain hash, from which a short secret could be guessed.
         public = {name: value for name, value in arguments.items() if name not in job_type.sensitive}
-        signature = job_type.signature
         # Under one key, a value and its text are the same request.
-        texts = [
-            write_canonical(public, signature, job_type.types, Distinguish.CLASSES),
-            write_former_key(None, public, signature),
-        ]
-    return [(name, text, str(group_id)) for name in job_type.names for text in dict.fromkeys(texts)]
+        text = write_canonical(public, job_type.signature, job_type.types, Distinguish.CLASSES)
+        texts = list_key_texts(text, None, public, job_type.signature)
+    return [(name, text, str(group_id)) for name in job_type.names for text in texts]
 
 
 def is_same_request(gateway: CallerGateway, key: JobKey, tenant: str, holder: Holder) -> bool:

@@ -9,7 +9,7 @@ from uuid import UUID
 
 from django_pgbroker.domain.arguments import HandlerSignature
 from django_pgbroker.domain.errors import ConfigurationError, InvalidOption, show_value
-from django_pgbroker.domain.limits.former_keys import write_former_key
+from django_pgbroker.domain.limits.former_keys import list_key_texts
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.options import Duration, read_duration
@@ -135,7 +135,7 @@ class Deduplication(NamedTuple):
             text = write_canonical(arguments, self.signature, self.types, Distinguish.ALL_TYPES)
         else:
             text = self.template.render_distinct(arguments, self.signature, self.types.argument_hints)
-        texts = dict.fromkeys((text, write_former_key(self.template, arguments, self.signature)))
+        texts = list_key_texts(text, self.template, arguments, self.signature)
         keys = [JobKey(_hash(tenant, name, each), self.rule) for name in self.names for each in texts]
         others = (*keys[1:], *(kept for key in keys for kept in key.list_kept()))
         return keys[0]._replace(former=tuple(each.id for each in others))

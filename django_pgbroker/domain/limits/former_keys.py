@@ -15,7 +15,17 @@ from django_pgbroker.domain.typed.identity import identify
 from django_pgbroker.domain.typed.records import dump_record, is_pydantic, is_record
 
 
-def write_former_key(template: KeyTemplate | None, arguments: Mapping[str, object], signature: HandlerSignature) -> str:
+def list_key_texts(
+    current: str, template: KeyTemplate | None, arguments: Mapping[str, object], signature: HandlerSignature
+) -> list[str]:
+    """Return the current text of a key, followed by that of 0.2.0 if it differs."""
+    is_simple = template is None and {*map(type, arguments.values())} <= {int, str}
+    if is_simple and all(each.is_required or each.name not in arguments for each in signature.parameters):
+        return [current]
+    return list(dict.fromkeys((current, _write_key(template, arguments, signature))))
+
+
+def _write_key(template: KeyTemplate | None, arguments: Mapping[str, object], signature: HandlerSignature) -> str:
     """Return the text of a key with this template, or of the key that consists of all arguments."""
     if template is not None:
         return template.pattern % tuple(map(_write_part, template.list_values(arguments, signature)))

@@ -28,7 +28,7 @@ from django_pgbroker.store.errors import (
     wrap_database_error,
 )
 from django_pgbroker.store.gateway import CallerGateway
-from django_pgbroker.store.limits.deduplication import find_holders, insert_keyed_job
+from django_pgbroker.store.limits.deduplication import insert_keyed_job, may_be_held
 from django_pgbroker.store.tags import insert_tags, tag_existing_jobs
 from django_pgbroker.store.workflows.linked_jobs import StoredEdge, link_jobs
 from django_pgbroker.tenancy import Scope, require_tenant, unless_active
@@ -146,7 +146,7 @@ def _try_one_statement(gateway: CallerGateway, job: NewJob) -> Stored | None:
     if len(job.keys) != 1 or job.links is not None:
         return None
     [key] = job.keys
-    if key.former and key.request is None and find_holders(gateway, key.former):
+    if key.request is None and may_be_held(gateway, key.former):
         return None
     try:
         result = insert_keyed_job(gateway, job)

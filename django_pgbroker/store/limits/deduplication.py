@@ -52,6 +52,11 @@ def find_holders(gateway: CallerGateway, keys: Collection[str]) -> dict[str, Hol
     return {key.hex: Holder(job_id, request and request.hex, held_for) for key, job_id, request, held_for in rows}
 
 
+def may_be_held(gateway: CallerGateway, keys: Collection[str]) -> bool:
+    """A quick check for keys that rarely exist."""
+    return bool(keys and gateway.fetch("has_job_keys", {"keys": array_of_texts(keys)}))
+
+
 def take_keys(gateway: CallerGateway, taken: Collection[tuple[JobKey, int, str]]) -> None:
     """Give locked keys to jobs. Each item is a key, the job's ID and its tenant."""
     if not taken:
