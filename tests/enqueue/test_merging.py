@@ -151,6 +151,20 @@ def test_a_cancelled_job_gives_its_key_to_a_job_that_starts_after_it(make, gatew
     assert job.available_at == job.created_at
 
 
+@pytest.mark.parametrize("declared", [REPLACE, IGNORE], ids=["replace", "ignore"])
+@pytest.mark.parametrize(("seconds", "deadline", "is_served"), [(30, 60, True), (30, None, False), (61, 60, False)])
+def test_a_running_job_does_not_absorb_a_call_that_allows_more_time(
+    make, clock, gateway, *, declared, seconds, deadline, is_served
+):
+    sync = make(**declared)
+    move_to(gateway, sync.using(deadline=60).enqueue(), "running")
+    clock.advance(seconds)
+
+    second = sync.using(deadline=deadline).enqueue()
+
+    assert second.status() is (JobState.RUNNING if is_served else JobState.BLOCKED)
+
+
 def test_the_replacement_of_a_running_job_runs_once_after_it(declare, start, gate):
     ran = []
 
@@ -227,6 +241,24 @@ def test_a_unique_job_can_enqueue_its_own_next_run(declare, clock, options):
     for _ in range(3):
         assert len(run_jobs()) == 1
         clock.advance(1)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("atomic", [False, True])
+def test_a_worker_runs_each_next_run_of_a_unique_job(declare, broker_database, start, atomic):
+    runs = []
+
+    @declare(unique=Unique("same"), atomic=atomic)
+    def poll(number):
+        runs.append(number)
+        if number < 3:
+            poll.using(delay=0.01).enqueue(number + 1)
+
+    poll.enqueue(1)
+    start()
+
+    wait_until(lambda: not Job.objects.exists(), "the last run has finished")
+    assert runs == [1, 2, 3]
 
 
 def test_a_unique_job_that_enqueues_itself_without_a_delay_does_not_loop(declare, broker_database):

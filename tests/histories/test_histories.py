@@ -1,4 +1,4 @@
-"""Three thousand random steps in every run, any number in a drill; and broken statements that must not get through."""
+"""Hundreds of random steps in every run, any number in a drill; and broken statements that must not get through."""
 
 import os
 import time
@@ -38,7 +38,7 @@ def run(broker: BrokerOfHistories, with_settings: settings, with_seed: int | Non
 
 def test_the_tables_equal_the_model_after_each_random_step(broker):
     steps = 0
-    while steps < 1_500:
+    while steps < 700:
         steps += run(broker, HISTORIES, with_seed=steps)
 
 

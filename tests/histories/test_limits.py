@@ -35,6 +35,7 @@ def run(broker, declare):
     return run
 
 
+@pytest.mark.extended
 def test_limits_sequences_and_unique_keys_hold_in_random_histories(run):
     run(with_seed=0, max_examples=8, stateful_step_count=60, phases=[Phase.generate])
 

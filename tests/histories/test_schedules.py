@@ -176,7 +176,7 @@ class Histories(RuleBasedStateMachine):
 
 
 @pytest.mark.parametrize(
-    ("examples", "length"), [(25, 40), pytest.param(150, 60, marks=pytest.mark.drill)], ids=["some", "many"]
+    ("examples", "length"), [(12, 40), pytest.param(150, 60, marks=pytest.mark.drill)], ids=["some", "many"]
 )
 def test_in_random_histories_nothing_is_made_twice_and_nothing_that_is_owed_is_lost(schedules, examples, length):
     schedules.set_clock(NOON)

@@ -44,7 +44,12 @@ class KeyHolder(NamedTuple):
 
     @property
     def can_run(self) -> bool:
-        return not self.is_cancelled and (self.is_running or self.terms.expires_in > 0)
+        return not self.is_cancelled and (self.terms.deadline_in if self.is_running else self.terms.expires_in) > 0
+
+    def is_enough_for(self, asked: Terms) -> bool:
+        """Return whether it can serve a call. The deadline of a running job cannot be extended."""
+        has_less_time = self.is_running and self.terms.deadline_in + self.age + _TOLERANCE < asked.deadline_in
+        return self.can_run and not (self.is_followed or has_less_time)
 
 
 class Merge(Enum):
@@ -71,7 +76,8 @@ def decide_merge(rule: KeyRule, asked: Terms, holder: KeyHolder | None, *, is_ow
     """
     if rule.wait is not None:
         # A stream of repeats could otherwise keep the row locked after max_wait, and keep workers away.
-        if holder is None or not _is_replaceable(holder) or holder.age >= (rule.max_wait or inf):
+        longest = inf if rule.max_wait is None else rule.max_wait
+        if holder is None or not _is_replaceable(holder) or holder.age >= longest:
             return Merge.NEW
     elif holder is not None and not holder.can_run:
         return Merge.FOLLOW if holder.is_running else Merge.NEW
@@ -80,7 +86,7 @@ def decide_merge(rule: KeyRule, asked: Terms, holder: KeyHolder | None, *, is_ow
     if rule.on_conflict == "ignore":
         # A job's own call without a delay is probably a side effect such as post_save, which would repeat forever.
         is_next_run = is_own and asked.starts_in > 0
-        return Merge.FOLLOW if is_next_run or (holder and holder.is_followed) else Merge.DUPLICATE
+        return Merge.FOLLOW if is_next_run or (holder and not holder.is_enough_for(asked)) else Merge.DUPLICATE
     if asked.expires_in <= asked.starts_in:
         return Merge.WITHOUT_KEY
     return Merge.REPLACE if holder and _is_replaceable(holder) else Merge.FOLLOW
@@ -92,7 +98,7 @@ def _is_replaceable(holder: KeyHolder) -> bool:
 
 def asks_nothing_new(asked: Terms, holder: KeyHolder | None) -> bool:
     """Return whether a job that has started can stand in for a call with the same arguments."""
-    is_fit = holder is None or (holder.can_run and not holder.is_followed and not list_ignored(asked, holder))
+    is_fit = holder is None or (holder.is_enough_for(asked) and not list_ignored(asked, holder))
     return is_fit and asked.starts_in == 0
 
 

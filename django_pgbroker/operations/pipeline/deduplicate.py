@@ -222,7 +222,7 @@ class Deduplicator:
                 return target, job
             case Merge.FOLLOW:
                 # The period of a cancelled job doesn't count.
-                wait = max(held.held_for, 0) if status is None or status.can_run else 0
+                wait = max(held.held_for, 0) if status is None or not status.is_cancelled else 0
                 free.append(key._replace(rule=key.rule._replace(period=key.rule.period + wait)))
                 if target.job_id and status:
                     self._taken |= {kept.id: (kept, target, job.spec.tenant) for kept in key.list_kept()}
@@ -291,10 +291,8 @@ def accept_duplicate(gateway: CallerGateway, job: NewJob, holder: Holder) -> boo
 def _has_other_names(target: _Target) -> bool:
     assert target.newest is not None
     assert target.status is not None
-    return (target.newest.spec.queue, target.newest.spec.job_type) != (
-        target.status.terms.queue,
-        target.status.job_type,
-    )
+    spec, status = target.newest.spec, target.status
+    return spec.queue != status.terms.queue or spec.job_type != status.job_type
 
 
 def _delay(job: NewJob, seconds: float) -> NewJob:
