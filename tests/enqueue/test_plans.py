@@ -4,8 +4,10 @@ from hashlib import md5
 
 import pytest
 
+from django_pgbroker.domain.job_spec import JobSpec
 from django_pgbroker.runtime.connections import open_gateway
 from django_pgbroker.store.arrays import array_of_integers, array_of_texts
+from django_pgbroker.store.enqueue import write_spec
 from tests.fixtures.database import empty_broker_tables
 from tests.fixtures.statistics import STATISTICS, analyse_broker_tables
 from tests.maintenance.rows import Rows
@@ -17,6 +19,7 @@ SIZE, MOST = 200_000, 100
 IDS = array_of_integers(range(1, MOST + 1))
 KEYS = array_of_texts(md5(str(number).encode()).hexdigest() for number in range(1, MOST + 1))
 ONES = array_of_integers([1] * MOST)
+SPECS = array_of_texts([write_spec(JobSpec("large", "tests.sync", "large", 1, 0, 3, 60))] * MOST)
 
 #: The tenant "large" owns all jobs, in the queue "large". The tenant and the queue "small" have none.
 FILL = [
@@ -33,8 +36,14 @@ COUNTS = ("count_queue_depth", "count_tenant_jobs", "count_tenant_bytes", "count
 OF_PRODUCERS = [
     *((name, {"name": owner, "most": MOST}) for name in COUNTS for owner in ("large", "small")),
     ("find_key_holders", {"keys": KEYS}),
-    ("lock_unstarted_jobs", {"ids": IDS}),
-    ("replace_arguments", {"ids": IDS, "arguments": ONES, "versions": ONES, "waits": ONES, "max_waits": ONES}),
+    ("has_job_keys", {"keys": KEYS}),
+    ("lock_waiting_holders", {"ids": IDS, "replaced": IDS}),
+    *((name, {"ids": IDS}) for name in ("describe_key_holders", "find_abandoned_jobs", "find_stored_calls")),
+    ("extend_expiry", {"ids": IDS, "expiries": ONES, "deadlines": ONES}),
+    (
+        "replace_jobs",
+        {"ids": IDS, "specs": SPECS, **dict.fromkeys(("arguments", "headers", "waits", "max_waits"), ONES)},
+    ),
 ]
 OF_MAINTENANCE = [
     ("lock_free_job_keys", {"after": "1970-01-01Z", "after_key": "0" * 32, "batch": MOST}),
@@ -54,6 +63,7 @@ def gateways(without_autovacuum, django_db_blocker):
         for name in ("large", "small"):
             rows.queue(name)
             rows.run("insert into pgbroker.tenant (name) values (%s)", name)
+        rows.job_type("tests.sync")
         analyse_broker_tables()
         for text in FILL:
             rows.run(text, SIZE)
