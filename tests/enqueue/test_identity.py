@@ -1,7 +1,7 @@
 """Which arguments count as the same in unique, debounce, idempotency, limit and sequence keys."""
 
 import json
-from dataclasses import dataclass
+from dataclasses import dataclass, make_dataclass
 from datetime import UTC, date, datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum, IntEnum
@@ -57,7 +57,8 @@ class Refund(Order): ...
 
 Color, Shape = Enum("Color", "ONE"), Enum("Shape", "ONE")
 Size, Rank = IntEnum("Size", "ONE"), IntEnum("Rank", "ONE")
-type Value = Created | Deleted | Point | Offset | Order | Color | Shape | Size | Rank | object
+CreatedElsewhere = make_dataclass("Created", ["id"], module="tests.enqueue.jobs")
+type Value = Created | CreatedElsewhere | Deleted | Point | Offset | Order | Color | Shape | Size | Rank | object
 
 NOON = datetime(2027, 1, 1, 0, 30, 0, 500, tzinfo=UTC)
 LOCAL_NOON = NOON.astimezone(ZoneInfo("America/St_Johns"))
@@ -75,6 +76,7 @@ EQUAL = [
 ]
 OF_DIFFERENT_CLASSES = [
     (Created(1), Deleted(1)),
+    (Created(1), CreatedElsewhere(1)),
     (Created(1), {"id": 1}),
     ([Created(Created(1))], [Created(Deleted(1))]),
     (Point(1), Offset(1)),

@@ -13,7 +13,7 @@ from types import NoneType, UnionType
 from typing import Any, Literal, Union, is_typeddict
 
 from django_pgbroker.domain.payload import TYPES_KEY, VALUE_KEY
-from django_pgbroker.domain.typed.annotations import field_hints, needs_annotation, split
+from django_pgbroker.domain.typed.annotations import class_name, field_hints, needs_annotation, split
 from django_pgbroker.domain.typed.conversion import item_hints, member_hints
 from django_pgbroker.domain.typed.records import dump_model, dump_record, is_pydantic, is_record
 from django_pgbroker.domain.typed.scalars import find_scalar
@@ -43,7 +43,7 @@ def identify(value: Any, hint: Any = Any, distinguish: Distinguish = Distinguish
     """Return JSON that is the same for equal values, such as ``Decimal("1.0")`` and ``Decimal("1")``.
 
     A type is only named where the annotation ``hint`` allows other types too, so other values keep the keys that 0.2.0
-    gave them. A class is named without its module, so moving it changes no key.
+    gave them.
     """
     kind = type(value)
     if value is None or kind in (str, int, bool):
@@ -80,13 +80,13 @@ def _take_apart(value: Any, origin: Any, parts: tuple[Any, ...], distinguish: Di
         return identify(part, hint, distinguish)
 
     if isinstance(value, Enum):
-        return identify(value.value), kind.__qualname__
+        return identify(value.value), class_name(kind)
     if is_pydantic(kind):
-        return dump_model(value, _identify_field), kind.__qualname__
+        return dump_model(value, _identify_field), class_name(kind)
     if is_record(kind):
         fields = dump_record(value)
         data = {name: identify_part(each, _field_hints(kind).get(name, Any)) for name, each in fields.items()}
-        return [*data.values()] if isinstance(value, tuple) else data, kind.__qualname__
+        return [*data.values()] if isinstance(value, tuple) else data, class_name(kind)
     if isinstance(value, Mapping):
         hints = member_hints(origin if is_typeddict(origin) else dict, parts, value)
         return {name: identify_part(value[name], hint) for name, hint in hints.items()}, None
