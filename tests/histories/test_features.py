@@ -27,20 +27,23 @@ def run(broker):
     return run
 
 
-def test_no_call_is_lost_and_no_limit_is_broken(run):
+@pytest.mark.parametrize("with_seed", [0, 1])
+def test_no_call_is_lost_and_no_limit_is_broken(run, with_seed):
     FeatureHistories.seen.clear()
-
-    run(with_seed=0, max_examples=30)
-
-    merges = {f"duplicate of a {name} job" for name in ("ignore", "replace", "debounce")}
-    assert {*merges, "cancel of a running job", "redrive", "edit", "deploy"} <= {*+FeatureHistories.seen}
+    run(with_seed=with_seed, max_examples=15)
+    assert any(name.startswith("duplicate") for name in FeatureHistories.seen)
 
 
 @pytest.mark.drill
 def test_the_same_in_longer_histories(run):
+    FeatureHistories.seen.clear()
     until = time.monotonic() + 2 * DRILL_SECONDS
+    run(with_seed=0, max_examples=30)
     while time.monotonic() < until:
         run(max_examples=20, stateful_step_count=80, derandomize=False)
+
+    merges = {f"duplicate of a {name} job" for name in ("ignore", "replace", "debounce")}
+    assert {*merges, "cancel of a running job", "redrive", "edit", "deploy"} <= {*+FeatureHistories.seen}
 
 
 #: Statements with one fault each: the name, the text to cut out, its replacement, and the rule that it breaks.
