@@ -1,4 +1,4 @@
-"""Run an operation beside the test, in a thread with a connection of its own."""
+"""Run an operation concurrently with the test, in a thread with its own connection."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -10,7 +10,7 @@ from django.db import connection
 
 @contextmanager
 def beside(operation: Callable[[], Any]) -> Iterator[tuple[threading.Thread, list[Any]]]:
-    """A thread to be started in the block, and the list that holds the answer after it."""
+    """Yield a thread for the block to start, and a list that holds the operation's result after the block."""
     answers: list[Any] = []
 
     def run() -> None:

@@ -1,4 +1,4 @@
-"""A second pair of eyes on the database, a second alias for it, and short ways to look."""
+"""Fixtures for the operations tests: an observer connection, extra database aliases and job types."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -17,7 +17,7 @@ __all__ = ["gateway", "heard", "rival", "rows"]
 
 @pytest.fixture(autouse=True)
 def long_lock_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Keep a stall from ending a lock wait. Tests of a lock timeout set a short one themselves."""
+    """Keep a slow machine from causing lock timeouts. Tests of a lock timeout set a short one themselves."""
     for module in ("job_batch", "workflows.group_verbs"):
         monkeypatch.setattr(f"django_pgbroker.operations.{module}._LOCK_TIMEOUT_MILLISECONDS", 30_000)
     monkeypatch.setattr("django_pgbroker.operations.workflows.run_group_handle.SEAL_TIMEOUT_MILLISECONDS", 30_000)
@@ -36,7 +36,7 @@ def known_job_types() -> Iterator[None]:
 
 
 class Observer:
-    """What other sessions see: committed rows only."""
+    """A separate connection, which sees only committed rows."""
 
     def __init__(self, own: psycopg.Connection[tuple[Any, ...]]) -> None:
         self.connection = own
@@ -58,28 +58,28 @@ def observer(broker_database: None) -> Iterator[Observer]:
 
 @pytest.fixture
 def second_alias(broker_database: None) -> Iterator[str]:
-    """Another alias of the same test database, with a connection of its own."""
+    """A second alias for the test database, with its own connection."""
     connection.ensure_connection()
     yield from add_alias("second")
 
 
 @pytest.fixture
 def unmigrated_alias(broker_database: None) -> Iterator[str]:
-    """A database of the same server without our tables."""
+    """An alias for a database on the same server that has no django_pgbroker tables."""
     connection.ensure_connection()
     yield from add_alias("unmigrated", NAME="postgres")
 
 
 @pytest.fixture
 def sqlite_alias() -> Iterator[str]:
-    # DATABASE_URL may have put options of PostgreSQL there
+    # Clear any PostgreSQL options that came from DATABASE_URL.
     yield from add_alias("lite", ENGINE="django.db.backends.sqlite3", NAME=":memory:", OPTIONS={})
 
 
 def add_alias(alias: str, **changes: Any) -> Iterator[str]:
     connections.settings[alias] = {**connections["default"].settings_dict, **changes}
     try:
-        # Django's test case allows no alias that it does not know to open a connection by itself
+        # Django's test case doesn't let an unknown alias connect implicitly.
         connections[alias].connect()
         yield alias
     finally:

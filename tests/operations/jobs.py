@@ -1,4 +1,4 @@
-"""Handlers that the tests of the operations enqueue."""
+"""Job handlers for the operations tests."""
 
 from django_pgbroker import job
 from django_pgbroker.registry import registry
@@ -29,7 +29,7 @@ def forget() -> None: ...
 def take_anything(**values: object) -> None: ...
 
 
-#: Known to the tests of this folder alone, whose conftest registers them for each test.
+#: These job types are only registered during the tests in this folder, by conftest.py.
 OURS = {registry.get(name) for name in registry.names() if registry.get(name).handler.__module__ == __name__}
 for each in OURS:
     for name in (each.name, *each.aliases):

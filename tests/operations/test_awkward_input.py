@@ -1,4 +1,4 @@
-"""IDs of the wrong type, endless iterators, and times in the hour that repeats."""
+"""IDs of the wrong type, endless iterators, and ambiguous times at the end of daylight saving time."""
 
 from datetime import UTC, datetime, timedelta
 from itertools import count
@@ -31,7 +31,7 @@ def remind(declare):  # noqa: F811
     return declare("tests.remind")(lambda at=None: None)
 
 
-def test_a_handle_says_that_ids_are_integers():
+def test_handle_rejects_non_integer_ids():
     for look_up in LOOKUPS:
         for value in (str(uuid4()), uuid4(), None, True, 1.5):
             with pytest.raises(InvalidOption, match="integer"):
@@ -69,7 +69,7 @@ def repeated_hour(minute, fold):
 
 
 @pytest.mark.parametrize("option", ["expires", "deadline"])
-def test_start_and_end_are_compared_as_instants(remind, option):
+def test_run_at_and_expiry_are_compared_in_utc(remind, option):
     remind.using(run_at=repeated_hour(45, fold=0), **{option: repeated_hour(30, fold=1)}).enqueue()
 
     job = Job.objects.get()
@@ -78,7 +78,7 @@ def test_start_and_end_are_compared_as_instants(remind, option):
         remind.using(run_at=repeated_hour(30, fold=1), **{option: repeated_hour(45, fold=0)})
 
 
-def test_assertions_compare_instants(remind):
+def test_assert_enqueued_compares_datetimes_in_utc(remind):
     remind.enqueue(repeated_hour(30, fold=1))
 
     assert_enqueued(remind, repeated_hour(30, fold=1).astimezone(UTC))

@@ -1,4 +1,4 @@
-"""Every way into the queue refuses a cyclic, shared, deep or huge value with a short error."""
+"""Every entry point rejects a cyclic, shared, deeply nested or huge value with a short error."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""Operators open and close breakers: audited, by permission, and their jobs wait or run again."""
+"""Opening, closing and listing circuit breakers, including permissions, auditing and parked jobs."""
 
 import pytest
 from django.contrib.auth.models import Permission, User
@@ -22,7 +22,7 @@ def breaker():
     return Breaker.objects.create(name="type:shop.charge", job_type_ids=[job_type.pk], **RULES)
 
 
-def test_one_that_is_opened_by_hand_stays_open_and_is_audited(breaker):
+def test_manually_opened_breaker_stays_open_and_is_audited(breaker):
     assert open_breaker("type:shop.charge", actor="ada", reason="the bank asked us") is True
     breaker.refresh_from_db()
     assert (breaker.state, breaker.probes_at, breaker.changed_by) == (BreakerState.OPEN, None, "ada")
@@ -33,14 +33,14 @@ def test_one_that_is_opened_by_hand_stays_open_and_is_audited(breaker):
     assert AuditEntry.objects.count() == 1
 
 
-def test_one_that_opened_by_itself_can_be_held_open(breaker):
+def test_opening_a_tripped_breaker_cancels_its_probes(breaker):
     Breaker.objects.update(state=1, probes_at="2100-01-01T00:00Z")
     assert open_breaker("type:shop.charge", actor="ada") is True
     breaker.refresh_from_db()
     assert breaker.probes_at is None
 
 
-def test_closing_wakes_what_waits_and_forgets_what_was_counted(breaker):
+def test_close_unparks_jobs_and_resets_failure_counts(breaker):
     Breaker.objects.update(state=1, window_failures=9, before_failures=3)
     job = JobFactory(
         job_type_id=breaker.job_type_ids[0],
@@ -55,7 +55,7 @@ def test_closing_wakes_what_waits_and_forgets_what_was_counted(breaker):
     assert close_breaker("type:shop.charge", actor="ada") is False
 
 
-def test_what_is_barred_for_another_reason_stays(breaker):
+def test_job_stays_parked_while_another_breaker_is_open(breaker):
     Breaker.objects.update(state=1)
     Breaker.objects.create(name="resource:bank", job_type_ids=breaker.job_type_ids, state=1, **RULES)
     job = JobFactory(
@@ -68,7 +68,7 @@ def test_what_is_barred_for_another_reason_stays(breaker):
     assert Job.objects.get(pk=job.pk).state == JobState.PARKED
 
 
-def test_an_unknown_name_is_refused_with_the_one_that_was_meant(breaker):
+def test_unknown_breaker_error_suggests_closest_name(breaker):
     with pytest.raises(UnknownBreaker, match="'type:shop.charge'"):
         open_breaker("type:shop.chrage", actor="ada")
     with pytest.raises(InvalidOption, match=mentioning("type:")):
@@ -77,7 +77,7 @@ def test_an_unknown_name_is_refused_with_the_one_that_was_meant(breaker):
         find_breaker("type:shop.chage")
 
 
-def test_a_user_needs_the_permission(breaker):
+def test_open_breaker_requires_permission(breaker):
     user = User.objects.create_user("ada")
     with pytest.raises(NotPermitted, match="trip_breaker"):
         open_breaker("type:shop.charge", actor=user)
@@ -86,7 +86,7 @@ def test_a_user_needs_the_permission(breaker):
     assert open_breaker("type:shop.charge", actor=User.objects.get(pk=user.pk)) is True
 
 
-def test_they_are_listed_with_what_they_guard_and_tripped_ones_come_first(breaker):
+def test_list_shows_job_types_and_puts_tripped_breakers_first(breaker):
     Breaker.objects.create(name="resource:bank", state=1, changed_by="ada", **RULES)
     Breaker.objects.filter(pk=breaker.pk).update(window_failures=2, window_successes=3, before_failures=1)
     first, second = list_breakers()
@@ -94,7 +94,7 @@ def test_they_are_listed_with_what_they_guard_and_tripped_ones_come_first(breake
     assert (second.job_types, second.failures, second.successes) == (("shop.charge",), 3, 3)
 
 
-def test_the_history_tells_who_and_why_the_latest_first(breaker):
+def test_history_lists_actor_and_reason_newest_first(breaker):
     open_breaker("type:shop.charge", actor="ada", reason="the bank asked us")
     close_breaker("type:shop.charge", actor="grace")
     latest, first = read_history(breaker.pk)

@@ -1,4 +1,4 @@
-"""Cancelling a job: at once where it waits, by a mark where it runs, refused where it has ended."""
+"""``cancel_job()`` cancels a waiting job immediately, flags a running job and rejects a finished job."""
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -25,7 +25,7 @@ FINISHED = [JobState.COMPLETED, JobState.CANCELLED, JobState.EXPIRED, JobState.D
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("state", WAITING)
-def test_a_job_that_waits_ends_at_once_with_who_and_why(state):
+def test_waiting_job_is_cancelled_immediately_with_actor_and_reason(state):
     job = JobFactory(state=state, attempt=1)
     JobPayload.objects.update(arguments={"order_id": 7}, correlation_id="c-1")
 
@@ -50,7 +50,7 @@ def test_a_job_that_waits_ends_at_once_with_who_and_why(state):
 
 
 @pytest.mark.django_db
-def test_a_job_without_its_payload_is_cancelled_too():
+def test_job_without_payload_can_be_cancelled():
     job = JobFactory(state=JobState.PENDING)
     JobPayload.objects.all().delete()
     assert cancel_job(job.pk, actor="ada") is CancelResult.CANCELLED
@@ -58,7 +58,7 @@ def test_a_job_without_its_payload_is_cancelled_too():
 
 
 @pytest.mark.django_db
-def test_a_running_job_is_marked_once_and_goes_on_until_its_worker_obeys():
+def test_running_job_keeps_running_and_records_first_cancel_request():
     job = JobFactory(state=JobState.RUNNING, lease_token=5)
     assert cancel_job(job.pk, actor="ada", reason="first") is CancelResult.REQUESTED
     assert cancel_job(job.pk, actor="grace", reason="second") is CancelResult.REQUESTED
@@ -72,7 +72,7 @@ def test_a_running_job_is_marked_once_and_goes_on_until_its_worker_obeys():
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("state", FINISHED)
-def test_a_job_that_has_ended_stays_as_it_is_and_the_caller_hears_so(state):
+def test_cancelling_finished_job_raises_and_changes_nothing(state):
     job = ArchivedJobFactory(state=state, reason="as it was")
     with pytest.raises(JobFinished, match=mentioning(state.label)):
         cancel_job(job.pk, actor="ada")
@@ -91,7 +91,7 @@ def test_an_unknown_job_is_not_found():
     "given",
     [{"actor": ""}, {"actor": "a\x00"}, {"actor": "ada", "reason": "x" * 201}, {"actor": "ada", "source": ""}],
 )
-def test_words_that_cannot_be_shown_are_refused_and_nothing_happens(given):
+def test_invalid_actor_reason_or_source_is_rejected(given):
     job = JobFactory(state=JobState.PENDING)
     with pytest.raises(InvalidOption):
         cancel_job(job.pk, **given)
@@ -100,13 +100,13 @@ def test_words_that_cannot_be_shown_are_refused_and_nothing_happens(given):
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("job_id", ["7", 7.5, 0, -1, 2**63, None, True])
-def test_an_id_that_no_job_can_have_is_refused(job_id):
+def test_invalid_job_id_is_rejected(job_id):
     with pytest.raises(InvalidOption, match="job_id"):
         cancel_job(job_id, actor="ada")
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_cancel_goes_with_the_callers_transaction(broker_database):
+def test_cancel_rolls_back_with_callers_transaction(broker_database):
     job = JobFactory(state=JobState.PENDING)
     with transaction.atomic():
         assert cancel_job(job.pk, actor="ada") is CancelResult.CANCELLED
@@ -116,7 +116,7 @@ def test_a_cancel_goes_with_the_callers_transaction(broker_database):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_cancel_in_a_transaction_that_has_failed_says_so(broker_database):
+def test_cancel_in_failed_transaction_raises_database_error(broker_database):
     job = JobFactory(state=JobState.PENDING)
     with transaction.atomic():
         transaction.set_rollback(True)

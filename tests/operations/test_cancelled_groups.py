@@ -1,4 +1,4 @@
-"""A cancel never makes a run group pass for completed, whatever its policy and however far it had come."""
+"""Cancelling a run group never marks it completed, regardless of its completion policy and progress."""
 
 from contextlib import nullcontext
 
@@ -48,7 +48,7 @@ def cancel(request, gateway):
     ("completion", "completed"),
     [("all", 0), ("all", 2), ("any", 1), ("all_finished", 1), (at_least(1), 1), (share(0.5), 1)],
 )
-def test_an_unsealed_group_fails_although_all_its_members_so_far_are_completed(cancel, completion, completed):
+def test_cancelled_unsealed_group_fails_even_if_all_members_completed(cancel, completion, completed):
     group = open_group("payouts", completion=completion)
     for _ in range(completed):
         finish(group.enqueue(JOB, {}))
@@ -60,7 +60,7 @@ def test_an_unsealed_group_fails_although_all_its_members_so_far_are_completed(c
     assert mentions(ArchivedJob.objects.get(pk=receipt.id).reason, "payouts", RunGroup.objects.get().reason)
 
 
-def test_the_groups_within_it_fail_too_but_for_those_that_were_completed(cancel, gateway):
+def test_cancel_fails_nested_groups_unless_already_completed(cancel, gateway):
     outer = open_group("payouts")
     unsealed, lenient, done = (open_group(name, parent=outer, completion="all_finished") for name in "abc")
     lenient.enqueue(JOB, {})
@@ -75,7 +75,7 @@ def test_the_groups_within_it_fail_too_but_for_those_that_were_completed(cancel,
     assert done.status() is GroupState.COMPLETED
 
 
-def test_a_redrive_runs_the_members_of_an_unsealed_group_but_cannot_make_up_for_those_never_added(cancel, gateway):
+def test_group_cancelled_while_unsealed_stays_failed_after_redrive(cancel, gateway):
     group = open_group("payouts")
     member = group.enqueue(JOB, {})
     cancel(group)
@@ -91,7 +91,7 @@ def test_a_redrive_runs_the_members_of_an_unsealed_group_but_cannot_make_up_for_
     assert RunGroup.objects.get().reason == reason
 
 
-def test_a_sealed_group_that_takes_any_ending_fails_and_is_completed_after_a_redrive(gateway):
+def test_cancelled_all_finished_group_fails_then_completes_after_redrive(gateway):
     with run_group("payouts", completion="all_finished") as group:
         member = group.enqueue(JOB, {})
 
@@ -106,7 +106,7 @@ def test_a_sealed_group_that_takes_any_ending_fails_and_is_completed_after_a_red
     assert group.status() is GroupState.COMPLETED
 
 
-def test_a_cancel_that_does_not_get_to_the_seal_is_finished_by_the_duty_as_a_cancel(gateway, rival, monkeypatch):
+def test_maintenance_finishes_cancel_that_timed_out_before_sealing(gateway, rival, monkeypatch):
     monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     group = open_group("payouts", at_deadline="seal")
     with rival.transaction():
@@ -120,7 +120,7 @@ def test_a_cancel_that_does_not_get_to_the_seal_is_finished_by_the_duty_as_a_can
     assert group.status() is GroupState.FAILED
 
 
-def test_a_group_that_its_deadline_has_sealed_still_says_so_when_it_is_completed(gateway):
+def test_group_sealed_by_deadline_keeps_its_reason_when_completed(gateway):
     group = open_group("payouts", at_deadline="seal")
     make_overdue(group)
     tick(gateway)
@@ -131,7 +131,7 @@ def test_a_group_that_its_deadline_has_sealed_still_says_so_when_it_is_completed
 
 
 @pytest.mark.parametrize("sealer", ["producer", "producer in a transaction", "operator", "producer who dies"])
-def test_a_seal_that_overtakes_a_cancel_does_not_complete_the_group(gateway, rival, monkeypatch, sealer):
+def test_seal_racing_with_cancel_does_not_complete_group(gateway, rival, monkeypatch, sealer):
     monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     group = open_group("payouts")
     finish(group.enqueue(JOB, {}))
@@ -157,7 +157,7 @@ def test_a_seal_that_overtakes_a_cancel_does_not_complete_the_group(gateway, riv
     assert mentions(RunGroup.objects.get().reason, "ada", "wrong data")
 
 
-def test_a_cancel_that_is_left_to_the_duty_completes_no_sealed_group_and_is_audited(gateway, rival, monkeypatch):
+def test_cancel_finished_by_maintenance_fails_sealed_parent_and_is_audited(gateway, rival, monkeypatch):
     monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     with run_group("payouts", completion="all_finished") as outer:
         inner = open_group("stream", parent=outer)
@@ -173,7 +173,7 @@ def test_a_cancel_that_is_left_to_the_duty_completes_no_sealed_group_and_is_audi
     assert AuditEntry.objects.get(action="run_group.cancel").after == {"sealed": [inner.id], "need_all": [outer.id]}
 
 
-def test_a_deadline_that_cancels_in_batches_completes_no_group_that_it_has_not_reached(gateway):
+def test_batched_deadline_cancel_does_not_complete_nested_group(gateway):
     outer = open_group("payouts")
     first = outer.enqueue(JOB, {})
     with run_group("lenient", parent=outer, completion="all_finished") as lenient:

@@ -1,4 +1,4 @@
-"""Nobody waits in a circle: what would is refused, or, where it comes later, its dependency fails with that reason."""
+"""Dependency cycles are rejected on enqueue. A deferred dependency that closes a cycle fails with a reason."""
 
 from datetime import timedelta
 
@@ -29,7 +29,7 @@ def test_a_member_cannot_wait_for_its_own_group():
         member(group, group)
 
 
-def test_a_member_cannot_wait_for_a_group_around_its_own():
+def test_member_cannot_wait_for_an_ancestor_group():
     outer = open_group("outer")
     middle = open_group("middle", parent=outer)
     inner = open_group("inner", parent=middle)
@@ -45,7 +45,7 @@ def test_a_member_cannot_wait_for_a_job_that_waits_for_the_group():
         member(group, waiter)
 
 
-def test_a_circle_is_found_through_jobs_and_groups_however_long_it_is():
+def test_long_cycle_through_jobs_and_groups_is_detected():
     first, last = open_group("first"), open_group("last")
     chain = job(first)
     for _ in range(20):
@@ -59,7 +59,7 @@ def test_a_circle_is_found_through_jobs_and_groups_however_long_it_is():
         member(first, last)
 
 
-def test_a_group_may_wait_for_its_inner_group_and_for_what_does_not_wait_for_it():
+def test_acyclic_dependencies_on_nested_groups_are_allowed():
     outer = open_group("outer")
     inner = open_group("inner", parent=outer)
     member(inner)
@@ -69,7 +69,7 @@ def test_a_group_may_wait_for_its_inner_group_and_for_what_does_not_wait_for_it(
     assert member(open_group("next"), [outer, inner]).status() is JobState.BLOCKED
 
 
-def test_a_circle_through_a_job_in_the_archive_is_refused_for_it_may_come_back():
+def test_cycle_through_redrivable_archived_job_is_rejected():
     first, second = open_group("first"), open_group("second")
     waiter = member(second, first)
     cancel_jobs([waiter.id], actor="ada", reason="later")
@@ -77,7 +77,7 @@ def test_a_circle_through_a_job_in_the_archive_is_refused_for_it_may_come_back()
         member(first, second)
 
 
-def test_what_is_met_closes_no_circle():
+def test_satisfied_dependency_does_not_form_a_cycle():
     group = open_group("a")
     member(group)
     waiter = job(group)
@@ -97,7 +97,7 @@ def resolve(gateway):
 
 
 @pytest.mark.parametrize("way", ["itself", "direct", "through a group"])
-def test_a_deferred_dependency_that_closes_a_circle_is_over_with_the_reason(way, gateway, rows):
+def test_deferred_dependency_that_closes_cycle_expires_with_reason(way, gateway, rows):
     match way:
         case "itself":
             waiter = job(later("k"), key="k")
@@ -119,7 +119,7 @@ def test_a_deferred_dependency_that_closes_a_circle_is_over_with_the_reason(way,
     assert resolve(gateway) == 0
 
 
-def test_of_two_deferred_dependencies_that_close_a_circle_together_one_is_over(gateway):
+def test_only_the_deferred_edge_of_each_cycle_gets_a_reason(gateway):
     first = job(later("b"), key="a")
     second = job(Dependency({"kind": "job", "key": "a"}), key="b")
     third = job([later("d"), first], key="c")
@@ -131,7 +131,7 @@ def test_of_two_deferred_dependencies_that_close_a_circle_together_one_is_over(g
     assert [len(reasons[each.id]) for each in (first, second, third, fourth)] == [1, 0, 1, 0]
 
 
-def test_a_deferred_dependency_on_a_member_of_the_own_group_is_no_circle(gateway):
+def test_deferred_dependency_on_member_of_same_group_is_not_a_cycle(gateway):
     group = open_group("a")
     waiter = member(group, later("k"))
     parent = member(group, key="k")

@@ -1,4 +1,4 @@
-"""Schedules without ``tz``."""
+"""The default time zone of schedules that don't set ``tz``."""
 
 import pytest
 

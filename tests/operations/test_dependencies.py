@@ -1,4 +1,4 @@
-"""A job that waits for others: blocked, pending or told, and refused without a trace where that cannot be."""
+"""Enqueueing with ``depends_on``: the initial state, the stored edges and invalid dependencies."""
 
 from datetime import timedelta
 
@@ -25,7 +25,7 @@ from tests.operations.ties import edges_of, finish, told, unmet_of
 pytestmark = pytest.mark.usefixtures("broker_database")
 
 
-def test_a_job_that_depends_on_a_live_one_is_blocked_until_that_is_completed():
+def test_job_is_blocked_until_its_parent_completes():
     parent = add.enqueue(1)
     child = add.using(depends_on=[parent]).enqueue(2)
 
@@ -57,7 +57,7 @@ def test_a_parent_may_be_given_in_several_ways(given):
     assert edge.on_failure == (OnFailure.RELEASE if given == "wrapped" else OnFailure.CANCEL)
 
 
-def test_a_completed_parent_counts_as_met_from_the_start():
+def test_completed_parent_satisfies_dependency_on_enqueue():
     done, open_ = add.enqueue(1), add.enqueue(2)
     finish(done)
 
@@ -70,7 +70,7 @@ def test_a_completed_parent_counts_as_met_from_the_start():
 
 
 @pytest.mark.parametrize("state", [JobState.DEAD, JobState.CANCELLED])
-def test_a_parent_that_has_failed_already_leaves_the_job_blocked_and_has_its_dependants_told_again(state):
+def test_failed_parent_blocks_job_and_is_queued_for_dependency_update(state):
     parent = add.enqueue(1)
     finish(parent, state)
     ParentEnding.objects.all().delete()
@@ -81,7 +81,7 @@ def test_a_parent_that_has_failed_already_leaves_the_job_blocked_and_has_its_dep
     assert told() == [(parent.id, None)]
 
 
-def test_a_job_with_a_delay_whose_parents_are_met_is_scheduled_and_keeps_its_time_while_blocked():
+def test_delayed_job_is_scheduled_once_its_parents_complete():
     parent = add.enqueue(1)
     blocked = add.using(depends_on=[parent], delay=3600).enqueue(2)
     finish(parent)
@@ -91,7 +91,7 @@ def test_a_job_with_a_delay_whose_parents_are_met_is_scheduled_and_keeps_its_tim
     assert Job.objects.get(id=blocked.id).available_at > timezone.now() + timedelta(minutes=59)
 
 
-def test_the_same_parent_twice_is_one_edge_and_with_two_policies_it_is_refused():
+def test_duplicate_parent_is_one_edge_and_conflicting_policies_are_rejected():
     parent = add.enqueue(1)
     child = add.using(depends_on=[parent, parent.id, {"kind": "job", "id": parent.id}]).enqueue(2)
     assert unmet_of(child) == len(edges_of(child)) == 1
@@ -100,7 +100,7 @@ def test_the_same_parent_twice_is_one_edge_and_with_two_policies_it_is_refused()
         add.using(depends_on=[parent, Dependency(parent, "hold")])
 
 
-def test_the_deadline_of_an_edge_is_a_span_or_a_time():
+def test_dependency_deadline_accepts_duration_or_datetime():
     parent = add.enqueue(1)
     noon = timezone.now() + timedelta(days=3)
     spanned = add.using(depends_on=Dependency(parent, deadline=timedelta(hours=1))).enqueue(2)
@@ -110,7 +110,7 @@ def test_the_deadline_of_an_edge_is_a_span_or_a_time():
     assert edges_of(timed)[0].deadline_at == noon
 
 
-def test_a_missing_parent_is_refused_by_its_id_and_nothing_is_stored():
+def test_missing_parent_is_rejected_and_nothing_is_stored():
     with pytest.raises(MissingDependency, match=mentioning(77)):
         add.using(depends_on=[77]).enqueue(1)
     assert not Job.objects.exists()
@@ -118,7 +118,7 @@ def test_a_missing_parent_is_refused_by_its_id_and_nothing_is_stored():
     assert not JobDependency.objects.exists()
 
 
-def test_a_refusal_leaves_the_transaction_of_the_caller_as_it_was():
+def test_rejected_dependency_leaves_atomic_block_usable():
     with transaction.atomic():
         first = add.enqueue(1)
         with pytest.raises(DependencyRefused):
@@ -127,7 +127,7 @@ def test_a_refusal_leaves_the_transaction_of_the_caller_as_it_was():
     assert set(Job.objects.values_list("id", "state")) == {(first.id, 0), (second.id, 3)}
 
 
-def test_a_refusal_leaves_a_transaction_that_was_begun_by_hand_as_it_was():
+def test_rejected_dependency_leaves_raw_transaction_usable():
     with connection.cursor() as cursor:
         cursor.execute("begin")
         first = add.enqueue(1)
@@ -138,7 +138,7 @@ def test_a_refusal_leaves_a_transaction_that_was_begun_by_hand_as_it_was():
     assert set(Job.objects.values_list("id", "state")) == {(first.id, 0), (second.id, 3)}
 
 
-def test_a_rollback_takes_the_job_and_its_edges():
+def test_rollback_removes_job_and_its_edges():
     parent = add.enqueue(1)
     with transaction.atomic():
         add.using(depends_on=[parent], key="k").enqueue(2)
@@ -147,7 +147,7 @@ def test_a_rollback_takes_the_job_and_its_edges():
     assert not JobDependency.objects.exists()
 
 
-def test_a_parent_of_another_tenant_is_refused_and_named():
+def test_parent_in_another_tenant_is_rejected():
     parent = add.using(tenant="acme").enqueue(1)
     with pytest.raises(ForeignDependency, match=mentioning(parent.id, "tests.add", "acme")):
         add.using(depends_on=[parent]).enqueue(2)
@@ -155,25 +155,25 @@ def test_a_parent_of_another_tenant_is_refused_and_named():
     assert child.status() is JobState.BLOCKED
 
 
-def test_a_parent_in_another_database_is_refused_before_its_id_is_mistaken_for_another_job(unmigrated_alias):
+def test_parent_in_another_database_is_rejected(unmigrated_alias):
     parent = add.enqueue(1)
     with pytest.raises(ForeignDependency, match=mentioning(unmigrated_alias)):
         add.using(depends_on=[JobHandle(parent.id, unmigrated_alias)]).enqueue(2)
 
 
-def test_a_parent_that_is_given_twice_is_in_both_databases_that_were_named(unmigrated_alias):
+def test_duplicate_parent_id_in_another_database_is_rejected(unmigrated_alias):
     parent = add.enqueue(1)
     with pytest.raises(ForeignDependency):
         add.using(depends_on=[parent.id, JobHandle(parent.id, using=unmigrated_alias)]).enqueue(1)
 
 
-def test_another_alias_of_the_same_database_will_do(second_alias):
+def test_parent_from_another_alias_of_same_database_is_accepted(second_alias):
     parent = add.enqueue(1)
     child = add.using(depends_on=[JobHandle(parent.id, second_alias)]).enqueue(2)
     assert child.status() is JobState.BLOCKED
 
 
-def test_a_job_waits_for_a_thousand_others_and_for_no_more():
+def test_job_can_have_at_most_1000_dependencies():
     parents = [add.enqueue(number) for number in range(1000)]
     child = add.using(depends_on=parents).enqueue(1)
     assert unmet_of(child) == 1000
@@ -182,14 +182,14 @@ def test_a_job_waits_for_a_thousand_others_and_for_no_more():
         add.using(depends_on=[*range(1, 1002)])
 
 
-def test_names_used_for_the_first_time_are_created_with_the_job():
+def test_new_queue_is_created_with_dependent_job():
     parent = add.using(tenant="acme", queue="new").enqueue(1)
     with transaction.atomic():
         child = add.using(tenant="acme", queue="newer", depends_on=[parent]).enqueue(1)
     assert Job.objects.get(id=child.id).queue.name == "newer"
 
 
-def test_a_plain_job_runs_one_statement_as_before(django_assert_num_queries):
+def test_job_without_dependencies_takes_one_query(django_assert_num_queries):
     add.enqueue(1)
     with django_assert_num_queries(1):
         add.enqueue(1)
@@ -197,7 +197,7 @@ def test_a_plain_job_runs_one_statement_as_before(django_assert_num_queries):
         add.using(priority=3).enqueue(1)
 
 
-def test_a_blocked_job_that_expires_says_so_in_its_row():
+def test_blocked_job_stores_its_expiry():
     parent = add.enqueue(1)
     child = add.using(depends_on=[parent], expires=60).enqueue(2)
     assert Job.objects.get(id=child.id).expires_at < timezone.now() + timedelta(minutes=2)

@@ -1,4 +1,4 @@
-"""What the pages about dependencies and run groups show can be run as it stands, in the order in which they show it."""
+"""Run the examples in docs/how-to/workflows.md, in order."""
 
 import re
 from datetime import timedelta
@@ -17,7 +17,7 @@ __all__ = ["gate", "quick_settings", "run_until_empty", "start"]
 
 PAGE = (Path(__file__).resolve().parents[2] / "docs/how-to/workflows.md").read_text()
 
-#: The jobs that the pages speak of, by their Python names.
+#: The job types that the page refers to, by their Python names.
 HANDLERS = {
     "load_orders": ("shop.load_orders", lambda day: None),
     "bill_orders": ("shop.bill_orders", lambda day="", region="": None),
@@ -41,14 +41,14 @@ def run(heading, names):
         exec(block, names)
 
 
-def test_the_page_about_dependencies_is_true(handlers):
+def test_dependency_examples_run(handlers):
     names = {**handlers, "timedelta": timedelta}
     run("Dependencies", names)
     assert Job.objects.count() == 4
     assert Signal.objects.get().name == "paid-order-7"
 
 
-def test_the_page_about_run_groups_is_true(handlers):
+def test_run_group_examples_run(handlers):
     names = dict(handlers)
     run("Run groups", names)
     dead = factories.ArchivedJobFactory(dead=True, error_message="no such region")
@@ -61,7 +61,7 @@ def test_the_page_about_run_groups_is_true(handlers):
     assert Job.objects.count() == 6
 
 
-def test_the_page_about_chains_groups_and_chords_is_true(run_until_empty):
+def test_chain_group_and_chord_examples_run(run_until_empty):
     try:
         run("Chains, groups and chords", {})
         assert Job.objects.count() == 2 + 2 + 3
@@ -74,6 +74,6 @@ def test_the_page_about_chains_groups_and_chords_is_true(run_until_empty):
             registry.forget(type_name)
 
 
-def test_the_page_lists_every_refusal_with_its_code():
+def test_page_lists_every_dependency_error_with_its_code():
     rows = dict(re.findall(r"^\| `(\w+)` \| `(\w+)` \|", PAGE, re.MULTILINE))
     assert rows == {each.__name__: each.code for each in DependencyRefused.__subclasses__()}

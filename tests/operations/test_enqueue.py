@@ -1,4 +1,4 @@
-"""What enqueue stores, and what it refuses before any SQL."""
+"""The values that ``enqueue()`` stores, and the input that it rejects before running any SQL."""
 
 from datetime import UTC, datetime, timedelta
 from zoneinfo import ZoneInfo
@@ -49,7 +49,7 @@ def test_a_job_gets_the_defaults_of_its_type():
     assert JobPayload.objects.get(job=job).version == 3
 
 
-def test_the_call_is_stronger_than_the_type():
+def test_call_options_override_job_type_defaults():
     job = stored(
         note.using(queue="other", priority=9, max_attempts=2, timeout=timedelta(minutes=2), tenant="acme corp").enqueue(
             "a"
@@ -76,11 +76,11 @@ def test_a_float_that_jsonb_would_turn_into_an_integer_stays_a_float():
     assert [type(value) for value in values] == [float] * 5 + [int]
 
 
-def test_a_former_name_is_stored_under_the_present_one():
+def test_job_enqueued_by_alias_is_stored_under_current_name():
     assert stored(enqueue("tests.old_note", {"text": "a"})).job_type.name == "tests.note"
 
 
-def test_routes_send_a_type_elsewhere_by_name_before_pattern(settings):
+def test_exact_route_takes_precedence_over_pattern(settings):
     settings.PGBROKER = {"ROUTES": {"tests.*": "tests", "tests.note": "exact"}}
 
     assert stored(note.enqueue("a")).queue.name == "exact"
@@ -88,7 +88,7 @@ def test_routes_send_a_type_elsewhere_by_name_before_pattern(settings):
     assert stored(add.using(queue="asked").enqueue(1)).queue.name == "asked"
 
 
-def test_one_job_is_one_round_trip_of_the_caller():
+def test_enqueue_takes_one_query():
     add.enqueue(1)
 
     with CaptureQueriesContext(
@@ -99,7 +99,7 @@ def test_one_job_is_one_round_trip_of_the_caller():
     assert len(captured) == 1
 
 
-def test_options_are_added_to_options_and_the_later_ones_count():
+def test_chained_using_calls_merge_and_later_options_win():
     urgent = add.using(queue="asked", priority=9)
 
     job = stored(urgent.using(priority=-5, max_attempts=7).enqueue(1))
@@ -113,7 +113,7 @@ def test_options_are_added_to_options_and_the_later_ones_count():
         urgent.using(delay=60).using(run_at=FAR)
 
 
-def test_a_delayed_job_is_scheduled_by_the_clock_of_the_database():
+def test_delay_is_measured_by_database_clock():
     job = stored(add.using(delay=timedelta(hours=1)).enqueue(1))
 
     assert job.state == JobState.SCHEDULED
@@ -121,7 +121,7 @@ def test_a_delayed_job_is_scheduled_by_the_clock_of_the_database():
 
 
 @pytest.mark.parametrize("zone", ["UTC", "Asia/Tokyo", "America/Los_Angeles"])
-def test_a_run_time_keeps_its_instant_whatever_its_zone(zone):
+def test_run_at_is_preserved_in_any_time_zone(zone):
     assert stored(add.using(run_at=FAR.astimezone(ZoneInfo(zone))).enqueue(1)).available_at == FAR
 
 
@@ -132,7 +132,7 @@ def test_a_run_time_in_the_past_means_now():
     assert job.available_at == job.created_at
 
 
-def test_priority_moves_a_job_forward_by_its_ageing_in_the_order_of_claims(settings):
+def test_priority_shifts_claim_order_by_queue_ageing(settings):
     settings.PGBROKER = {"QUEUES": {"default": {}, "quick": {"ageing_seconds": 10}}}
 
     urgent = stored(add.using(queue="quick", priority="user").enqueue(1))
@@ -142,7 +142,7 @@ def test_priority_moves_a_job_forward_by_its_ageing_in_the_order_of_claims(setti
     assert late.claim_order - late.available_at == timedelta(seconds=1000)
 
 
-def test_the_widest_priority_with_the_longest_ageing_and_the_furthest_time_is_still_a_date(settings):
+def test_claim_order_does_not_overflow_at_extreme_values(settings):
     settings.PGBROKER = {"AGEING_SECONDS": 1_000_000}
 
     job = stored(add.using(queue="patient", priority=-100, delay=timedelta(days=36_500)).enqueue(1))
@@ -150,7 +150,7 @@ def test_the_widest_priority_with_the_longest_ageing_and_the_furthest_time_is_st
     assert job.claim_order - job.available_at == timedelta(seconds=100_000_000)
 
 
-def test_expiry_and_deadline_count_from_now_or_are_times():
+def test_expires_and_deadline_accept_duration_or_datetime():
     job = stored(add.using(expires=timedelta(minutes=5), deadline=timedelta(hours=1)).enqueue(1))
     timed = stored(add.using(deadline=FAR, expires=FAR + timedelta(days=1)).enqueue(1))
 
@@ -159,7 +159,7 @@ def test_expiry_and_deadline_count_from_now_or_are_times():
     assert timed.deadline_at == FAR
 
 
-def test_a_deadline_bounds_the_start_too():
+def test_deadline_caps_expiry():
     assert stored(add.using(deadline=FAR, expires=FAR + timedelta(days=1)).enqueue(1)).expires_at == FAR
 
 
@@ -198,7 +198,7 @@ def test_a_job_without_expiry_never_expires():
         ({"left": 1}, {"created_by": ""}, InvalidOption),
     ],
 )
-def test_what_cannot_work_is_refused_before_any_sql(arguments, options, error):
+def test_invalid_input_is_rejected_before_any_sql(arguments, options, error):
     with CaptureQueriesContext(connection) as captured, pytest.raises(error):
         enqueue("tests.add", arguments, **options)
 
@@ -215,7 +215,7 @@ def test_an_unknown_job_type_is_refused_with_the_closest_name():
     assert len(captured) == 0
 
 
-def test_an_undeclared_queue_is_refused_where_queues_are_declared(settings):
+def test_undeclared_queue_is_rejected_when_queues_are_declared(settings):
     settings.PGBROKER = {"QUEUES": ["default", "notes"]}
 
     with CaptureQueriesContext(connection) as captured, pytest.raises(UnknownQueue, match=mentioning("note", "notes")):
@@ -224,7 +224,7 @@ def test_an_undeclared_queue_is_refused_where_queues_are_declared(settings):
     assert len(captured) == 0
 
 
-def test_a_payload_beyond_the_limit_is_refused_and_one_within_is_stored(settings):
+def test_payload_size_limit_is_enforced(settings):
     settings.PGBROKER = {"PAYLOAD_LIMIT_BYTES": 300}
 
     assert note.enqueue("a" * 280)
@@ -233,24 +233,24 @@ def test_a_payload_beyond_the_limit_is_refused_and_one_within_is_stored(settings
 
 
 @pytest.mark.parametrize("tenant", ["a'b", 'a"b', "x; DROP TABLE y--", "%s", "%(x)s", "two words", "🚀", "\\"])
-def test_a_tenant_works_exactly_as_it_is_named(tenant):
+def test_tenant_name_with_special_characters_is_stored_verbatim(tenant):
     assert stored(add.using(tenant=tenant).enqueue(1)).tenant.name == tenant
 
 
-def test_text_with_percent_signs_and_quotes_is_data():
+def test_argument_with_percent_signs_and_quotes_is_stored_verbatim():
     handle = note.enqueue("%s %(queue)s '; drop table pgbroker.job; --")
 
     assert JobPayload.objects.get(job_id=handle.id).arguments == {"text": "%s %(queue)s '; drop table pgbroker.job; --"}
 
 
-def test_a_database_that_cannot_hold_jobs_is_named(sqlite_alias):
+def test_non_postgresql_or_unknown_database_is_rejected(sqlite_alias):
     with pytest.raises(ConfigurationError, match=mentioning("sqlite", "PostgreSQL")):
         enqueue("tests.add", {"left": 1}, using=sqlite_alias)
     with pytest.raises(ConfigurationError, match=mentioning("defalt", "default")):
         enqueue("tests.add", {"left": 1}, using="defalt")
 
 
-def test_ids_beyond_thirty_two_bits_are_ordinary():
+def test_job_ids_can_exceed_32_bits():
     with connection.cursor() as cursor:
         cursor.execute("select setval(pg_get_serial_sequence('pgbroker.job', 'id'), 2147483646)")
 

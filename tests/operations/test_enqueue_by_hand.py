@@ -1,4 +1,4 @@
-"""Enqueueing by hand: permitted, in the name of the actor, and audited in the same transaction."""
+"""Manual enqueueing with ``enqueue_by_name()``: permissions, the recorded creator and the audit entry."""
 
 import pytest
 from django.contrib.auth import get_user_model
@@ -27,7 +27,7 @@ def allow(user, codename):
 
 
 @pytest.mark.django_db
-def test_a_job_by_hand_has_its_options_its_creator_and_its_audit_entry(clerk):
+def test_manual_enqueue_stores_options_creator_and_audit_entry(clerk):
     user = allow(clerk, "enqueue_job")
 
     handle = enqueue_by_name(
@@ -58,7 +58,7 @@ def refuse_notes(user, verb, *, queue, tenant):
 
 
 @pytest.mark.django_db
-def test_the_hook_is_asked_for_the_queue_that_the_job_type_decides(clerk, settings):
+def test_permission_hook_receives_default_queue_of_job_type(clerk, settings):
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.refuse_notes", "PRIORITY_LEVELS": {"backfill": -50}}
     user = allow(clerk, "enqueue_job")
     enqueue_by_name("tests.add", {"left": 1}, actor=user)
@@ -80,7 +80,7 @@ def test_the_hook_is_asked_for_the_queue_that_the_job_type_decides(clerk, settin
         ({"reason": "x" * 201}, InvalidOption),
     ],
 )
-def test_what_cannot_be_enqueued_is_refused_and_nothing_is_written(given, error):
+def test_invalid_input_is_rejected_and_nothing_is_stored(given, error):
     asked = {"job_type": "tests.add", "arguments": {"left": 1}, "actor": "ada"} | given
     with pytest.raises(error):
         enqueue_by_name(asked.pop("job_type"), asked.pop("arguments"), **asked)
@@ -89,7 +89,7 @@ def test_what_cannot_be_enqueued_is_refused_and_nothing_is_written(given, error)
 
 
 @pytest.mark.django_db(transaction=True)
-def test_job_and_entry_go_with_the_callers_transaction(broker_database):
+def test_job_and_audit_entry_roll_back_with_callers_transaction(broker_database):
     with transaction.atomic():
         enqueue_by_name("tests.add", {"left": 1}, actor="ada")
         transaction.set_rollback(True)
@@ -98,8 +98,8 @@ def test_job_and_entry_go_with_the_callers_transaction(broker_database):
 
 
 @pytest.mark.django_db
-def test_nobody_writes_the_arguments_of_the_brokers_own_jobs(clerk):
-    """They name the actor in whose name a bulk verb acts, and that actor may be trusted."""
+def test_internal_jobs_cannot_be_enqueued_edited_or_cloned(clerk):
+    """The arguments of a bulk action job name the actor that it runs as, which may be a trusted actor."""
     user = allow(allow(allow(clerk, "enqueue_job"), "edit_job"), "clone_job")
     own = JobFactory(job_type=JobTypeFactory(name=BULK_JOB_TYPE))
     before = JobPayload.objects.values().get()

@@ -1,4 +1,4 @@
-"""A form from a signature, and arguments from a form: what goes in comes out, and what is wrong is named."""
+"""Building form fields from a handler's signature, and parsing the submitted values into arguments."""
 
 import json
 from datetime import datetime
@@ -48,7 +48,7 @@ FULL = {
 }  # fmt: skip
 
 
-def test_each_annotation_has_its_kind_of_field():
+def test_field_kind_follows_annotation():
     kinds = {field.name: field.kind for field in list_fields(KNOWN)}
     assert kinds == {
         "title": FieldKind.TEXT,
@@ -86,13 +86,13 @@ def test_a_form_is_read_into_arguments_and_empty_fields_are_left_out():
         ("items", "[1"), ("thing", "not quoted"), ("thing", "[" * 100_000),
     ],
 )  # fmt: skip
-def test_a_text_that_its_field_does_not_take_is_named(name: str, text: str):
+def test_invalid_value_error_names_the_argument(name: str, text: str):
     with pytest.raises(InvalidArguments) as caught:
         read_arguments(list_fields(KNOWN), FULL | {name: text})
     assert caught.value.argument == name
 
 
-def test_a_handler_of_any_arguments_takes_a_json_object_of_them():
+def test_handler_with_kwargs_accepts_extra_arguments_as_json_object():
     fields = list_fields(OPEN)
     assert [field.name for field in fields] == ["first", OTHER_ARGUMENTS]
 
@@ -110,7 +110,7 @@ json_values = st.recursive(
 
 @settings(suppress_health_check=[HealthCheck.too_slow])
 @given(st.dictionaries(st.sampled_from([*KNOWN.signature.names, "gone", "ctx"]), json_values))
-def test_stored_arguments_come_back_unchanged_whatever_they_are(stored: dict[str, Any]):
+def test_stored_arguments_round_trip_through_form(stored: dict[str, Any]):
     fields = list_fields(KNOWN, stored)
     missing = {field.name: FULL[field.name] for field in fields if field.is_required and field.name not in stored}
     shown = {field.name: field.initial for field in fields if field.initial is not None}

@@ -1,4 +1,4 @@
-"""Bulk enqueueing: order, atomicity, errors that name their item, and the number of queries."""
+"""Bulk enqueueing: ordering, atomicity, errors that report the item's index, and query counts."""
 
 import asyncio
 import pickle
@@ -147,7 +147,7 @@ def test_one_call_uses_one_subtransaction(observer, batch_size):
         (lambda: add.using(key="stored").s(1), NameTaken),
     ],
 )
-def test_a_bad_signature_is_named_by_its_index_and_nothing_is_stored(observer, batch_size, make_item, error):
+def test_invalid_signature_error_has_its_index_and_nothing_is_stored(observer, batch_size, make_item, error):
     stored = add.using(key="stored").enqueue(0)
     good = [add.using(key="first", depends_on=stored).s(1), add.s(2), add.s(3)]
 
@@ -162,7 +162,7 @@ def test_a_bad_signature_is_named_by_its_index_and_nothing_is_stored(observer, b
 
 
 @pytest.mark.parametrize(("item", "error"), [({"lfet": 1}, InvalidArguments), (7, InvalidPayload)])
-def test_bad_arguments_are_named_by_their_index(observer, item, error):
+def test_invalid_arguments_error_has_their_index(observer, item, error):
     with pytest.raises(error, match="index 1") as raised:
         add.enqueue_many([{"left": 1}, item])
 

@@ -1,4 +1,4 @@
-"""Groups of errors: listed by what people ask for, muted and noted by who may, with every act in the audit."""
+"""Listing, filtering, muting and annotating error groups, including permissions and auditing."""
 
 from datetime import timedelta
 
@@ -47,7 +47,7 @@ def numbers(chosen: ErrorFilter = EVERY_ERROR, **options):
     return [group.fingerprint for group in list_errors(chosen, **options).rows]
 
 
-def test_the_latest_seen_comes_first():
+def test_most_recently_seen_group_is_listed_first():
     make(1, age=3 * MINUTE), make(2, age=MINUTE), make(3, age=2 * MINUTE)
     assert numbers() == [2, 3, 1]
 
@@ -64,7 +64,7 @@ def test_the_latest_seen_comes_first():
     ],
     ids=lambda value: next(iter(value or {}), ""),
 )
-def test_each_part_of_a_filter_chooses(chosen, other):
+def test_each_filter_field_selects_matching_groups(chosen, other):
     now = timezone.now()
     make(1, age=MINUTE, queue="mail", dead_count=2, muted_at=now, quarantined_at=now, message="refused 100% of them")
     make(2, age=120 * MINUTE, message="reset_by peer", dead_count=0)
@@ -86,7 +86,7 @@ def test_a_group_is_found_by_the_job_types_and_tenants_of_its_members():
     assert (group.tenant_count, group.job_type_count) == (2, 2)
 
 
-def test_names_that_do_not_exist_are_typing_errors():
+def test_unknown_names_in_filter_are_rejected():
     make(queue="mail")
     with pytest.raises(UnknownQueue, match=mentioning("mial", "mail")):
         list_errors(ErrorFilter(queue="mial"))
@@ -99,12 +99,12 @@ def test_names_that_do_not_exist_are_typing_errors():
 
 
 @pytest.mark.parametrize("given", [{"dead": 1}, {"text": ""}, {"since": timezone.now().replace(tzinfo=None)}])
-def test_a_filter_that_is_none_is_refused(given):
+def test_invalid_filter_is_rejected(given):
     with pytest.raises(InvalidOption):
         ErrorFilter(**given)
 
 
-def test_pages_lead_through_all_groups_once_even_where_they_were_seen_at_once():
+def test_pagination_returns_each_group_once_despite_equal_timestamps():
     when = timezone.now()
     for number in range(1, 8):
         factories.ErrorGroupFactory(fingerprint=number, last_seen_at=when - MINUTE * (number // 4))
@@ -117,7 +117,7 @@ def test_pages_lead_through_all_groups_once_even_where_they_were_seen_at_once():
     assert before is None
 
 
-def test_a_filter_without_an_index_looks_at_a_bounded_number_of_groups(monkeypatch):
+def test_unindexed_filter_scans_a_bounded_number_of_groups(monkeypatch):
     monkeypatch.setattr(error_groups, "WINDOW_ROWS", 3)
     make(1, age=MINUTE * 9, message="rare")
     for number in range(2, 6):
@@ -128,12 +128,12 @@ def test_a_filter_without_an_index_looks_at_a_bounded_number_of_groups(monkeypat
 
 
 @pytest.mark.parametrize("position", ["", "x", "1-", "-1", "1-zz", "\x00"])
-def test_a_position_that_is_none_is_refused(position):
+def test_invalid_page_position_is_rejected(position):
     with pytest.raises(InvalidOption, match="position"):
         list_errors(before=position)
 
 
-def test_everything_about_one_group():
+def test_find_error_returns_members_and_latest_dead_letters():
     make(42, dead_count=1)
     dead = [factories.ArchivedJobFactory(dead=True).pk for _ in range(12)]
     factories.ArchivedJobFactory(dead=True, fingerprint=43)
@@ -142,14 +142,14 @@ def test_everything_about_one_group():
     assert [job.pk for job in detail.dead_letters] == dead[:1:-1]
 
 
-def test_a_group_that_is_not_there_is_told():
+def test_unknown_group_raises_not_found():
     for call in (find_error, lambda number: mute_error(number, actor="ada")):
         with pytest.raises(ErrorGroupNotFound, match="000000000000002a"):
             call(42)
     assert not AuditEntry.objects.exists()
 
 
-def test_a_mute_is_kept_with_who_and_why_and_audited():
+def test_mute_records_actor_and_reason_and_is_audited():
     make()
     assert mute_error("000000000000002a", actor="ada", reason="the bank is down")
     group = ErrorGroup.objects.get()
@@ -167,7 +167,7 @@ def test_a_mute_is_kept_with_who_and_why_and_audited():
     ]
 
 
-def test_a_note_replaces_the_former_one_and_an_empty_one_takes_it_away():
+def test_note_replaces_previous_note_and_empty_note_clears_it():
     make()
     assert note_error(42, "  see the runbook\r\nask the bank  ", actor="ada")
     assert ErrorGroup.objects.get().note == "see the runbook\nask the bank"
@@ -179,14 +179,14 @@ def test_a_note_replaces_the_former_one_and_an_empty_one_takes_it_away():
 
 
 @pytest.mark.parametrize("note", ["x" * 2_001, "a\x00b", "\x1b[2J", "\ud800", 7, None])
-def test_a_note_that_cannot_be_shown_is_refused(note):
+def test_invalid_note_is_rejected(note):
     make()
     with pytest.raises(InvalidOption, match=mentioning("2,000")):
         note_error(42, note, actor="ada")
 
 
 @pytest.mark.parametrize("act", [mute_error, unmute_error, lambda number, **more: note_error(number, "x", **more)])
-def test_who_has_not_the_permission_changes_nothing(act):
+def test_user_without_permission_changes_nothing(act):
     make(muted_at=timezone.now())
     before = ErrorGroup.objects.values().get()
     with pytest.raises(NotPermitted, match=r"django_pgbroker\.(mute|note)_error"):
@@ -195,7 +195,7 @@ def test_who_has_not_the_permission_changes_nothing(act):
     assert not AuditEntry.objects.exists()
 
 
-def test_a_mute_goes_with_the_callers_transaction():
+def test_mute_rolls_back_with_callers_transaction():
     make()
     with transaction.atomic():
         mute_error(42, actor="ada")
@@ -204,7 +204,7 @@ def test_a_mute_goes_with_the_callers_transaction():
     assert not AuditEntry.objects.exists()
 
 
-def test_a_group_is_redriven_and_its_acts_are_found_together():
+def test_redrive_by_fingerprint_appears_in_audit_log_of_group():
     make()
     wanted, other = factories.ArchivedJobFactory(dead=True), factories.ArchivedJobFactory(dead=True, fingerprint=43)
     mute_error(42, actor="ada")

@@ -1,4 +1,4 @@
-"""Two people at one error: one of them comes first, and the other sees what it left."""
+"""Concurrent actions on one error group are serialized."""
 
 import pytest
 from django.db import transaction
@@ -14,7 +14,7 @@ __all__ = ["rows"]
 
 
 @pytest.mark.parametrize(("reason", "is_changed"), [("the bank is down", False), ("another", True)])
-def test_a_mute_waits_for_another_one_and_is_none_where_that_said_the_same(broker_database, rows, reason, is_changed):
+def test_concurrent_mute_waits_and_is_a_no_op_if_reason_is_unchanged(broker_database, rows, reason, is_changed):
     factories.ErrorGroupFactory(fingerprint=42)
     with beside(lambda: mute_error(42, actor="grace", reason=reason)) as (thread, answers), transaction.atomic():
         assert mute_error(42, actor="ada", reason="the bank is down")
@@ -25,7 +25,7 @@ def test_a_mute_waits_for_another_one_and_is_none_where_that_said_the_same(broke
     assert ErrorGroup.objects.get().mute_reason == reason
 
 
-def test_two_notes_at_once_are_written_one_after_the_other_and_both_are_in_the_audit(broker_database, rows):
+def test_concurrent_notes_are_serialized_and_audited(broker_database, rows):
     factories.ErrorGroupFactory(fingerprint=42)
     with beside(lambda: note_error(42, "of grace", actor="grace")) as (thread, answers), transaction.atomic():
         note_error(42, "of ada", actor="ada")

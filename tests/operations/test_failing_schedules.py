@@ -1,4 +1,4 @@
-"""A schedule whose occurrences cannot be made is told of, looked at again ever later, and stops no other."""
+"""A schedule that can't create its occurrences is logged and retried with backoff, without blocking others."""
 
 import json
 from datetime import timedelta
@@ -20,7 +20,7 @@ def noon(schedules):
 
 @pytest.fixture
 def healthy(schedules):
-    """Others that are due at the same time, before and after those of the test."""
+    """Working schedules that are due at the same time as the schedules under test."""
     return [
         schedules.add("one", cron="* * * * *"),
         schedules.add("group", cron="* * * * *", run_group=TEMPLATE),
@@ -43,7 +43,7 @@ class Hostile(Exception):
 
 
 class Odd(Exception):
-    """Its text is nothing that PostgreSQL can store."""
+    """An exception whose message PostgreSQL can't store."""
 
     def __init__(self):
         super().__init__("\udcff is \x00 odd\nand long")
@@ -66,7 +66,7 @@ class Odd(Exception):
         (stored(job="tests.add", arguments={"left": 1, "middle": 2}, overlap="queue_behind"), "middle"),
     ],
 )
-def test_a_definition_that_cannot_be_made_any_more_is_told_and_stops_no_other(schedules, healthy, definition, reason):
+def test_invalid_definition_is_reported_and_does_not_block_other_schedules(schedules, healthy, definition, reason):
     broken = schedules.insert("a broken one", definition, NOON)
     other = schedules.add("z last", cron="* * * * *")
 
@@ -94,7 +94,7 @@ def test_a_definition_that_cannot_be_made_any_more_is_told_and_stops_no_other(sc
         (ValueError("x" * 5000), "ValueError: xxx"),
     ],
 )
-def test_a_middleware_that_raises_is_told_and_nothing_is_lost(schedules, settings, error, reason):
+def test_middleware_error_is_reported_and_occurrence_is_retried(schedules, settings, error, reason):
     schedule = schedules.add(cron="* * * * *")
     group = schedules.add("group", cron="* * * * *", run_group=TEMPLATE)
     settings.PGBROKER = {"MIDDLEWARE": [f"{__name__}.Raising"]}
@@ -110,7 +110,7 @@ def test_a_middleware_that_raises_is_told_and_nothing_is_lost(schedules, setting
 
 
 class Raising:
-    """A middleware that cannot tell its headers."""
+    """A middleware that raises while capturing headers."""
 
     error: Exception
 
@@ -119,7 +119,7 @@ class Raising:
         raise Raising.error
 
 
-def test_a_broken_schedule_is_looked_at_again_ever_later_up_to_five_minutes(schedules):
+def test_broken_schedule_backs_off_up_to_five_minutes(schedules):
     broken = schedules.insert("broken", stored(job="gone.job"), NOON)
     waits, now = [], NOON
     for _ in range(9):
@@ -133,7 +133,7 @@ def test_a_broken_schedule_is_looked_at_again_ever_later_up_to_five_minutes(sche
     assert schedules.state(broken, "next_run_at") == NOON
 
 
-def test_a_job_type_that_comes_back_within_the_grace_loses_nothing(schedules):
+def test_occurrence_is_created_if_job_type_returns_within_grace_period(schedules):
     job_type = registry.forget(JOB)
     broken = schedules.insert("broken", stored(), NOON)
     assert len(schedules.tick().failed) == 1
@@ -143,7 +143,7 @@ def test_a_job_type_that_comes_back_within_the_grace_loses_nothing(schedules):
     assert schedules.made(broken) == [NOON]
 
 
-def test_what_could_not_be_made_in_time_is_treated_by_the_misfire_policy(schedules):
+def test_misfire_policy_applies_after_schedule_recovers(schedules):
     job_type = registry.forget(JOB)
     broken = schedules.insert("broken", stored(misfire="skip"), NOON)
     schedules.tick()
@@ -161,7 +161,7 @@ def take_key(schedules, schedule):
     )
 
 
-def test_a_key_that_somebody_has_taken_fails_its_schedule_and_the_others_are_made_one_by_one(schedules, healthy):
+def test_taken_job_key_fails_only_its_own_schedule(schedules, healthy):
     taken = schedules.add("taken", cron="* * * * *")
     more = [schedules.add(f"more {number}", cron="* * * * *") for number in range(5)]
     take_key(schedules, taken)
@@ -173,14 +173,14 @@ def test_a_key_that_somebody_has_taken_fails_its_schedule_and_the_others_are_mad
     assert [len(schedules.made(schedule)) for schedule in more] == [1] * 5
     assert schedules.runs(taken) == []
     check_others(schedules, healthy)
-    # once the grace is over another instant is its turn, whose key is free
+    # After the grace period, a later occurrence is due, and its key is free.
     schedules.set_clock(NOON + 2 * MINUTE)
     schedules.tick()
     assert schedules.state(taken, "failures") == 0
     assert schedules.made(taken)
 
 
-def test_a_group_that_fails_half_way_leaves_nothing_behind(schedules, healthy):
+def test_partly_created_run_group_is_rolled_back(schedules, healthy):
     template = {"jobs": {"a": {"job": JOB}, "b": {"job": "tests.add", "depends_on": "a"}}}
     broken = schedules.add("broken", cron="* * * * *", run_group=template)
     [failed] = schedules.tick().failed
@@ -199,7 +199,7 @@ def test_a_failure_is_logged_with_the_name_of_the_schedule(schedules, gateway, c
     assert (record.levelname, record.fields["schedule"], record.fields["failures"]) == ("WARNING", "nightly", 1)
 
 
-def test_what_was_missed_is_logged(schedules, gateway, caplog):
+def test_missed_occurrences_are_logged(schedules, gateway, caplog):
     caplog.set_level("INFO", "django_pgbroker")
     schedules.add("nightly", since=NOON - 5 * MINUTE, cron="* * * * *", misfire="skip")
     for report in begin_scheduler(gateway).tick(gateway, 10).reports:
@@ -208,7 +208,7 @@ def test_what_was_missed_is_logged(schedules, gateway, caplog):
     assert (record.fields["schedule"], record.fields["count"]) == ("nightly", 4)
 
 
-def test_many_broken_schedules_do_not_keep_the_healthy_ones_from_their_turn(schedules):
+def test_many_broken_schedules_do_not_starve_healthy_ones(schedules):
     for number in range(30):
         schedules.insert(f"broken {number}", stored(job="gone.job"), NOON - 10 * MINUTE)
     schedule = schedules.add(cron="* * * * *")

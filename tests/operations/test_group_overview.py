@@ -1,4 +1,4 @@
-"""Run groups as operators see them: counters to the latest commit, what failed, what waits, the graph."""
+"""Read-only views of run groups: lists, counters, details, dependencies and the dependency graph."""
 
 from datetime import timedelta
 from itertools import pairwise
@@ -28,7 +28,7 @@ def blocked(**fields):
 
 
 def finished(**fields):
-    """A job in the archive whose id is lower than those of jobs to come."""
+    """Create an archived job with a lower ID than any job created later."""
     id_taken = factories.JobFactory()
     number = id_taken.pk
     id_taken.payload.delete()
@@ -44,7 +44,7 @@ def names_of(page):
     return [each.group.name for each in page.rows]
 
 
-def test_groups_are_listed_newest_first_with_what_is_not_folded_yet():
+def test_groups_are_listed_newest_first_including_unaggregated_deltas():
     factories.RunGroupFactory(name="old", member_count=5, completed_count=2)
     new = factories.RunGroupFactory(name="new", member_count=5, completed_count=2, failed_count=1)
     RunGroupDelta.objects.create(run_group=new, completed=1)
@@ -58,7 +58,7 @@ def test_groups_are_listed_newest_first_with_what_is_not_folded_yet():
     assert (first.counts.open, first.counts.culprit_id, round(first.counts.percent)) == (2, 9, 67)
 
 
-def test_the_policy_is_told_in_words():
+def test_each_completion_policy_has_a_distinct_description():
     descriptions = []
     for policy, threshold, numbers in [
         (CompletionPolicy.ALL, None, set()),
@@ -74,7 +74,7 @@ def test_the_policy_is_told_in_words():
     assert len(set(descriptions)) == len(descriptions)
 
 
-def test_filters_find_what_needs_somebody():
+def test_each_filter_field_selects_matching_groups():
     late = timezone.now() - timedelta(minutes=1)
     factories.RunGroupFactory(name="sealed")
     factories.RunGroupFactory(name="unsealed", unsealed=True, seal_by=late + timedelta(hours=1))
@@ -94,7 +94,7 @@ def test_filters_find_what_needs_somebody():
         GroupFilter(state="faild")
 
 
-def test_pages_go_on_where_the_page_before_ended():
+def test_next_page_continues_after_previous_page():
     groups = factories.RunGroupFactory.create_batch(5)
 
     first = list_groups(limit=2)
@@ -104,7 +104,7 @@ def test_pages_go_on_where_the_page_before_ended():
     assert rest.next_before is None
 
 
-def test_a_group_is_found_by_its_id_its_name_or_digits_that_no_name_has():
+def test_group_is_found_by_id_or_name_and_numeric_name_wins():
     group = factories.RunGroupFactory(name="daily")
     twenty = factories.RunGroupFactory(name=str(group.pk))
 
@@ -118,7 +118,7 @@ def test_a_group_is_found_by_its_id_its_name_or_digits_that_no_name_has():
             find_group(missing)
 
 
-def test_a_name_that_two_tenants_use_asks_for_the_tenant():
+def test_name_used_by_two_tenants_requires_tenant():
     mine = factories.RunGroupFactory(name="daily")
     theirs = factories.RunGroupFactory(name="daily", tenant=factories.TenantFactory(name="acme"))
 
@@ -130,7 +130,7 @@ def test_a_name_that_two_tenants_use_asks_for_the_tenant():
         find_group(mine.pk, tenant="acme")
 
 
-def test_the_detail_has_members_by_state_callbacks_nested_groups_and_what_waits():
+def test_detail_lists_members_callbacks_nested_groups_and_dependents():
     group = factories.RunGroupFactory(member_count=5)
     factories.RunGroupFactory(name="inner", parent=group, member_count=1)
     factories.JobFactory.create_batch(2, run_group=group)
@@ -154,7 +154,7 @@ def test_the_detail_has_members_by_state_callbacks_nested_groups_and_what_waits(
     assert detail.labels[child.pk].key == "report"
 
 
-def test_edges_tell_how_they_stand():
+def test_each_edge_reports_its_status():
     now = timezone.now()
     parent = finished(dead=True)
     standings = {
@@ -173,7 +173,7 @@ def test_edges_tell_how_they_stand():
     assert {edge.standing: edge.job_id for edge in found} == {each: job.pk for each, job in children.items()}
 
 
-def test_a_job_shows_both_directions_with_names_and_groups():
+def test_job_lists_its_dependencies_and_dependents():
     parent = finished()
     job, child = blocked(), blocked()
     wait_for(job, depends_on_job_id=parent.pk, satisfied=True)
@@ -189,7 +189,7 @@ def test_a_job_shows_both_directions_with_names_and_groups():
     assert [each.name for each in found.groups.values()] == ["hourly"]
 
 
-def test_the_graph_of_a_group_reaches_into_other_groups_and_names_every_kind():
+def test_group_graph_crosses_groups_and_includes_every_node_kind():
     daily, hourly = factories.RunGroupFactory(name="daily"), factories.RunGroupFactory(name="hourly")
     extract = finished(run_group=daily)
     load, report, mail = blocked(run_group=daily), blocked(run_group=hourly), blocked()
@@ -223,7 +223,7 @@ def test_the_graph_of_a_group_reaches_into_other_groups_and_names_every_kind():
         read_job_graph(99_999_999)
 
 
-def test_a_graph_is_bounded_and_tells_how_much_is_left_out():
+def test_graph_is_bounded_and_counts_omitted_nodes():
     group = factories.RunGroupFactory(member_count=30)
     jobs = [blocked(run_group=group) for _ in range(30)]
     for parent, child in pairwise(jobs):
@@ -235,7 +235,7 @@ def test_a_graph_is_bounded_and_tells_how_much_is_left_out():
     assert graph.left_out >= 20
 
 
-def test_reading_costs_as_many_queries_for_many_members_as_for_few():
+def test_detail_query_count_is_bounded_for_many_members():
     group = factories.RunGroupFactory()
     factories.JobFactory(run_group=group)
     with CaptureQueriesContext(connection) as with_1:

@@ -1,4 +1,4 @@
-"""Operators seal, cancel and redrive run groups: audited, by permission, with the groups within them."""
+"""Sealing, cancelling and redriving run groups, including nested groups, permissions and auditing."""
 
 import threading
 
@@ -37,7 +37,7 @@ def acts():
     return list(AuditEntry.objects.order_by("pk").values_list("action", "count"))
 
 
-def test_sealing_closes_a_group_once_and_has_it_judged(group):
+def test_seal_is_idempotent_and_triggers_evaluation(group):
     assert seal_group("daily", actor="ada", reason="the import died") is True
 
     group.refresh_from_db()
@@ -51,7 +51,7 @@ def test_sealing_closes_a_group_once_and_has_it_judged(group):
     assert len(acts()) == 1
 
 
-def test_a_cancel_seals_ends_what_waits_and_asks_what_runs(group):
+def test_cancel_seals_group_cancels_waiting_jobs_and_flags_running_jobs(group):
     waiting = factories.JobFactory.create_batch(3, run_group=group)
     blocked = factories.JobFactory(run_group=group, state=JobState.BLOCKED, unmet=1)
     running = factories.JobFactory(run_group=group, running=True)
@@ -71,7 +71,7 @@ def test_a_cancel_seals_ends_what_waits_and_asks_what_runs(group):
     assert acts() == [("run_group.cancel", 1), ("job.cancel", 5)]
 
 
-def test_groups_within_a_group_share_its_fate(group):
+def test_cancel_and_redrive_include_nested_groups(group):
     inner = factories.RunGroupFactory(parent=group, unsealed=True)
     innermost = factories.RunGroupFactory(parent=inner)
     other = factories.RunGroupFactory(unsealed=True)
@@ -85,7 +85,7 @@ def test_groups_within_a_group_share_its_fate(group):
     assert set(Job.objects.values_list("run_group", flat=True)) == {inner.pk, innermost.pk, other.pk}
 
 
-def test_a_redrive_brings_back_what_failed_and_nothing_else_lower_ids_first(group, monkeypatch):
+def test_redrive_restores_only_failed_members_in_id_order(group, monkeypatch):
     monkeypatch.setattr(group_members, "LOOKED_AT", 2)
     monkeypatch.setattr(group_members, "BATCH", 1)
     dead = factories.ArchivedJobFactory(run_group=group, dead=True)
@@ -101,7 +101,7 @@ def test_a_redrive_brings_back_what_failed_and_nothing_else_lower_ids_first(grou
     assert ArchivedJob.objects.count() == 4
 
 
-def test_where_there_is_nothing_to_do_it_is_refused_and_not_audited(group):
+def test_action_with_nothing_to_do_is_refused_and_not_audited(group):
     with pytest.raises(VerbRefused, match=mentioning("daily", "dead")):
         redrive_group("daily", actor="ada")
     assert cancel_group("daily", actor="ada").changed == 1
@@ -118,7 +118,7 @@ def test_where_there_is_nothing_to_do_it_is_refused_and_not_audited(group):
     ("act", "permission"),
     [(cancel_group, "cancel_run_group"), (redrive_group, "redrive_run_group"), (seal_group, "seal_run_group")],
 )
-def test_a_user_needs_the_permission_of_the_verb_and_none_of_jobs(group, act, permission):
+def test_group_action_requires_only_its_own_permission(group, act, permission):
     factories.JobFactory(run_group=group)
     factories.ArchivedJobFactory(run_group=group, dead=True)
     with pytest.raises(NotPermitted, match=permission):
@@ -133,7 +133,7 @@ def may_not_touch_mail(user, verb, *, queue, tenant):
     return queue != "mail"
 
 
-def test_members_in_queues_that_are_not_theirs_are_refused_in_the_report(group, settings):
+def test_members_in_forbidden_queues_are_reported_as_refused(group, settings):
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.may_not_touch_mail"}
     mail = factories.JobFactory(run_group=group, queue=factories.QueueFactory(name="mail"))
     mine = factories.JobFactory(run_group=group)
@@ -144,7 +144,7 @@ def test_members_in_queues_that_are_not_theirs_are_refused_in_the_report(group, 
 
 
 @pytest.mark.django_db(transaction=True)
-def test_sealing_waits_for_whoever_adds_and_nobody_adds_after_it(broker_database):
+def test_seal_waits_for_transaction_that_adds_members(broker_database):
     group = factories.RunGroupFactory(unsealed=True)
     is_sealed = threading.Event()
 
@@ -172,7 +172,7 @@ def test_sealing_waits_for_whoever_adds_and_nobody_adds_after_it(broker_database
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_group_that_somebody_holds_for_long_is_left_to_them(broker_database, monkeypatch):
+def test_cancel_times_out_on_locked_group_and_is_still_audited(broker_database, monkeypatch):
     monkeypatch.setattr(group_verbs, "_LOCK_TIMEOUT_MILLISECONDS", 50)
     group = factories.RunGroupFactory(unsealed=True)
     refusals = []
@@ -192,11 +192,11 @@ def test_a_group_that_somebody_holds_for_long_is_left_to_them(broker_database, m
         cancelling.join()
 
     assert "run_group.cancel" in refusals[0]
-    assert AuditEntry.objects.get().after == {"sealed": [group.pk]}  # the duty carries it out
+    assert AuditEntry.objects.get().after == {"sealed": [group.pk]}  # Maintenance finishes the cancel.
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_group_that_is_being_added_within_one_is_cancelled_with_it(broker_database, declare_outside):
+def test_cancel_includes_concurrently_added_nested_group(broker_database, declare_outside):
     outer = open_group("outer")
     cancelling = beside(lambda: cancel_group("outer", actor="ada", reason="enough"))
     with cancelling as (thread, reports), transaction.atomic():
@@ -223,7 +223,7 @@ def is_waited_for():
         return cursor.fetchone()[0] > 0
 
 
-def test_a_group_with_more_groups_within_it_than_can_be_taken_at_once_is_refused(group, monkeypatch):
+def test_cancel_is_refused_if_there_are_too_many_nested_groups(group, monkeypatch):
     monkeypatch.setattr(group_verbs, "MOST_NESTED", 2)
     factories.RunGroupFactory(parent=group)
 

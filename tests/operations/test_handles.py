@@ -1,4 +1,4 @@
-"""A handle follows its job from the live table into the history."""
+"""``JobHandle.status()`` and ``JobHandle.result()`` for live and archived jobs."""
 
 import asyncio
 
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.django_db
 
 
 def finish(state=JobState.COMPLETED, result=None, job_type="tests.add", **columns):
-    """A finished job in the history; ``result`` is JSON text, as an acknowledge stores it."""
+    """Create an archived job. ``result`` is JSON text, as stored when a job is acknowledged."""
     row = ArchivedJobFactory(state=state, job_type=JobTypeFactory(name=job_type), **columns)
     with connection.cursor() as cursor:
         cursor.execute("update pgbroker.archived_job set result = %s::jsonb where id = %s", [result, row.id])
@@ -62,7 +62,7 @@ def test_a_completed_job_has_its_result(text, value):
 
 
 @pytest.mark.parametrize("state", [JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED])
-def test_a_job_that_failed_says_how_and_why(state):
+def test_result_of_failed_job_raises_with_state_and_error(state):
     handle = finish(state, error_class="builtins.ValueError", error_message="no such order", reason="attempts spent")
 
     with pytest.raises(JobFailed, match=mentioning(state.label)) as raised:
@@ -72,22 +72,22 @@ def test_a_job_that_failed_says_how_and_why(state):
     assert (raised.value.error_class, raised.value.message) == ("builtins.ValueError", "no such order")
 
 
-def test_a_job_without_an_error_gives_the_reason_of_its_end():
+def test_result_of_job_without_error_raises_with_reason():
     with pytest.raises(JobFailed, match=mentioning("cancelled", "by an operator")):
         finish(JobState.CANCELLED, reason="by an operator").result()
 
 
-def test_a_result_that_could_not_be_stored_is_told_apart_from_none():
+def test_unstorable_result_raises_result_not_stored():
     with pytest.raises(ResultNotStored, match="not strict JSON"):
         finish(reason="result not stored: not strict JSON").result()
 
 
-def test_a_type_that_keeps_no_results_is_told_apart_from_none():
+def test_store_result_false_raises_result_not_stored():
     with pytest.raises(ResultNotStored, match="store_result=False"):
         finish(job_type=forget.name).result()
 
 
-def test_a_type_that_this_process_does_not_know_still_has_results():
+def test_result_of_unregistered_job_type_is_returned():
     assert finish(job_type="elsewhere.unknown", result="1").result() == 1
 
 
@@ -97,7 +97,7 @@ def test_a_job_that_does_not_exist_is_not_found(ask):
         ask(JobHandle(4_000_000_000))
 
 
-def test_async_twins_answer_the_same(broker_database):
+def test_async_methods_return_the_same_values(broker_database):
     finished, pending = finish(result="5"), add.enqueue(1)
 
     async def ask():
@@ -108,6 +108,6 @@ def test_async_twins_answer_the_same(broker_database):
     assert asyncio.run(ask()) == (5, JobState.PENDING)
 
 
-def test_a_database_that_is_not_migrated_says_so(unmigrated_alias):
+def test_unmigrated_database_error_suggests_migrate(unmigrated_alias):
     with pytest.raises(BrokerDatabaseError, match=mentioning("manage.py migrate")):
         JobHandle(1, unmigrated_alias).status()

@@ -1,4 +1,8 @@
-"""What holds up one schedule costs the others one short time-out at most: arrears of its kind, keys, names, rows."""
+"""A backlog or a locked key, name or row in one schedule delays the others by at most one short timeout.
+
+A "plain" schedule creates independent jobs. A "linked" schedule creates a run group, or has an overlap policy that
+links an occurrence to the previous one.
+"""
 
 import itertools
 from contextlib import contextmanager
@@ -24,13 +28,13 @@ BACK_OFF = timedelta(seconds=5)
 
 TIED = [{"run_group": TEMPLATE}, {"overlap": "queue_behind"}, {"overlap": "cancel_previous"}]
 
-#: What a tick used to wait, twice, for one key that is held.
+#: The upper bound on the total time that one tick waits for locks.
 TOO_LONG_MILLISECONDS = 2_000
 
 
 @pytest.fixture(autouse=True)
 def noon(schedules, rows):
-    """The clock stands, and the names of the jobs are known."""
+    """Freeze the clock, and create the queue and job type rows."""
     schedules.set_clock(NOON)
     rows.queue("default")
     rows.job_type(JOB)
@@ -42,7 +46,7 @@ def add(schedules, count, since=NOON, **words):
 
 @contextmanager
 def taking(rival, ids):
-    """A transaction that is about to store the keys of these schedules, and does not in the end."""
+    """Insert the job keys of these schedules in a transaction that is rolled back after the block."""
     with rival.connection.transaction(force_rollback=True):
         for schedule_id in ids:
             rival.connection.execute(
@@ -55,14 +59,14 @@ def taking(rival, ids):
 
 @contextmanager
 def locking(rival, ids):
-    """A transaction that holds these schedules."""
+    """Lock these schedules for the duration of the block."""
     with rival.connection.transaction(force_rollback=True):
         rival.connection.execute("select from pgbroker.schedule where id = any (%s) for update", [ids])
         yield
 
 
 def tick_in_time(schedules, **more):
-    """Its waits for locks are added up by their limits: the clock on the wall would count the work too."""
+    """Run a tick and check its total lock wait. Sum the timeouts, because elapsed time would include the work."""
     limits, waits = [], []
 
     def note(execute, sql, params, many, context):
@@ -81,11 +85,11 @@ def tick_in_time(schedules, **more):
     return tick
 
 
-# Arrears
+# Backlogs
 
 
 @pytest.mark.parametrize("tied", TIED)
-def test_many_with_ties_that_have_waited_longer_do_not_hold_up_plain_ones(schedules, tied):
+def test_backlog_of_linked_schedules_does_not_delay_plain_schedule(schedules, tied):
     late = add(schedules, 5, since=NOON - MINUTE, **tied)
     [plain] = add(schedules, 1)
 
@@ -97,7 +101,7 @@ def test_many_with_ties_that_have_waited_longer_do_not_hold_up_plain_ones(schedu
 
 
 @pytest.mark.parametrize("tied", TIED)
-def test_many_plain_ones_that_have_waited_longer_do_not_hold_up_one_with_ties(schedules, tied):
+def test_backlog_of_plain_schedules_does_not_delay_linked_schedule(schedules, tied):
     late = add(schedules, 5, since=NOON - MINUTE)
     [last] = add(schedules, 1, **tied)
 
@@ -108,8 +112,8 @@ def test_many_plain_ones_that_have_waited_longer_do_not_hold_up_one_with_ties(sc
     assert tick.has_more
 
 
-def test_very_many_occurrences_of_plain_ones_do_not_hold_up_one_with_ties(schedules):
-    """One transaction cannot make them all."""
+def test_backlog_of_plain_occurrences_does_not_delay_linked_schedule(schedules):
+    """There are more occurrences than one transaction can create."""
     add(schedules, 14, since=NOON - 79 * MINUTE, grace=86400)
     [last] = add(schedules, 1, **TIED[0])
 
@@ -121,8 +125,8 @@ def test_very_many_occurrences_of_plain_ones_do_not_hold_up_one_with_ties(schedu
 
 @pytest.mark.parametrize("overlap", [each.value for each in Overlap])
 @pytest.mark.parametrize("group", [{}, {"run_group": TEMPLATE}])
-def test_the_statement_knows_a_plain_one_as_the_scheduler_does(schedules, overlap, group):
-    """One of a kind fills the batch of its kind, and none of the other."""
+def test_sql_and_scheduler_agree_on_which_schedules_are_plain(schedules, overlap, group):
+    """A schedule counts against the batch size of its own kind only."""
     is_plain = not group and overlap in {"allow", "skip"}
     add(schedules, 2, overlap=overlap, **group)
     [other] = add(schedules, 1, **(TIED[0] if is_plain else {}))
@@ -131,7 +135,7 @@ def test_the_statement_knows_a_plain_one_as_the_scheduler_does(schedules, overla
     assert schedules.made(other) == [NOON]
 
 
-def test_those_that_somebody_holds_take_nobodys_place(schedules, rival):
+def test_locked_schedules_do_not_count_against_batch_size(schedules, rival):
     plain, tied = add(schedules, 4), add(schedules, 4, **TIED[1])
 
     with locking(rival, [*plain[:2], *tied[:2]]):
@@ -145,7 +149,7 @@ def test_those_that_somebody_holds_take_nobodys_place(schedules, rival):
 
 
 @pytest.mark.parametrize("tied", [{}, *TIED[1:]])
-def test_a_key_that_an_open_transaction_is_about_to_take_costs_its_schedule_alone(schedules, rival, tied):
+def test_key_held_by_open_transaction_delays_only_its_own_schedule(schedules, rival, tied):
     before, with_ties = add(schedules, 50), add(schedules, 3, **TIED[0])
     [held] = add(schedules, 1, **tied)
     plain = before + add(schedules, 50)
@@ -163,8 +167,8 @@ def test_a_key_that_an_open_transaction_is_about_to_take_costs_its_schedule_alon
     assert schedules.made(held) == [NOON]
 
 
-def test_a_tick_waits_long_for_one_lock_alone(schedules, rival):
-    """The limits that it sets: one for those together, the short one from the first failure on."""
+def test_tick_uses_long_lock_timeout_only_once(schedules, rival):
+    """The long timeout applies to the first batch. After the first failure, the tick uses the short timeout."""
     held = [*add(schedules, 2), *add(schedules, 2, **TIED[1])]
     limits = []
 
@@ -182,8 +186,8 @@ def test_a_tick_waits_long_for_one_lock_alone(schedules, rival):
 
 
 @pytest.mark.extended
-def test_however_many_keys_are_held_all_is_found_in_the_end_and_healthy_ones_are_made(schedules, rival, monkeypatch):
-    """The time of a tick is over after twenty transactions."""
+def test_healthy_schedules_eventually_run_despite_many_held_keys(schedules, rival, monkeypatch):
+    """The fake clock uses up a tick's time budget after twenty transactions."""
     clock = itertools.count(step=scheduling.LOTS_SECONDS / 20)
     monkeypatch.setattr(scheduling, "time", SimpleNamespace(monotonic=lambda: next(clock)))
     every = add(schedules, 60)
@@ -201,7 +205,7 @@ def test_however_many_keys_are_held_all_is_found_in_the_end_and_healthy_ones_are
 
 
 @pytest.mark.parametrize("tied", [{}, *TIED])
-def test_a_name_that_an_open_transaction_is_storing_costs_the_schedules_that_need_it_alone(schedules, rival, tied):
+def test_uncommitted_queue_name_delays_only_schedules_that_use_it(schedules, rival, tied):
     [plain] = add(schedules, 1)
     group = {"run_group": {"jobs": {"a": {"job": JOB, "queue": "new"}}}}
     words = group if "run_group" in tied else {**tied, "queue": "new"}
@@ -218,8 +222,8 @@ def test_a_name_that_an_open_transaction_is_storing_costs_the_schedules_that_nee
     assert schedules.made(held) == [NOON]
 
 
-def test_schedules_that_need_a_new_name_are_made_after_all_others_and_nobody_waits_for_it(schedules, monkeypatch):
-    """Somebody else may be storing it; here the time of a tick is over before their turn."""
+def test_schedules_that_need_a_new_queue_name_are_processed_last(schedules, monkeypatch):
+    """Another transaction may be inserting the name. Here, the tick runs out of time before it reaches them."""
     new, known = add(schedules, 3, since=NOON - MINUTE / 2, queue="new"), add(schedules, 3)
     monkeypatch.setattr(scheduling, "LOTS_SECONDS", -1)
 
@@ -231,8 +235,8 @@ def test_schedules_that_need_a_new_name_are_made_after_all_others_and_nobody_wai
     assert (schedules.tick().made, [schedules.made(each) for each in new]) == (3, [[NOON]] * 3)
 
 
-def test_a_failure_of_a_schedule_that_somebody_has_just_taken_is_not_noted_and_stops_no_other(schedules, rival):
-    """Its transaction is rolled back, and lets go of it; the one that notes why comes next."""
+def test_failure_is_not_recorded_if_schedule_was_locked_meanwhile(schedules, rival):
+    """The rollback releases the schedule's lock, so it can be taken before the failure is recorded."""
     [held] = add(schedules, 1)
     [last] = add(schedules, 1, **TIED[0])
     locks = locking(rival, [held])

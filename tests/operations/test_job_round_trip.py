@@ -39,7 +39,7 @@ ERROR = ErrorRecord("shop.Declined", "No funds.", None, 12345)
 
 LIVE = "pgbroker.job join pgbroker.job_payload on job_id = id"
 
-#: Set by the broker while the job is live, and not archived.
+#: Set by django_pgbroker while the job is live, and not archived.
 LIVE_ONLY = {
     "job_id", "claim_order", "expires_at", "deadline_at", "lease_token", "leased_at", "lease_expires_at", "started_at",
     "worker_id", "sequence_id", "parked_on", "parked_reason", "fair_tenant_id", "limit_ids", "unmet", "lapses",
@@ -50,7 +50,7 @@ LIVE_ONLY = {
 #: Archived unchanged, but not given as an option.
 ASSIGNED = {"id", "created_at", "available_at", "run_group_id"}
 
-#: Written by every ending, unless it says otherwise.
+#: The default archived values. Each way out can override them.
 ENDING = {
     "attempt": 4, "deaths": 2, "interruptions": 1, "progress": {"done": 3, "total": 8, "stage": "copy"},
     "reason": None, "result": None, "fingerprint": None, "error_class": None, "error_message": None, "culprit_id": None,

@@ -1,4 +1,4 @@
-"""The redrive of a run group whose members wait for groups within it."""
+"""Redriving a run group whose members depend on its nested groups."""
 
 import pytest
 
@@ -25,7 +25,7 @@ def come_to_rest(gateway):
 
 
 def make_stages(after=None):
-    """A group within it, a member that waits for that, and both once more."""
+    """Create a run group with two stages, each a nested group followed by a member that depends on it."""
     steps = []
     with run_group("daily") as outer:
         for name in ("load", "bill"):
@@ -37,7 +37,7 @@ def make_stages(after=None):
 
 
 @pytest.mark.parametrize("ending", ["cancelled", "dead"])
-def test_one_redrive_brings_all_stages_back_and_they_run_in_their_order(gateway, ending):
+def test_one_redrive_restores_all_stages_in_order(gateway, ending):
     outer, steps = make_stages()
     if ending == "dead":
         finish(steps[0], JobState.DEAD)
@@ -56,7 +56,7 @@ def test_one_redrive_brings_all_stages_back_and_they_run_in_their_order(gateway,
     assert outer.status() is GroupState.COMPLETED
 
 
-def test_members_that_wait_in_vain_for_something_outside_are_refused_once_each(gateway):
+def test_members_blocked_by_cancelled_outside_job_are_each_refused_once(gateway):
     outside = enqueue(JOB, {})
     _, steps = make_stages(outside)
     cancel_job(outside.id, actor="ada")

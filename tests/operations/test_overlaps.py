@@ -1,4 +1,4 @@
-"""What a schedule does with an occurrence while the one before has not ended; and run groups that occurrences make."""
+"""Overlap policies, which apply while the previous occurrence is unfinished, and schedules of run groups."""
 
 from datetime import timedelta
 
@@ -25,7 +25,7 @@ def noon(schedules):
 
 
 class Story:
-    """A schedule whose first occurrence has been made, and whose second one is due."""
+    """A schedule that has created its first occurrence and is due for its second."""
 
     def __init__(self, schedules, overlap, **words):
         self.schedules, self.rows = schedules, schedules.rows
@@ -54,7 +54,7 @@ class Story:
 
 
 @pytest.mark.parametrize("state", EARLIER)
-def test_allow_makes_the_next_one_beside_it(schedules, state):
+def test_allow_creates_next_occurrence_while_previous_is_unfinished(schedules, state):
     story = Story(schedules, "allow")
     story.set_state(state)
     assert schedules.tick().made == 1
@@ -62,7 +62,7 @@ def test_allow_makes_the_next_one_beside_it(schedules, state):
 
 
 @pytest.mark.parametrize("state", EARLIER)
-def test_skip_leaves_the_next_one_out_and_the_history_tells(schedules, state):
+def test_skip_records_next_occurrence_as_skipped(schedules, state):
     story = Story(schedules, "skip")
     story.set_state(state)
     assert schedules.tick().made == 0
@@ -72,21 +72,21 @@ def test_skip_leaves_the_next_one_out_and_the_history_tells(schedules, state):
     )  # fmt: skip
 
 
-def test_skip_makes_the_next_one_once_the_one_before_has_ended(schedules):
+def test_skip_creates_next_occurrence_after_previous_finishes(schedules):
     story = Story(schedules, "skip")
     story.end()
     assert schedules.tick().made == 1
     assert story.second.state == MADE
 
 
-def test_skip_makes_one_of_those_that_are_due_together(schedules):
+def test_skip_creates_only_first_of_several_due_occurrences(schedules):
     schedule = schedules.add(cron="* * * * *", overlap="skip", grace=600)
     schedules.set_clock(NOON + 3 * MINUTE)
     assert schedules.tick().made == 1
     assert [run.state for run in schedules.runs(schedule)] == [MADE, SKIPPED, SKIPPED, SKIPPED]
 
 
-def test_skip_sees_the_one_that_runs_behind_any_number_of_skipped_ones(schedules):
+def test_skip_finds_unfinished_occurrence_behind_many_skipped_ones(schedules):
     story = Story(schedules, "skip")
     for minute in range(1, 40):
         schedules.set_clock(NOON + minute * MINUTE)
@@ -96,14 +96,14 @@ def test_skip_sees_the_one_that_runs_behind_any_number_of_skipped_ones(schedules
     assert schedules.tick().made == 1
 
 
-def test_skip_is_not_kept_from_running_by_a_backfill(schedules):
+def test_skip_ignores_unfinished_backfill(schedules):
     story = Story(schedules, "skip")
     schedules.rows.run("update pgbroker.schedule_run set cause = 3 where schedule_id = %s", story.id)
     assert schedules.tick().made == 1
 
 
 @pytest.mark.parametrize("state", ["pending", "running", "scheduled"])
-def test_queue_behind_has_the_next_one_wait_until_the_one_before_has_ended(schedules, state):
+def test_queue_behind_blocks_next_occurrence_on_previous(schedules, state):
     story = Story(schedules, "queue_behind")
     story.set_state(state)
     assert schedules.tick().made == 1
@@ -114,7 +114,7 @@ def test_queue_behind_has_the_next_one_wait_until_the_one_before_has_ended(sched
     ) == story.first.job_id  # fmt: skip
 
 
-def test_queue_behind_lets_the_next_one_go_whatever_the_ending(schedules, gateway):
+def test_queue_behind_unblocks_next_occurrence_if_previous_is_cancelled(schedules, gateway):
     story = Story(schedules, "queue_behind")
     schedules.tick()
     story.end()
@@ -123,21 +123,21 @@ def test_queue_behind_lets_the_next_one_go_whatever_the_ending(schedules, gatewa
     assert story.job("state", story.second.job_id) == 0
 
 
-def test_queue_behind_makes_the_next_one_at_once_where_the_one_before_has_ended(schedules):
+def test_queue_behind_does_not_block_if_previous_has_finished(schedules):
     story = Story(schedules, "queue_behind")
     story.end()
     schedules.tick()
     assert story.job("state", story.second.job_id) == 0
 
 
-def test_queue_behind_has_those_that_are_due_together_run_one_after_the_other(schedules):
+def test_queue_behind_chains_occurrences_that_are_due_together(schedules):
     schedule = schedules.add(cron="* * * * *", overlap="queue_behind", grace=600)
     schedules.set_clock(NOON + 2 * MINUTE)
     assert schedules.tick().made == 3
     assert schedules.of("job", "state", schedule) == [0, 3, 3]
 
 
-def test_cancel_previous_cancels_what_waits_and_makes_the_next_one(schedules):
+def test_cancel_previous_cancels_waiting_job_and_creates_next(schedules):
     story = Story(schedules, "cancel_previous")
     assert schedules.tick().made == 1
     assert schedules.rows.one("select state from pgbroker.archived_job where id = %s", story.first.job_id) == 11
@@ -148,13 +148,13 @@ def test_cancel_previous_cancels_what_waits_and_makes_the_next_one(schedules):
     )
 
 
-def test_cancel_previous_asks_what_runs_to_end_and_waits_for_it(schedules):
+def test_cancel_previous_requests_cancel_of_running_job_and_waits_for_it(schedules):
     story = Story(schedules, "cancel_previous")
     story.set_state("running")
     assert schedules.tick().made == 1
     assert story.job("cancel_requested_at is not null", story.first.job_id)
     assert story.job("state", story.second.job_id) == 3
-    # the third cancels the second, which has not begun, and waits for the first too
+    # The third occurrence cancels the second, which hasn't started, and also waits for the first.
     schedules.set_clock(NOON + 2 * MINUTE)
     assert schedules.tick().made == 1
     third = schedules.runs(story.id)[2].job_id
@@ -162,7 +162,7 @@ def test_cancel_previous_asks_what_runs_to_end_and_waits_for_it(schedules):
     assert story.job("state", third) == 3
 
 
-def test_cancel_previous_makes_the_next_one_where_the_one_before_has_ended(schedules):
+def test_cancel_previous_does_not_block_if_previous_has_finished(schedules):
     story = Story(schedules, "cancel_previous")
     story.end()
     assert schedules.tick().made == 1
@@ -182,7 +182,7 @@ TEMPLATE = {
 }
 
 
-def test_an_occurrence_makes_a_whole_run_group_with_edges_inside_it(schedules):
+def test_occurrence_creates_run_group_with_its_dependencies(schedules):
     schedule = schedules.add(cron="* * * * *", run_group=TEMPLATE, tenant="acme", jitter=100)
     assert schedules.tick().made == 1
     [run] = schedules.runs(schedule)
@@ -207,7 +207,7 @@ def test_an_occurrence_makes_a_whole_run_group_with_edges_inside_it(schedules):
     assert schedules.rows.one("select count(*) from pgbroker.job_payload where created_by = 'schedule s'") == 4
 
 
-def test_every_occurrence_has_a_group_of_its_own(schedules):
+def test_each_occurrence_creates_its_own_run_group(schedules):
     schedule = schedules.add(cron="* * * * *", run_group=TEMPLATE, grace=600)
     schedules.set_clock(NOON + 4 * MINUTE)
     assert schedules.tick().made == 5
@@ -221,8 +221,8 @@ def five_groups_per_tick(monkeypatch):
     monkeypatch.setattr("django_pgbroker.operations.schedules.tick_work.MOST_TIED", 20)  # TEMPLATE has four jobs
 
 
-def test_very_many_groups_that_are_owed_come_in_several_ticks_each_once(schedules, five_groups_per_tick):
-    """A transaction of thousands of jobs would keep the other duties of the thread waiting."""
+def test_backlog_of_run_groups_is_spread_over_several_ticks(schedules, five_groups_per_tick):
+    """A transaction with thousands of jobs would delay the other maintenance tasks in the thread."""
     schedule = schedules.add(cron="* * * * *", run_group=TEMPLATE, grace=86400)
     schedules.set_clock(NOON + 7 * MINUTE)
     ticks = [schedules.tick() for _ in range(3)]
@@ -230,7 +230,7 @@ def test_very_many_groups_that_are_owed_come_in_several_ticks_each_once(schedule
     assert schedules.made(schedule) == [NOON + number * MINUTE for number in range(8)]
 
 
-def test_a_catch_up_of_groups_over_several_ticks_makes_its_count_and_no_more(schedules, five_groups_per_tick):
+def test_run_group_catch_up_respects_its_count_across_ticks(schedules, five_groups_per_tick):
     schedule = schedules.add(
         cron="* * * * *", run_group=TEMPLATE, grace=1, misfire="catch_up", catch_up_count=7, catch_up_window=86400
     )
@@ -239,7 +239,7 @@ def test_a_catch_up_of_groups_over_several_ticks_makes_its_count_and_no_more(sch
     assert schedules.state(schedule, "missed_count", "made_count", "next_run_at") == (2, 8, NOON + 10 * MINUTE)
 
 
-def test_skip_sees_a_group_that_has_not_ended(schedules):
+def test_skip_detects_unfinished_run_group(schedules):
     story = Story(schedules, "skip", run_group=TEMPLATE)
     assert schedules.tick().made == 0
     assert story.second.state == SKIPPED
@@ -248,7 +248,7 @@ def test_skip_sees_a_group_that_has_not_ended(schedules):
     assert schedules.tick().made == 1
 
 
-def test_queue_behind_has_the_first_members_wait_for_the_group_before(schedules):
+def test_queue_behind_blocks_first_members_on_previous_group(schedules):
     story = Story(schedules, "queue_behind", run_group=TEMPLATE)
     assert schedules.tick().made == 1
     waits_for = schedules.rows.one(
@@ -261,9 +261,7 @@ def test_queue_behind_has_the_first_members_wait_for_the_group_before(schedules)
 
 
 @pytest.mark.parametrize("is_completed_before", [False, True])
-def test_queue_behind_waits_for_the_last_member_of_a_group_that_is_completed_early(
-    schedules, gateway, is_completed_before
-):
+def test_queue_behind_waits_for_last_member_of_group_completed_early(schedules, gateway, is_completed_before):
     def complete(job_id):
         finish(JobHandle(job_id, "default"))
         with gateway.transaction():
@@ -285,7 +283,7 @@ def test_queue_behind_waits_for_the_last_member_of_a_group_that_is_completed_ear
     assert {job.state for job in following.all()} == {JobState.PENDING}
 
 
-def test_cancel_previous_cancels_the_members_of_the_group_before(schedules):
+def test_cancel_previous_cancels_members_of_previous_group(schedules):
     story = Story(schedules, "cancel_previous", run_group=TEMPLATE)
     assert schedules.tick().made == 1
     assert schedules.rows.one(
@@ -296,7 +294,7 @@ def test_cancel_previous_cancels_the_members_of_the_group_before(schedules):
     ) == 3  # fmt: skip
 
 
-def test_a_group_that_is_there_already_is_a_conflict(schedules):
+def test_existing_run_group_occurrence_counts_as_conflict(schedules):
     schedule = schedules.add(cron="* * * * *", run_group=TEMPLATE)
     schedules.rows.run(
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for, run_group_id) values (%s, %s, 77)",
@@ -308,8 +306,8 @@ def test_a_group_that_is_there_already_is_a_conflict(schedules):
 
 
 @pytest.mark.parametrize("overlap", ["cancel_previous", "queue_behind"])
-def test_one_that_runs_for_thirty_occurrences_is_still_waited_for(schedules, overlap):
-    """Whatever became of those that came after it."""
+def test_job_running_for_thirty_occurrences_still_blocks_the_next(schedules, overlap):
+    """This holds regardless of what happened to the occurrences in between."""
     schedule = schedules.add(cron="* * * * *", overlap=overlap)
     schedules.tick()
     [first] = [run.job_id for run in schedules.runs(schedule)]
@@ -336,9 +334,7 @@ def test_one_that_runs_for_thirty_occurrences_is_still_waited_for(schedules, ove
 
 
 @pytest.mark.parametrize("overlap", ["skip", "queue_behind", "cancel_previous"])
-def test_the_one_before_is_the_last_that_was_made_though_a_clock_that_was_ahead_has_left_later_instants(
-    schedules, overlap
-):
+def test_previous_occurrence_ignores_future_rows_from_clock_skew(schedules, overlap):
     schedule = schedules.add(cron="* * * * *", overlap=overlap)
     schedules.rows.run(
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for)"

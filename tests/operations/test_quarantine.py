@@ -1,4 +1,4 @@
-"""Quarantine of job types and errors: audited, by permission, and their jobs wait until they are released."""
+"""Quarantining and releasing job types and errors, including permissions, auditing and parked jobs."""
 
 import pytest
 from django.contrib.auth.models import Permission, User
@@ -45,7 +45,7 @@ def parked(job_type, key):
     return JobFactory(job_type=job_type, state=JobState.PARKED, parked_reason=ParkedReason.QUARANTINE, parked_on=key)
 
 
-def test_a_type_is_quarantined_with_who_when_and_why_once(job_type):
+def test_quarantine_records_actor_and_reason_and_is_idempotent(job_type):
     assert quarantine_job_type("shop.charge", actor="ada", reason="it eats memory") is True
     job_type.refresh_from_db()
     assert job_type.is_quarantined
@@ -56,7 +56,7 @@ def test_a_type_is_quarantined_with_who_when_and_why_once(job_type):
     assert AuditEntry.objects.count() == 1
 
 
-def test_a_release_wakes_its_jobs_and_forgets_its_deaths(job_type):
+def test_release_unparks_jobs_and_resets_death_count(job_type):
     quarantine_job_type("shop.charge", actor="ada", reason="it eats memory")
     JobType.objects.update(death_count=7, deaths_since="2026-01-01T00:00Z")
     job = parked(job_type, -job_type.pk)
@@ -69,7 +69,7 @@ def test_a_release_wakes_its_jobs_and_forgets_its_deaths(job_type):
     assert release_job_type("shop.charge", actor="grace") is False
 
 
-def test_unknown_and_impossible_names_are_refused(job_type):
+def test_unknown_and_invalid_job_type_names_are_rejected(job_type):
     with pytest.raises(UnknownJobType, match="'shop.charge'"):
         quarantine_job_type("shop.chrage", actor="ada")
     with pytest.raises(InvalidName):
@@ -77,7 +77,7 @@ def test_unknown_and_impossible_names_are_refused(job_type):
 
 
 @pytest.mark.parametrize("given", [FINGERPRINT, "0123456789abcdef"])
-def test_an_error_is_quarantined_by_its_number_or_its_digits(group, given):
+def test_error_is_quarantined_by_integer_or_hex_fingerprint(group, given):
     assert quarantine_error(given, actor="ada", reason="wait for the fix") is True
     group.refresh_from_db()
     assert (group.quarantined_by, group.quarantine_reason) == ("ada", "wait for the fix")
@@ -85,7 +85,7 @@ def test_an_error_is_quarantined_by_its_number_or_its_digits(group, given):
     assert quarantine_error(given, actor="ada") is False
 
 
-def test_releasing_an_error_wakes_all_that_waited_because_of_it(group, job_type):
+def test_releasing_error_unparks_its_jobs(group, job_type):
     quarantine_error(FINGERPRINT, actor="ada")
     job = parked(job_type, -FINGERPRINT)
     assert release_error(FINGERPRINT, actor="ada") is True
@@ -94,14 +94,14 @@ def test_releasing_an_error_wakes_all_that_waited_because_of_it(group, job_type)
     assert release_error(FINGERPRINT, actor="ada") is False
 
 
-def test_jobs_that_killed_their_workers_are_released_although_their_error_is_not_quarantined(group, job_type):
+def test_release_unparks_jobs_even_if_error_is_not_quarantined(group, job_type):
     job = parked(job_type, -FINGERPRINT)
     assert release_error(FINGERPRINT, actor="ada") is True
     assert Job.objects.get(pk=job.pk).state == JobState.PENDING
 
 
 @pytest.mark.parametrize("given", [0, -1, 2**63, True, "xyz", "0123456789abcdeg", 1.5, None])
-def test_what_can_be_no_fingerprint_is_refused(given):
+def test_invalid_fingerprint_is_rejected(given):
     with pytest.raises(InvalidOption, match="fingerprint"):
         quarantine_error(given, actor="ada")
 
@@ -121,7 +121,7 @@ def test_all_names_of_a_job_type_are_quarantined_and_released_together(job_type)
             registry.forget(name)
 
 
-def test_an_error_that_was_never_seen_is_refused():
+def test_unknown_fingerprint_raises_not_found():
     with pytest.raises(ErrorGroupNotFound, match="0000000000000007"):
         quarantine_error(7, actor="ada")
 
@@ -135,7 +135,7 @@ def test_an_error_that_was_never_seen_is_refused():
         (release_error, FINGERPRINT, "quarantine_error"),
     ],
 )
-def test_a_user_needs_the_permission(job_type, group, verb, target, codename):
+def test_quarantine_actions_require_permission(job_type, group, verb, target, codename):
     user = User.objects.create_user("ada")
     with pytest.raises(NotPermitted, match=codename):
         verb(target, actor=user)

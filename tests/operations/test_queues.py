@@ -1,4 +1,4 @@
-"""Pausing and resuming a queue, with its audit entry in the same transaction."""
+"""Pausing, resuming and deleting queues, and the audit entries written in the same transaction."""
 
 import re
 from datetime import UTC, datetime, timedelta
@@ -26,7 +26,7 @@ def queue():
     return QueueFactory(name="receipts")
 
 
-def test_pausing_says_who_when_and_why_on_the_queue_and_in_the_audit(queue):
+def test_pause_records_actor_time_and_reason_and_is_audited(queue):
     assert pause_queue("receipts", actor="ada", reason="the printer burns", source="admin") is True
 
     queue.refresh_from_db()
@@ -51,7 +51,7 @@ def test_resuming_records_the_pause_it_ends(queue):
     assert entry.after == {"paused_at": None}
 
 
-def test_a_second_pause_in_the_same_way_changes_nothing_and_is_not_audited(queue):
+def test_identical_second_pause_changes_nothing_and_is_not_audited(queue):
     pause_queue("receipts", actor="ada")
     first = Queue.objects.get(name="receipts").paused_at
 
@@ -60,7 +60,7 @@ def test_a_second_pause_in_the_same_way_changes_nothing_and_is_not_audited(queue
     assert AuditEntry.objects.count() == 1
 
 
-def test_a_second_pause_with_another_reason_or_end_takes_the_place_of_the_first_one(queue):
+def test_second_pause_with_new_reason_or_end_replaces_the_first(queue):
     until = datetime.now(UTC) + timedelta(hours=3)
     pause_queue("receipts", actor="ada", reason="the printer burns", until=until)
     first = Queue.objects.get(name="receipts")
@@ -81,14 +81,14 @@ def test_a_second_pause_with_another_reason_or_end_takes_the_place_of_the_first_
 
 
 @pytest.mark.parametrize("until", [timedelta(minutes=5), 300, 300.0])
-def test_a_pause_may_end_after_a_span(queue, until):
+def test_until_accepts_a_duration(queue, until):
     pause_queue("receipts", actor="ada", until=until)
     queue.refresh_from_db()
     assert queue.resume_at - queue.paused_at == timedelta(minutes=5)
     assert AuditEntry.objects.get().after["resume_at"]
 
 
-def test_a_span_gives_a_pause_without_an_end_one(queue):
+def test_duration_adds_an_end_to_an_indefinite_pause(queue):
     pause_queue("receipts", actor="ada")
     assert pause_queue("receipts", actor="ada", until=60) is True
     queue.refresh_from_db()
@@ -101,14 +101,14 @@ def test_a_span_gives_a_pause_without_an_end_one(queue):
 @pytest.mark.parametrize(
     "until", [0, -1, "tomorrow", True, datetime(2001, 1, 1, tzinfo=UTC), datetime(2999, 1, 1, tzinfo=UTC)]
 )
-def test_an_end_that_is_over_or_none_is_refused(queue, until):
+def test_past_or_invalid_until_is_rejected(queue, until):
     with pytest.raises(InvalidOption, match="until"):
         pause_queue("receipts", actor="ada", until=until)
     assert not Queue.objects.filter(paused_at__isnull=False).exists()
 
 
 @pytest.mark.parametrize("verb", [pause_queue, resume_queue])
-def test_who_may_not_changes_nothing_and_leaves_no_entry(queue, verb):
+def test_user_without_permission_changes_nothing_and_is_not_audited(queue, verb):
     if verb is resume_queue:
         pause_queue("receipts", actor="ada")
     before = AuditEntry.objects.count()
@@ -120,7 +120,7 @@ def test_who_may_not_changes_nothing_and_leaves_no_entry(queue, verb):
     assert AuditEntry.objects.count() == before
 
 
-def test_who_has_the_permission_may_and_is_named(queue):
+def test_user_with_permission_is_recorded_as_actor(queue):
     ada = User.objects.create_user("ada")
     ada.user_permissions.add(Permission.objects.get(codename="pause_queue"))
     ada = User.objects.get(pk=ada.pk)
@@ -130,7 +130,7 @@ def test_who_has_the_permission_may_and_is_named(queue):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_resume_beside_a_pause_that_is_not_committed_finds_nothing_to_resume(observer, second_alias):
+def test_resume_does_not_see_uncommitted_pause(observer, second_alias):
     QueueFactory(name="receipts")
     with transaction.atomic():
         assert pause_queue("receipts", actor="ada") is True
@@ -140,7 +140,7 @@ def test_a_resume_beside_a_pause_that_is_not_committed_finds_nothing_to_resume(o
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_resume_that_meets_a_pause_ends_it_and_the_audit_tells_both_in_order(observer):
+def test_resume_waits_for_concurrent_pause_update_and_both_are_audited(observer):
     QueueFactory(name="receipts")
     assert pause_queue("receipts", actor="ada", reason="fire") is True
     with beside(lambda: resume_queue("receipts", actor="grace")) as (rival, answers), transaction.atomic():
@@ -155,7 +155,7 @@ def test_a_resume_that_meets_a_pause_ends_it_and_the_audit_tells_both_in_order(o
     assert AuditEntry.objects.latest("id").before["pause_reason"] == "smoke"
 
 
-def test_resuming_a_queue_that_runs_changes_nothing_and_is_not_audited(queue):
+def test_resuming_unpaused_queue_changes_nothing_and_is_not_audited(queue):
     assert resume_queue("receipts", actor="ada") is False
     assert AuditEntry.objects.count() == 0
 
@@ -168,7 +168,7 @@ def test_a_queue_that_does_not_exist_is_refused_with_the_closest_name(verb, queu
 
 
 @pytest.mark.parametrize("name", ["a'b", "x; DROP TABLE y--", "%s", "two words", "", "a" * 101])
-def test_a_name_that_no_queue_can_have_is_refused(name):
+def test_invalid_queue_name_is_rejected(name):
     with pytest.raises(InvalidName):
         pause_queue(name, actor="ada")
 
@@ -176,13 +176,13 @@ def test_a_name_that_no_queue_can_have_is_refused(name):
 @pytest.mark.parametrize(
     "words", [{"actor": ""}, {"actor": None}, {"actor": "a\x00"}, {"actor": "a", "reason": "x" * 201}]
 )
-def test_an_audit_entry_has_words_that_can_be_read(words, queue):
+def test_invalid_actor_or_reason_is_rejected(words, queue):
     with pytest.raises(InvalidOption):
         pause_queue("receipts", **words)
     assert Queue.objects.get(name="receipts").paused_at is None
 
 
-def test_a_rollback_takes_the_pause_and_its_audit_entry_back(queue):
+def test_rollback_undoes_pause_and_audit_entry(queue):
     with transaction.atomic():
         pause_queue("receipts", actor="ada")
         transaction.set_rollback(True)
@@ -193,7 +193,7 @@ def test_a_rollback_takes_the_pause_and_its_audit_entry_back(queue):
 
 @pytest.fixture
 def delete_as_the_page_says():
-    """The statements of the page that shows how a queue is removed."""
+    """Return a function that runs the documented SQL for deleting a queue."""
     [block] = re.findall(r"```sql\nbegin;\n(.*?)commit;\n```", PAGE.read_text(encoding="utf-8"), re.DOTALL)
 
     def delete():
@@ -203,7 +203,7 @@ def delete_as_the_page_says():
     return delete
 
 
-def test_a_queue_that_nothing_belongs_to_is_removed_as_the_page_says_and_no_other(queue, delete_as_the_page_says):
+def test_documented_sql_deletes_only_the_named_unused_queue(queue, delete_as_the_page_says):
     QueueFactory(name="mial")
     delete_as_the_page_says()
     assert not Queue.objects.filter(name="mial").exists()
@@ -211,7 +211,7 @@ def test_a_queue_that_nothing_belongs_to_is_removed_as_the_page_says_and_no_othe
 
 
 @pytest.mark.parametrize("make", [JobFactory, ArchivedJobFactory, ExecutionFactory])
-def test_a_queue_that_something_belongs_to_stays_whatever_the_page_says(make, delete_as_the_page_says):
+def test_documented_sql_keeps_queue_that_is_still_referenced(make, delete_as_the_page_says):
     typo = QueueFactory(name="mial")
     make(queue=typo)
     delete_as_the_page_says()

@@ -1,4 +1,4 @@
-"""Dependencies by name: references, plain names where they are unambiguous, and names that are given later."""
+"""Dependencies by name: explicit references, unambiguous plain names and deferred references."""
 
 from datetime import timedelta
 
@@ -27,7 +27,7 @@ def later(target, **options):
     return Dependency(target, deferred=True, deadline=DAY, **options)
 
 
-def test_a_key_names_a_job_of_the_tenant_archived_or_not():
+def test_key_refers_to_live_or_archived_job():
     load = add.using(key="load").enqueue(1)
     child = add.using(depends_on={"kind": "job", "key": "load"}).enqueue(2)
     assert edges_of(child)[0].depends_on_job_id == load.id
@@ -36,7 +36,7 @@ def test_a_key_names_a_job_of_the_tenant_archived_or_not():
     assert add.using(depends_on="load").enqueue(3).status() is JobState.PENDING
 
 
-def test_a_name_names_a_member_of_its_own_group_or_of_another():
+def test_name_refers_to_member_of_same_or_another_group():
     with run_group("daily") as daily:
         load = daily.enqueue("tests.add", {"left": 1}, name="load")
         own = daily.enqueue("tests.add", {"left": 2}, depends_on={"kind": "job", "name": "load"})
@@ -44,14 +44,14 @@ def test_a_name_names_a_member_of_its_own_group_or_of_another():
     assert [edges_of(each)[0].depends_on_job_id for each in (own, other)] == [load.id, load.id]
 
 
-def test_a_group_is_named():
+def test_group_can_be_referenced_by_name():
     group = open_group("daily")
     child = add.using(depends_on={"kind": "group", "name": "daily"}).enqueue(1)
     assert edges_of(child)[0].depends_on_group_id == group.id
 
 
 @pytest.mark.parametrize("kind", ["member", "key", "group"])
-def test_a_plain_name_is_what_it_can_only_be(kind):
+def test_plain_name_resolves_to_its_only_match(kind):
     with run_group("daily") as group:
         load = group.enqueue("tests.add", {"left": 1}, name="member")
         keyed = add.using(key="key").enqueue(2)
@@ -62,7 +62,7 @@ def test_a_plain_name_is_what_it_can_only_be(kind):
     assert target == {"member": (load.id, None), "key": (keyed.id, None), "group": (None, named.id)}[kind]
 
 
-def test_a_name_that_means_several_things_is_refused_with_all_of_them():
+def test_ambiguous_name_error_lists_all_matches():
     add.using(key="load").enqueue(1)
     open_group("load")
     with run_group("daily") as group:
@@ -90,13 +90,13 @@ def test_two_references_to_one_job_are_one_edge():
     assert unmet_of(child) == len(edges_of(child)) == 1
 
 
-def test_a_member_of_the_own_group_needs_a_group():
+def test_member_reference_without_group_is_rejected():
     with pytest.raises(InvalidOption, match=mentioning("load", "group=")):
         add.using(depends_on={"kind": "job", "name": "load"})
 
 
 @pytest.mark.parametrize("kind", ["key", "member", "own member", "group"])
-def test_what_is_enqueued_later_is_waited_for_as_soon_as_it_is_there(kind, gateway):
+def test_deferred_reference_resolves_once_target_exists(kind, gateway):
     group = open_group("daily")
     reference = {
         "key": {"kind": "job", "key": "load"},
@@ -124,7 +124,7 @@ def test_what_is_enqueued_later_is_waited_for_as_soon_as_it_is_there(kind, gatew
 
 
 @pytest.mark.parametrize("state", [JobState.COMPLETED, JobState.DEAD])
-def test_what_has_ended_before_it_was_found_is_told_by_the_duty(state, gateway):
+def test_resolving_to_finished_job_queues_dependency_update(state, gateway):
     waiter = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
     load = add.using(key="load").enqueue(2)
     finish(load, state)
@@ -136,7 +136,7 @@ def test_what_has_ended_before_it_was_found_is_told_by_the_duty(state, gateway):
     assert told() == [*before, (load.id, None)]
 
 
-def test_a_group_that_has_failed_before_it_was_found_is_told_by_the_duty(gateway):
+def test_resolving_to_failed_group_queues_dependency_update(gateway):
     add.using(depends_on=[later({"kind": "group", "name": "daily"})]).enqueue(1)
     group = open_group("daily")
     RunGroup.objects.update(state=2)
@@ -144,14 +144,14 @@ def test_a_group_that_has_failed_before_it_was_found_is_told_by_the_duty(gateway
     assert told() == [(None, group.id)]
 
 
-def test_what_exists_already_is_an_ordinary_edge_although_it_was_said_to_come_later():
+def test_deferred_reference_to_existing_job_is_an_ordinary_edge():
     load = add.using(key="load").enqueue(1)
     child = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(2)
     [edge] = edges_of(child)
     assert (edge.depends_on_job_id, edge.is_deferred) == (load.id, False)
 
 
-def test_a_reference_to_what_the_job_waits_for_anyway_is_met_by_the_other_edge(gateway):
+def test_deferred_references_to_same_job_leave_one_unmet_edge(gateway):
     waiter = add.using(
         depends_on=[later({"kind": "job", "key": "load"}), later({"kind": "job", "group": "daily", "name": "load"})]
     ).enqueue(1)
@@ -165,7 +165,7 @@ def test_a_reference_to_what_the_job_waits_for_anyway_is_met_by_the_other_edge(g
     assert waiter.status() is JobState.PENDING
 
 
-def test_rounds_go_over_all_references_a_few_at_a_time(gateway):
+def test_resolver_cycles_through_all_references_in_batches(gateway):
     for number in range(5):
         add.using(depends_on=[later({"kind": "job", "key": f"k{number}"})]).enqueue(1)
     add.using(key="k4").enqueue(2)
@@ -175,7 +175,7 @@ def test_rounds_go_over_all_references_a_few_at_a_time(gateway):
     assert duty.tick(gateway, 2).moved == 1
 
 
-def test_a_busy_parent_is_left_for_the_next_round(gateway, rival, rows):
+def test_locked_parent_is_resolved_in_a_later_tick(gateway, rival, rows):
     waiter = add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
     load = add.using(key="load").enqueue(2)
     with rival.transaction():
@@ -186,7 +186,7 @@ def test_a_busy_parent_is_left_for_the_next_round(gateway, rival, rows):
     assert DeferredResolver().tick(gateway, 10).moved == 1
 
 
-def test_a_reference_past_its_deadline_is_left_to_whoever_settles_those(gateway):
+def test_resolver_skips_reference_past_its_deadline(gateway):
     add.using(depends_on=[later({"kind": "job", "key": "load"})]).enqueue(1)
     add.using(key="load").enqueue(2)
     JobDependency.objects.update(deadline_at="2020-01-01T00:00:00Z")

@@ -1,4 +1,4 @@
-"""Run groups: all members or none, sealed after the block or by hand, with callbacks that wait for their end."""
+"""Creating run groups: members, sealing, callbacks, nested groups and dependencies on groups."""
 
 import threading
 from datetime import timedelta
@@ -32,7 +32,7 @@ from tests.operations.ties import edges_of, new_members, told
 pytestmark = pytest.mark.usefixtures("broker_database")
 
 
-def test_members_are_stored_with_their_group_which_is_sealed_at_the_end_of_the_block():
+def test_with_block_stores_members_and_seals_group_on_exit():
     with run_group("daily", created_by="ada") as group:
         first = group.enqueue("tests.add", {"left": 1}, priority=3)
         second = add.using(group=group).enqueue(2)
@@ -49,13 +49,13 @@ def test_members_are_stored_with_their_group_which_is_sealed_at_the_end_of_the_b
     assert new_members(group.id) == 2
 
 
-def test_what_decides_the_group_is_told_of_the_seal_even_if_it_has_no_members():
+def test_sealing_empty_group_triggers_evaluation():
     with run_group("daily") as group:
         pass
     assert list(RunGroupDelta.objects.values_list("run_group_id", "members")) == [(group.id, 0)]
 
 
-def test_an_exception_in_the_block_leaves_nothing_and_the_callers_transaction_goes_on():
+def test_exception_in_block_stores_nothing_and_leaves_transaction_usable():
     with transaction.atomic():
         before = add.enqueue(1)
         with pytest.raises(ZeroDivisionError), run_group("daily", on_completed=forget.s()) as group:
@@ -76,7 +76,7 @@ def test_an_exception_in_the_block_leaves_nothing_and_the_callers_transaction_go
         (share(0.8), CompletionPolicy.SHARE, 0.8),
     ],
 )
-def test_a_group_keeps_its_policy(completion, policy, threshold):
+def test_group_stores_its_completion_policy(completion, policy, threshold):
     with run_group("daily", completion=completion, fails_when_empty=True):
         pass
     row = RunGroup.objects.get()
@@ -84,12 +84,12 @@ def test_a_group_keeps_its_policy(completion, policy, threshold):
 
 
 @pytest.mark.parametrize("completion", ["most", None, 3])
-def test_an_unknown_policy_is_refused_with_those_that_exist(completion):
+def test_unknown_completion_policy_error_lists_choices(completion):
     with pytest.raises(InvalidOption, match=mentioning("all", "any", "all_finished", "at_least", "share", completion)):
         open_group("daily", completion=completion)
 
 
-def test_a_name_is_given_once_within_its_tenant():
+def test_group_name_is_unique_per_tenant():
     open_group("daily")
     with transaction.atomic():
         with pytest.raises(NameTaken, match=mentioning("default", "daily")):
@@ -101,7 +101,7 @@ def test_a_name_is_given_once_within_its_tenant():
     assert Job.objects.count() == 1
 
 
-def test_an_open_group_takes_members_from_anywhere_until_it_is_sealed():
+def test_open_group_accepts_members_until_sealed():
     group = open_group("stream", seal_by=timedelta(hours=2), at_deadline="seal")
     add.using(group=group).enqueue(1)
     find_group("stream").enqueue("tests.add", {"left": 2})
@@ -119,7 +119,7 @@ def test_an_open_group_takes_members_from_anywhere_until_it_is_sealed():
     assert Job.objects.count() == 3
 
 
-def test_a_group_that_should_have_been_sealed_takes_no_more_members():
+def test_group_past_its_seal_deadline_rejects_members():
     group = open_group("stream", seal_by=timezone.now() - timedelta(seconds=1))
     with pytest.raises(GroupSealed, match=mentioning("stream", f"{RunGroup.objects.get().seal_by:%Y-%m-%d}")):
         group.enqueue("tests.add", {"left": 3})
@@ -143,7 +143,7 @@ def test_members_have_the_tenant_of_their_group():
         group.enqueue("tests.add", {"left": 1}, tenant="other")
 
 
-def test_members_have_names_that_are_given_once():
+def test_member_names_are_unique_per_group_and_keys_across_groups():
     with run_group("daily") as group:
         load = group.enqueue("tests.add", {"left": 1}, name="load", key="load-today")
         with pytest.raises(NameTaken, match=mentioning("load", load.id)):
@@ -165,7 +165,7 @@ def test_a_name_without_a_group_is_refused():
         add.using(group=7)
 
 
-def test_callbacks_wait_for_their_ending_and_are_no_members():
+def test_callbacks_are_blocked_on_group_and_are_not_members():
     with run_group(
         "daily", on_completed=note.using(queue="notes").s("done"), on_failed=note.s("failed"), on_ended=forget.s()
     ) as group:
@@ -188,12 +188,12 @@ def test_callbacks_belong_to_the_tenant_of_their_group():
 
 
 @pytest.mark.parametrize("wrong", [add, "tests.add", add.enqueue])
-def test_a_callback_is_a_job_that_is_described_and_not_stored(wrong):
+def test_callback_must_be_a_signature(wrong):
     with pytest.raises(InvalidOption, match=mentioning("on_failed", ".s(")):
         open_group("daily", on_failed=wrong)
 
 
-def test_a_callback_is_no_member_of_any_group():
+def test_callback_cannot_be_a_group_member():
     group = open_group("other")
     with pytest.raises(InvalidOption, match=mentioning("on_failed", "group=")):
         open_group("daily", on_failed=add.using(group=group).s(1))
@@ -207,7 +207,7 @@ def test_a_nested_group_is_one_member_of_its_parent():
     assert (new_members(month.id), new_members(day.id)) == (1, 1)
 
 
-def test_a_parent_that_is_sealed_missing_or_of_another_tenant_takes_no_groups():
+def test_sealed_missing_or_foreign_parent_rejects_nested_group():
     sealed = open_group("sealed")
     sealed.seal()
     with pytest.raises(GroupSealed, match=mentioning("'sealed'")):
@@ -226,7 +226,7 @@ def test_a_job_waits_for_a_group():
     assert edges_of(child)[0].depends_on_group_id == group.id
 
 
-def test_a_completed_group_counts_as_met_from_the_start_and_a_failed_one_is_told_again():
+def test_completed_group_satisfies_dependency_and_failed_group_queues_update():
     done, failed = open_group("done"), open_group("failed")
     RunGroup.objects.filter(id=done.id).update(state=GroupState.COMPLETED)
     RunGroup.objects.filter(id=failed.id).update(state=GroupState.FAILED)
@@ -243,7 +243,7 @@ def test_a_member_waits_for_another_member():
     assert edges_of(send)[0].depends_on_job_id == load.id
 
 
-def test_a_described_job_is_stored_as_often_as_it_is_asked_for_and_may_be_given_options():
+def test_signature_can_be_enqueued_repeatedly_with_new_options():
     described = add.using(priority=3).s(1, right=2)
     first, second = described.enqueue(), described.using_options(delay=60).enqueue()
     assert first.id != second.id
@@ -261,8 +261,8 @@ def test_async_code_adds_members_and_seals():
     async_to_sync(act)()
 
 
-def test_a_seal_is_not_passed_by_ever_new_members():
-    """Whoever adds holds the group, and there is always one who does: the seal ends their coming before it waits."""
+def test_seal_is_not_starved_by_continuous_producers():
+    """Some producer always has the group locked, so the seal must block new members before it waits."""
     group, ended = open_group("stream"), threading.Event()
     refused = threading.Semaphore(0)
 

@@ -1,4 +1,4 @@
-"""How schedules fare, in figures: standings, lateness, totals, and how punctual the scheduler was in the last hour."""
+"""Schedule health figures: status counts, lateness, totals and punctuality over the last hour."""
 
 from dataclasses import replace
 from datetime import timedelta
@@ -25,7 +25,7 @@ def noon(schedules):
 
 @pytest.fixture
 def one_of_each(schedules):
-    """A schedule for each standing, called by its word."""
+    """Create one schedule for each status, named after the status."""
     schedules.add("enabled", cron="0 * * * *", since=NOON + MINUTE)
     schedules.add("late", cron="0 * * * *", since=NOON - 60 * MINUTE)
     failing = schedules.add("failing", cron="0 * * * *", since=NOON - 120 * MINUTE)
@@ -45,7 +45,7 @@ def one_of_each(schedules):
 
 
 def ran(schedules, schedule, *, minutes_ago=0, seconds_late=0.0, state=0, cause=0):
-    """An occurrence so many minutes ago, and made so many seconds after its instant."""
+    """Insert an occurrence that was due ``minutes_ago`` and was created ``seconds_late``."""
     at = NOON - minutes_ago * MINUTE
     schedules.rows.run(
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for, created_at, state, cause)"
@@ -61,7 +61,7 @@ def test_without_schedules_all_figures_are_zero():
     assert health.punctuality == Punctuality(0)
 
 
-def test_each_schedule_counts_once_and_stands_as_its_list_says(one_of_each):
+def test_status_counts_match_schedule_list(one_of_each):
     health = read_schedule_health()
     assert health.standings == dict.fromkeys([each.value for each in ScheduleStanding], 1)
     assert health.count == 6
@@ -70,7 +70,7 @@ def test_each_schedule_counts_once_and_stands_as_its_list_says(one_of_each):
         assert (found.schedule.name, found.standing) == (standing.value, standing)
 
 
-def test_the_longest_due_is_told_of_those_that_run_and_failing_ones_are_among_them(schedules, one_of_each):
+def test_late_seconds_covers_enabled_schedules_including_failing_ones(schedules, one_of_each):
     assert read_schedule_health().late_seconds == 120 * 60
     schedules.rows.run("update pgbroker.schedule set is_enabled = false where name = 'failing'")
     assert read_schedule_health().late_seconds == 60 * 60
@@ -78,7 +78,7 @@ def test_the_longest_due_is_told_of_those_that_run_and_failing_ones_are_among_th
     assert read_schedule_health().late_seconds == 0.0
 
 
-def test_late_begins_after_the_time_that_a_scheduler_needs(schedules):
+def test_schedule_is_late_only_after_threshold(schedules):
     schedules.add(cron="0 * * * *")
     schedules.set_clock(NOON + LATE_AFTER)
     assert read_schedule_health().standings["enabled"] == 1
@@ -86,7 +86,7 @@ def test_late_begins_after_the_time_that_a_scheduler_needs(schedules):
     assert read_schedule_health().standings["late"] == 1
 
 
-def test_totals_are_those_of_the_ticks(schedules):
+def test_totals_match_tick_results(schedules):
     schedules.add("minutely", cron="* * * * *", grace=60, misfire="skip")
     schedules.set_clock(NOON + 10 * MINUTE)
     schedules.tick_until_done()
@@ -100,7 +100,7 @@ def test_totals_are_those_of_the_ticks(schedules):
     assert replace(health, skipped=4, conflicts=5) == read_schedule_health()
 
 
-def test_punctuality_is_of_what_was_made_on_its_turn_in_the_last_hour(schedules):
+def test_punctuality_covers_regular_occurrences_of_last_hour(schedules):
     schedule = schedules.add(cron="* * * * *", since=NOON + MINUTE)
     for number in range(20):
         ran(schedules, schedule, minutes_ago=number, seconds_late=number / 10)
@@ -112,12 +112,12 @@ def test_punctuality_is_of_what_was_made_on_its_turn_in_the_last_hour(schedules)
     assert read_schedule_health().punctuality == Punctuality(20, 0.9, 1.8, 1.9)
 
 
-def test_of_one_occurrence_all_percentiles_are_its_own(schedules):
+def test_single_occurrence_determines_all_percentiles(schedules):
     ran(schedules, schedules.add(cron="* * * * *", since=NOON + MINUTE), seconds_late=0.25)
     assert read_schedule_health().punctuality == Punctuality(1, 0.25, 0.25, 0.25)
 
 
-def test_a_busy_hour_is_judged_by_its_latest_occurrences(schedules, monkeypatch):
+def test_punctuality_is_limited_to_latest_occurrences(schedules, monkeypatch):
     monkeypatch.setattr(schedule_health, "MOST_OCCURRENCES", 3)
     schedule = schedules.add(cron="* * * * *", since=NOON + MINUTE)
     for number in range(5):
@@ -127,7 +127,7 @@ def test_a_busy_hour_is_judged_by_its_latest_occurrences(schedules, monkeypatch)
 
 @pytest.mark.parametrize("is_analysed", [False, True])
 @pytest.mark.drill
-def test_no_more_of_a_long_history_is_read_than_counts(schedules, is_analysed):
+def test_latest_occurrences_query_uses_index(schedules, is_analysed):
     schedules.rows.run(
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for, created_at)"
         " select number %% 50, moment, moment from generate_series(1, 30000) as number"

@@ -1,4 +1,4 @@
-"""What operators see of schedules: lists, how they stand, instants, what came of occurrences, a strip of days."""
+"""Read-only views of schedules: lists, statuses, previews, occurrence history and the daily heat strip."""
 
 from datetime import UTC, date, datetime, timedelta
 
@@ -40,7 +40,7 @@ GROUP = {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on": ["a"]}}}
 
 @pytest.fixture(autouse=True)
 def noon(schedules):
-    """The clock of the database stands at noon."""
+    """Freeze the database clock at noon."""
     schedules.set_clock(NOON)
 
 
@@ -64,7 +64,7 @@ def missed(count, first, last):
 
 @pytest.fixture
 def one_of_each(schedules):
-    """A schedule of each standing, by its standing."""
+    """Create one schedule for each status, and return their IDs by status."""
     made = {standing: schedules.add(standing.value, cron="0 * * * *") for standing in ScheduleStanding}
     rows = Schedule.objects.filter
     rows(pk=made[ScheduleStanding.REMOVED]).update(removed_at=NOON, owner="code", is_enabled=False, failures=1)
@@ -77,20 +77,20 @@ def one_of_each(schedules):
 
 
 @pytest.mark.parametrize("standing", ScheduleStanding)
-def test_the_database_and_the_row_agree_how_a_schedule_stands(one_of_each, standing):
+def test_sql_and_python_agree_on_schedule_status(one_of_each, standing):
     assert overview(one_of_each[standing]).standing is standing
     assert [row.name for row in narrow_to_standing(Schedule.objects.all(), standing)] == [standing.value]
     assert names(list_schedules(ScheduleFilter(standing=standing))) == [standing.value]
 
 
-def test_how_late_it_is_is_told_of_those_alone_that_shall_run(one_of_each):
+def test_lateness_is_zero_for_disabled_and_ended_schedules(one_of_each):
     assert overview(one_of_each[ScheduleStanding.LATE]).lateness == LATE_AFTER + SECOND
     assert overview(one_of_each[ScheduleStanding.FAILING]).lateness == DAY
     assert overview(one_of_each[ScheduleStanding.DISABLED]).lateness == timedelta(0)
     assert overview(one_of_each[ScheduleStanding.ENDED]).lateness == timedelta(0)
 
 
-def test_a_list_is_narrowed_by_tenant_type_and_a_part_of_the_name(schedules):
+def test_list_filters_by_tenant_job_type_and_name_substring(schedules):
     schedules.add("Nightly report", cron="0 1 * * *")
     schedules.add("nightly 100%_x", cron="0 1 * * *", tenant="acme")
     schedules.add("group", cron="0 1 * * *", run_group=GROUP)
@@ -105,7 +105,7 @@ def test_a_list_is_narrowed_by_tenant_type_and_a_part_of_the_name(schedules):
         ScheduleFilter(standing="lazy")
 
 
-def test_pages_go_on_by_name_and_by_id_where_tenants_share_a_name(schedules):
+def test_pagination_orders_by_name_then_id(schedules):
     for name, tenant in (("b", "default"), ("a", "default"), ("b", "acme"), ("b", "zoo"), ("c", "default")):
         schedules.add(name, cron="0 * * * *", tenant=tenant)
     seen, after = [], None
@@ -119,7 +119,7 @@ def test_pages_go_on_by_name_and_by_id_where_tenants_share_a_name(schedules):
     assert seen == [("a", "default"), ("b", "default"), ("b", "acme"), ("b", "zoo"), ("c", "default")]
 
 
-def test_a_page_costs_the_same_however_many_schedules_are_on_it(schedules, django_assert_num_queries):
+def test_list_query_count_is_constant(schedules, django_assert_num_queries):
     for number in range(30):
         note(schedules.add(f"s{number}", cron="0 * * * *"), NOON - HOUR, job_id=factories.JobFactory().pk)
 
@@ -129,7 +129,7 @@ def test_a_page_costs_the_same_however_many_schedules_are_on_it(schedules, djang
     assert {each.last.outcome for each in page.rows} == {"pending"}
 
 
-def test_a_definition_that_cannot_be_read_any_more_is_listed_and_shown(schedules):
+def test_schedule_with_invalid_definition_can_still_be_shown(schedules):
     broken = schedules.insert("broken", '{"job": "gone", "tz": "Atlantis/Capital", "cron": "* * * * *"}', NOON)
 
     shown = overview(broken)
@@ -140,7 +140,7 @@ def test_a_definition_that_cannot_be_read_any_more_is_listed_and_shown(schedules
     assert (detail.preview, detail.runs) == (None, ())
 
 
-def test_one_is_found_by_name_id_or_number(schedules):
+def test_schedule_is_found_by_name_or_id(schedules):
     number = schedules.add("7", cron="0 * * * *")
     schedules.add("s", cron="0 * * * *")
 
@@ -149,7 +149,7 @@ def test_one_is_found_by_name_id_or_number(schedules):
         find_schedule("weekly")
 
 
-def test_the_last_outcome_is_that_of_the_latest_instant_not_of_the_latest_row(schedules):
+def test_last_outcome_uses_latest_scheduled_time_not_latest_row(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     note(schedule, NOON, job_id=factories.JobFactory().pk)
     note(schedule, NOON - DAY, job_id=factories.ArchivedJobFactory(dead=True).pk, cause=3)
@@ -160,7 +160,7 @@ def test_the_last_outcome_is_that_of_the_latest_instant_not_of_the_latest_row(sc
     assert (last[schedule].outcome, last[other]) == ("pending", None)
 
 
-def test_outcomes_are_those_of_live_and_finished_jobs_and_run_groups(schedules):
+def test_outcomes_cover_live_jobs_archived_jobs_and_run_groups(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     dead, done = factories.ArchivedJobFactory(dead=True), factories.ArchivedJobFactory(state=JobState.COMPLETED)
     failed = factories.RunGroupFactory(state=2, reason="one is dead")
@@ -187,7 +187,7 @@ def test_outcomes_are_those_of_live_and_finished_jobs_and_run_groups(schedules):
     assert (shown[0].missed, shown[6].missed.count) == (None, 7)
 
 
-def test_occurrences_are_paged_from_the_latest_on(schedules, django_assert_num_queries):
+def test_occurrences_are_paginated_newest_first(schedules, django_assert_num_queries):
     schedule = schedules.add("s", cron="0 * * * *")
     for number in range(5):
         note(schedule, NOON - number * HOUR, job_id=factories.JobFactory().pk)
@@ -201,7 +201,7 @@ def test_occurrences_are_paged_from_the_latest_on(schedules, django_assert_num_q
     assert second.next_before is None
 
 
-def test_what_is_due_next_comes_soonest_first_and_without_those_that_rest(schedules):
+def test_upcoming_list_is_soonest_first_and_omits_disabled_schedules(schedules):
     schedules.add("evening", cron="0 20 * * *")
     schedules.add("soon", cron="5 * * * *")
     schedules.add("next week", cron="0 7 * * mon", since=NOON)
@@ -212,7 +212,7 @@ def test_what_is_due_next_comes_soonest_first_and_without_those_that_rest(schedu
     assert [each.schedule.name for each in list_upcoming(NOON + DAY, limit=1)] == ["soon"]
 
 
-def test_a_preview_shows_instants_around_the_clock_of_the_database_and_stores_nothing():
+def test_preview_uses_database_clock_and_stores_nothing():
     preview = preview_schedule(HOURLY)
 
     assert mentions(preview.words, "hour", "Europe/Berlin")
@@ -221,7 +221,7 @@ def test_a_preview_shows_instants_around_the_clock_of_the_database_and_stores_no
     assert not Schedule.objects.exists()
 
 
-def test_a_preview_tells_what_the_clock_does():
+def test_preview_notes_daylight_saving_transitions():
     nightly = {"job": JOB, "cron": "30 2 * * *", "tz": "America/New_York"}
 
     preview = preview_schedule(nightly, count=2, now=datetime(2026, 3, 7, 12, tzinfo=UTC))
@@ -233,7 +233,7 @@ def test_a_preview_tells_what_the_clock_does():
     assert [each.note for each in preview.past] == ["", ""]
 
 
-def test_a_preview_of_what_ends_shows_what_there_is():
+def test_preview_of_finite_schedule_shows_only_existing_occurrences():
     once = preview_schedule({"job": JOB, "at": NOON + HOUR, "tz": "UTC"})
     assert (once.past, [each.instant for each in once.to_come]) == ([], [NOON + HOUR])
     ended = preview_schedule({**HOURLY, "start": NOON - 3 * HOUR, "end": NOON})
@@ -241,7 +241,7 @@ def test_a_preview_of_what_ends_shows_what_there_is():
 
 
 @pytest.mark.parametrize("words", [{"cron": "61 * * * *"}, {"tz": "Berlin"}, {"colour": "red"}, {"job": None}])
-def test_a_preview_of_what_cannot_be_names_the_word(words):
+def test_preview_of_invalid_definition_names_the_field(words):
     with pytest.raises(InvalidSchedule) as raised:
         preview_schedule({**HOURLY, **words})
     assert raised.value.field in {"minute", "tz", "colour", "job"}
@@ -255,7 +255,7 @@ def by_day(strip):
     return {day.day: (day.made, day.failed, day.missed, day.skipped) for day in strip.days if day.worst != "none"}
 
 
-def test_a_strip_has_every_day_of_thirteen_weeks_up_to_today(schedules):
+def test_heat_strip_covers_thirteen_weeks_up_to_today(schedules):
     strip = strip_of(schedules.add("s", cron="0 * * * *"))
 
     assert [strip.days[0].day, strip.days[-1].day, len(strip.days)] == [date(2026, 9, 1), date(2026, 11, 30), 91]
@@ -263,7 +263,7 @@ def test_a_strip_has_every_day_of_thirteen_weeks_up_to_today(schedules):
     assert not strip.is_cut
 
 
-def test_a_strip_counts_by_the_wall_clock_of_the_schedule(schedules):
+def test_heat_strip_groups_days_by_schedule_time_zone(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     for at in (datetime(2026, 11, 29, 22, 59, tzinfo=UTC), datetime(2026, 11, 29, 23, tzinfo=UTC)):
         note(schedule, at)
@@ -275,7 +275,7 @@ def test_a_strip_counts_by_the_wall_clock_of_the_schedule(schedules):
     }  # fmt: skip
 
 
-def test_a_day_tells_its_worst_and_all_its_counts(schedules):
+def test_heat_strip_day_reports_worst_outcome_and_counts(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     for number, job in enumerate((factories.JobFactory(), factories.ArchivedJobFactory(dead=True))):
         note(schedule, NOON - number * HOUR, job_id=job.pk)
@@ -288,7 +288,7 @@ def test_a_day_tells_its_worst_and_all_its_counts(schedules):
     assert (yesterday.worst, yesterday.sentence) == ("missed", "2026-11-29: 20 missed")
 
 
-def test_what_one_run_stands_for_was_missed_all_the_same(schedules):
+def test_heat_strip_counts_occurrences_replaced_by_one_run_as_missed(schedules):
     schedule = schedules.add("s", cron="0 * * * *")
     note(schedule, NOON, details=missed(30, NOON - 31 * HOUR, NOON - DAY))
 
@@ -296,7 +296,7 @@ def test_what_one_run_stands_for_was_missed_all_the_same(schedules):
 
 
 def fill(schedules, schedule, span, count, first=0):
-    """Occurrences up to noon, a span apart; without the ``first`` ones."""
+    """Insert occurrences at a fixed interval, counting back from noon and omitting the ``first`` most recent."""
     schedules.rows.run(
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for)"
         " select %s, %s - number * %s::interval from generate_series(%s, %s - 1) as number",
@@ -304,7 +304,7 @@ def fill(schedules, schedule, span, count, first=0):
     )  # fmt: skip
 
 
-def test_a_strip_is_cut_at_whole_days_and_says_so(schedules):
+def test_heat_strip_is_truncated_at_a_day_boundary(schedules):
     schedule = schedules.add("s", cron="*/5 * * * *")
     fill(schedules, schedule, 5 * MINUTE, MOST_IN_STRIP)
     whole = strip_of(schedule)
@@ -318,7 +318,7 @@ def test_a_strip_is_cut_at_whole_days_and_says_so(schedules):
     }
 
 
-def test_of_a_day_that_alone_is_too_much_there_is_a_part(schedules):
+def test_heat_strip_shows_part_of_a_day_that_exceeds_the_limit(schedules):
     schedule = schedules.add("s", every=1)
     fill(schedules, schedule, SECOND, MOST_IN_STRIP + 7)
 
@@ -327,7 +327,7 @@ def test_of_a_day_that_alone_is_too_much_there_is_a_part(schedules):
     assert (strip.is_cut, by_day(strip)) == (True, {date(2026, 11, 30): (MOST_IN_STRIP, 0, 0, 0)})
 
 
-def test_a_strip_costs_three_queries(schedules, django_assert_num_queries):
+def test_heat_strip_takes_three_queries(schedules, django_assert_num_queries):
     schedule = schedules.add("s", cron="0 * * * *")
     note(schedule, NOON, job_id=factories.JobFactory().pk)
     note(schedule, NOON - HOUR, run_group_id=factories.RunGroupFactory().pk)
@@ -336,7 +336,7 @@ def test_a_strip_costs_three_queries(schedules, django_assert_num_queries):
         strip_of(schedule)
 
 
-def test_a_rhythm_and_a_stored_schedule_tell_ten_instants_either_way(schedules):
+def test_declared_and_stored_schedules_have_the_same_preview(schedules):
     now = datetime(2026, 3, 28, 12, tzinfo=UTC)
     stored = schedules.add("early", cron="30 2 * * *", tz="Europe/Berlin")
 
@@ -359,6 +359,6 @@ def test_a_rhythm_and_a_stored_schedule_tell_ten_instants_either_way(schedules):
         ("now", NOON.replace(year=1)),
     ],
 )
-def test_a_preview_refuses_a_count_or_a_time_that_cannot_be(word, value):
+def test_preview_rejects_invalid_count_or_now(word, value):
     with pytest.raises(InvalidOption, match=mentioning(word)):
         preview_schedule(HOURLY, **{word: value})

@@ -1,4 +1,4 @@
-"""Runs by hand and backfills: when they start, how they meet an earlier run, and what is refused whole."""
+"""Manual runs and backfills: start times, overlap policies, limits and permissions."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -36,12 +36,12 @@ PLAIN_TIED_AND_GROUP = pytest.mark.parametrize(
 
 @pytest.fixture(autouse=True)
 def noon(schedules):
-    """The clock of the database stands at noon."""
+    """Freeze the database clock at noon."""
     schedules.set_clock(NOON)
 
 
 @PLAIN_TIED_AND_GROUP
-def test_a_run_by_hand_starts_at_once_whatever_the_jitter(words):
+def test_manual_run_ignores_jitter(words):
     create_schedule("s", {**words, "jitter": 86_400}, actor="olga")
 
     run_schedule_now("s", actor="olga")
@@ -51,7 +51,7 @@ def test_a_run_by_hand_starts_at_once_whatever_the_jitter(words):
 
 
 @PLAIN_TIED_AND_GROUP
-def test_the_counter_of_a_schedule_counts_what_the_timetable_people_and_backfills_have_made(schedules, words):
+def test_created_count_includes_regular_manual_and_backfilled_runs(schedules, words):
     schedule_id = create_schedule("s", words, actor="olga")
     run_schedule_now("s", actor="olga")
     backfill_schedule("s", NOON - 3 * HOUR, NOON, actor="olga", dry_run=True)
@@ -64,7 +64,7 @@ def test_the_counter_of_a_schedule_counts_what_the_timetable_people_and_backfill
 
 
 @PLAIN_TIED_AND_GROUP
-def test_a_backfill_starts_at_once_whatever_the_jitter(words):
+def test_backfill_ignores_jitter(words):
     create_schedule("s", {**words, "jitter": 86_400}, actor="olga")
 
     backfill_schedule("s", NOON - 5 * HOUR, NOON, actor="olga")
@@ -73,7 +73,7 @@ def test_a_backfill_starts_at_once_whatever_the_jitter(words):
 
 
 @pytest.mark.parametrize(("bounds", "later"), [({"start": NOON + HOUR}, 0), ({"end": NOON + 2 * HOUR}, 3)])
-def test_a_run_by_hand_heeds_neither_start_nor_end(schedules, bounds, later):
+def test_manual_run_ignores_start_and_end(schedules, bounds, later):
     create_schedule("s", {**HOURLY, **bounds}, actor="olga")
     schedules.set_clock(NOON + later * HOUR)
 
@@ -82,7 +82,7 @@ def test_a_run_by_hand_heeds_neither_start_nor_end(schedules, bounds, later):
     assert Job.objects.get().available_at == NOON + later * HOUR
 
 
-def test_an_occurrence_of_the_timetable_still_has_its_jitter(schedules):
+def test_regular_occurrence_applies_jitter(schedules):
     schedule_id = create_schedule("s", {**HOURLY, "jitter": 86_400}, actor="olga")
     schedules.set_clock(NOON + HOUR)
     schedules.tick()
@@ -91,7 +91,7 @@ def test_an_occurrence_of_the_timetable_still_has_its_jitter(schedules):
 
 
 @pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
-def test_a_run_by_hand_waits_for_the_one_before_where_that_is_the_policy(schedules, words):
+def test_manual_run_respects_queue_behind(schedules, words):
     create_schedule("s", {**words, "overlap": "queue_behind"}, actor="olga")
     first = run_schedule_now("s", actor="olga")
     schedules.set_clock(NOON + timedelta(seconds=5))
@@ -105,7 +105,7 @@ def test_a_run_by_hand_waits_for_the_one_before_where_that_is_the_policy(schedul
 
 
 @pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
-def test_a_run_by_hand_cancels_the_one_before_where_that_is_the_policy(schedules, words):
+def test_manual_run_respects_cancel_previous(schedules, words):
     create_schedule("s", {**words, "overlap": "cancel_previous"}, actor="olga")
     run_schedule_now("s", actor="olga")
     earlier = Job.objects.get()
@@ -119,7 +119,7 @@ def test_a_run_by_hand_cancels_the_one_before_where_that_is_the_policy(schedules
 
 
 @pytest.mark.parametrize("words", [HOURLY, GROUP], ids=["job", "group"])
-def test_a_run_by_hand_goes_with_the_transaction_of_its_caller(words):
+def test_manual_run_rolls_back_with_callers_transaction(words):
     create_schedule("s", words, actor="olga")
     with transaction.atomic():
         run_schedule_now("s", actor="olga")
@@ -147,8 +147,8 @@ def test_a_run_by_hand_goes_with_the_transaction_of_its_caller(words):
     ],
     ids=["plain", "group"],
 )
-def test_a_backfill_that_fails_on_its_last_occurrence_makes_none(rows, words, take, error):
-    """Somebody has taken the name that its job or group is to get."""
+def test_backfill_creates_nothing_if_last_occurrence_fails(rows, words, take, error):
+    """The name of the last occurrence's job or run group is already taken."""
     schedule_id = create_schedule("s", words, actor="olga")
     backfill_schedule("s", NOON - 9 * HOUR, NOON - 8 * HOUR, actor="olga")
     rows.run(take, name_occurrence(schedule_id, NOON - HOUR))
@@ -164,7 +164,7 @@ def test_a_backfill_that_fails_on_its_last_occurrence_makes_none(rows, words, ta
 
 
 @pytest.mark.parametrize("words", [HOURLY, {**GROUP, "cron": "0 * * * *", "tz": "UTC"}], ids=["plain", "group"])
-def test_what_was_missed_is_made_by_a_backfill_and_the_outage_is_still_told(schedules, words):
+def test_backfill_creates_missed_occurrences_and_keeps_outage_details(schedules, words):
     create_schedule("s", {**words, "misfire": "skip"}, actor="olga")
     schedules.set_clock(NOON + timedelta(hours=3, minutes=30))
     schedules.tick_until_done()
@@ -181,7 +181,7 @@ def test_what_was_missed_is_made_by_a_backfill_and_the_outage_is_still_told(sche
     assert backfill_schedule("s", NOON + HOUR, NOON + 4 * HOUR, actor="olga").there_already == 3
 
 
-def test_a_tick_takes_up_nothing_that_was_missed_or_skipped(schedules):
+def test_tick_does_not_recreate_skipped_occurrence(schedules):
     schedule_id = create_schedule("s", HOURLY, actor="olga")
     ScheduleRun.objects.create(schedule_id=schedule_id, scheduled_for=NOON + HOUR, state=2)
     schedules.set_clock(NOON + HOUR)
@@ -190,7 +190,7 @@ def test_a_tick_takes_up_nothing_that_was_missed_or_skipped(schedules):
     assert ScheduleRun.objects.get().state == 2
 
 
-def test_a_backfill_of_years_before_all_timetables_is_refused():
+def test_backfill_before_1971_is_rejected():
     create_schedule("s", {"job": JOB, "every": HOUR, "tz": "UTC"}, actor="olga")
 
     for first in (datetime.min.replace(tzinfo=UTC), datetime(1970, 12, 31, 23, tzinfo=UTC)):
@@ -198,7 +198,7 @@ def test_a_backfill_of_years_before_all_timetables_is_refused():
             backfill_schedule("s", first, NOON, actor="olga")
 
 
-def test_a_backfill_is_bounded_by_its_jobs_too_and_the_error_says_where_to_cut():
+def test_backfill_over_job_limit_is_rejected_with_suggested_range():
     member = {"job": JOB}
     template = {"jobs": {f"j{number}": member for number in range(198)}, "on_failed": member, "on_ended": member}
     create_schedule("s", {**GROUP, "run_group": template}, actor="olga")
@@ -213,7 +213,7 @@ def test_a_backfill_is_bounded_by_its_jobs_too_and_the_error_says_where_to_cut()
     assert len(cut.made) == 10
 
 
-def test_what_a_backfill_finds_made_already_does_not_count_against_its_bound(monkeypatch):
+def test_existing_occurrences_do_not_count_against_backfill_limit(monkeypatch):
     monkeypatch.setattr(schedule_runs, "MOST_BACKFILLED_JOBS", 2)
     create_schedule("s", HOURLY, actor="olga")
     backfill_schedule("s", NOON - 4 * HOUR, NOON - 2 * HOUR, actor="olga")
@@ -221,7 +221,7 @@ def test_what_a_backfill_finds_made_already_does_not_count_against_its_bound(mon
     assert len(backfill_schedule("s", NOON - 4 * HOUR, NOON, actor="olga").made) == 2
 
 
-def test_a_backfill_makes_nothing_of_the_future_where_a_clock_that_was_ahead_is_set_right(schedules):
+def test_backfill_creates_no_future_occurrences_after_clock_is_set_back(schedules):
     create_schedule("s", HOURLY, actor="olga")
     schedules.set_clock(NOON + 9 * HOUR)
     schedules.tick_until_done()
@@ -234,7 +234,7 @@ def test_a_backfill_makes_nothing_of_the_future_where_a_clock_that_was_ahead_is_
 
 
 @pytest.mark.parametrize("tenant", ["", 7, ["x"], "a\0b", "\ud800", "x" * 201])
-def test_a_tenant_that_cannot_be_is_refused_before_it_is_looked_for(tenant):
+def test_invalid_tenant_is_rejected_before_lookup(tenant):
     create_schedule("s", HOURLY, actor="olga")
 
     for act in (
@@ -251,11 +251,11 @@ def test_a_tenant_that_cannot_be_is_refused_before_it_is_looked_for(tenant):
 
 
 def only_queue_red(user, verb, *, queue, tenant):
-    """A hook of the project: this user has a say in one queue of one tenant."""
+    """A permission hook that allows only one queue in one tenant."""
     return queue in {None, "red"} and tenant in {None, "default"}
 
 
-def test_the_hook_of_the_project_is_asked_for_the_tenant_and_every_queue_old_and_new(settings):
+def test_permission_hook_checks_tenant_and_old_and_new_queues(settings):
     settings.PGBROKER = {**settings.PGBROKER, "PERMISSION_HOOK": f"{__name__}.only_queue_red"}
     olga = User.objects.create(username="olga", is_staff=True)
     olga.user_permissions.set(Permission.objects.filter(content_type__app_label="django_pgbroker"))

@@ -1,4 +1,4 @@
-"""Schedules that code declares: read where they stand, synced once, disabled by people, never taken from them."""
+"""Declaring schedules in code or settings, and syncing them to the database."""
 
 import inspect
 import threading
@@ -33,13 +33,13 @@ HOURLY = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
 
 @pytest.fixture(autouse=True)
 def noon(schedules):
-    """The clock of the database stands at noon."""
+    """Freeze the database clock at noon."""
     schedules.set_clock(NOON)
 
 
 @pytest.fixture
 def declare():
-    """Registers a job type with schedules, in place of its former self."""
+    """Return a function that registers a job type with the given schedules, replacing any earlier registration."""
 
     def declare(schedule):
         registry.forget("shop.report")
@@ -51,7 +51,7 @@ def declare():
 
 @pytest.fixture
 def declare_setting(settings):
-    """Sets ``PGBROKER["SCHEDULES"]``."""
+    """Return a function that sets ``PGBROKER["SCHEDULES"]``."""
 
     def declare(schedules, **more):
         settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": schedules, **more}
@@ -96,7 +96,7 @@ def test_migrate_syncs(declare):
     assert named("shop.report").next_run_at == NOON + HOUR
 
 
-def test_another_timing_counts_from_the_sync(declare, schedules):
+def test_changed_timing_takes_effect_from_the_sync(declare, schedules):
     declare(cron("0 * * * *", tz="UTC"))
     sync_schedules()
     schedules.set_clock(NOON + 3 * HOUR)
@@ -108,7 +108,7 @@ def test_another_timing_counts_from_the_sync(declare, schedules):
     assert schedules.tick().made == 0
 
 
-def test_what_somebody_disabled_stays_disabled(declare, schedules):
+def test_manually_disabled_schedule_stays_disabled(declare, schedules):
     declare(cron("0 * * * *", tz="UTC"))
     sync_schedules()
     disable_schedule("shop.report", actor="olga", reason="too loud")
@@ -121,7 +121,7 @@ def test_what_somebody_disabled_stays_disabled(declare, schedules):
     assert schedules.tick().made == 0
 
 
-def test_what_is_gone_from_the_code_rests_and_comes_back_from_now(declare, schedules):
+def test_schedule_removed_from_code_stops_and_restarts_without_catching_up(declare, schedules):
     declare(cron("0 * * * *", tz="UTC"))
     sync_schedules()
     declare(None)
@@ -139,7 +139,7 @@ def test_what_is_gone_from_the_code_rests_and_comes_back_from_now(declare, sched
     assert schedules.tick().made == 0
 
 
-def test_what_comes_back_has_both_definitions_in_the_audit(declare):
+def test_restoring_schedule_audits_old_and_new_definitions(declare):
     declare(cron("0 * * * *", tz="UTC"))
     sync_schedules()
     declare(None)
@@ -152,7 +152,7 @@ def test_what_comes_back_has_both_definitions_in_the_audit(declare):
     assert (entry.after["is_removed"], entry.after["definition"]["cron"]) == (False, "30 * * * *")
 
 
-def test_one_that_somebody_disabled_comes_back_disabled(declare, schedules):
+def test_manually_disabled_schedule_is_restored_as_disabled(declare, schedules):
     declare(cron("0 * * * *", tz="UTC"))
     sync_schedules()
     disable_schedule("shop.report", actor="olga")
@@ -167,8 +167,8 @@ def test_one_that_somebody_disabled_comes_back_disabled(declare, schedules):
     assert (named("shop.report").is_enabled, named("shop.report").removed_at) == (False, None)
 
 
-def test_what_is_over_may_stay_in_the_code_and_is_never_due(declare, schedules):
-    """A new database gets the code of years."""
+def test_schedule_that_has_ended_syncs_and_is_never_due(declare, schedules):
+    """A new database may be synced with declarations that ended years ago."""
     declare([once(NOON - HOUR, name="party"), every(HOUR, end=NOON - HOUR, name="campaign")])
 
     assert sorted(sync_schedules().created) == ["campaign", "party"]
@@ -179,7 +179,7 @@ def test_what_is_over_may_stay_in_the_code_and_is_never_due(declare, schedules):
     assert set(Schedule.objects.values_list("next_run_at", flat=True)) == {None}
 
 
-def test_an_end_that_is_past_ends_a_schedule_of_the_code(declare, schedules):
+def test_end_in_the_past_stops_declared_schedule(declare, schedules):
     declare(every(HOUR))
     sync_schedules()
     declare(every(HOUR, end=NOON))
@@ -191,7 +191,7 @@ def test_an_end_that_is_past_ends_a_schedule_of_the_code(declare, schedules):
     assert named("shop.report").definition["end"] == NOON.isoformat()
 
 
-def test_what_ran_once_is_unchanged_for_ever(declare, schedules):
+def test_one_off_schedule_does_not_run_again_after_sync(declare, schedules):
     declare(once(NOON + HOUR, arguments={"text": "a"}))
     sync_schedules()
     schedules.set_clock(NOON + HOUR)
@@ -204,7 +204,7 @@ def test_what_ran_once_is_unchanged_for_ever(declare, schedules):
     assert schedules.tick().made == 0
 
 
-def test_another_argument_leaves_what_is_due_due(declare, schedules):
+def test_changing_arguments_keeps_due_occurrence(declare, schedules):
     declare(every(HOUR, arguments={"text": "a"}))
     sync_schedules()
     schedules.set_clock(NOON + HOUR)
@@ -229,7 +229,7 @@ def test_two_code_bases_leave_each_others_schedules_alone(declare_setting):
     assert mentions(sync_schedules().refused["a"], "'code'")
 
 
-def test_a_name_that_people_have_taken_and_a_type_nobody_knows_are_refused_alone(declare_setting, caplog):
+def test_taken_name_and_unknown_job_type_do_not_stop_the_sync(declare_setting, caplog):
     create_schedule("mine", HOURLY, actor="olga")
     declare_setting({"mine": {**HOURLY, "cron": "1 * * * *"}, "odd": {**HOURLY, "job": "shop.nobody"}, "good": HOURLY})
 
@@ -244,7 +244,7 @@ def test_a_name_that_people_have_taken_and_a_type_nobody_knows_are_refused_alone
     assert sorted(told) == ["mine", "odd"]
 
 
-def test_one_name_twice_is_an_error_that_names_both_places(declare, declare_setting):
+def test_duplicate_name_error_names_both_declarations(declare, declare_setting):
     declare(cron("0 7 * * *", tz="UTC", name="daily"))
     declare_setting({"daily": HOURLY})
 
@@ -273,7 +273,7 @@ def test_one_name_twice_is_an_error_that_names_both_places(declare, declare_sett
         (lambda: job("shop.bad", schedule=[every(60), every(90)]), ConfigurationError, mentioning("shop.bad", "name=")),
     ],
 )
-def test_what_cannot_be_is_said_where_it_is_written(make, error, told):
+def test_invalid_schedule_is_rejected_at_declaration(make, error, told):
     with pytest.raises(error, match=told):
         make()
 
@@ -288,20 +288,20 @@ def test_what_cannot_be_is_said_where_it_is_written(make, error, told):
         ({7: HOURLY}, mentioning("name", 7)),
     ],
 )
-def test_a_setting_that_cannot_be_names_the_schedule(declare_setting, setting, told):
+def test_invalid_setting_error_names_the_schedule(declare_setting, setting, told):
     declare_setting(setting)
     with pytest.raises(ConfigurationError, match=told):
         sync_schedules()
 
 
 @pytest.mark.parametrize(("make", "own"), [(cron, {"expression"}), (every, {"interval"}), (once, {"at"})])
-def test_all_words_of_a_definition_can_be_given_in_code(make, own):
-    """Those that a type checker knows are those that there are."""
+def test_every_schedule_option_can_be_given_in_code(make, own):
+    """The typed options must match the options accepted at runtime."""
     assert set(ScheduleWords.__annotations__) == set(WORDS) - {"job", "run_group", "cron", "every", "at", "tz"}
     assert own | {"tz", "name", "tenant", "words"} == set(inspect.signature(make).parameters)
 
 
-def test_two_syncs_at_once_create_each_schedule_once(declare):
+def test_concurrent_syncs_create_each_schedule_once(declare):
     declare([every(HOUR, name=f"s{number}") for number in range(20)])
     reports = []
 

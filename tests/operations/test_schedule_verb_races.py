@@ -1,4 +1,4 @@
-"""Verbs on schedules beside ticks, syncs and each other: two real connections, one of which is in mid-transaction."""
+"""Schedule actions racing with ticks, syncs and each other, on two real connections."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -38,7 +38,7 @@ AT_HALF = {**MINUTELY, "cron": "30 * * * *"}
 
 
 class Beside:
-    """A call in a thread, on a connection of its own."""
+    """A call that runs in a thread with its own connection."""
 
     def __init__(self, rows: Any, call: Callable[[], Any]) -> None:
         self._rows = rows
@@ -59,7 +59,7 @@ class Beside:
             connection.close()
 
     def wait_until_blocked(self) -> None:
-        """It waits for a lock that somebody has."""
+        """Wait until the call is blocked on a lock."""
         assert self._is_connected.wait(60)
         wait_until(lambda: self._answer.done() or self._is_blocked(), "the call waits for a lock")
         assert not self._answer.done(), f"it waited for nobody: {self._answer.exception() or self._answer.result()}"
@@ -79,7 +79,7 @@ def beside(rows) -> Callable[[Callable[[], Any]], Beside]:
 
 @pytest.fixture
 def due(schedules, rows, monkeypatch) -> int:
-    """The occurrence of noon is due, and the names of its job are known; a tick waits as long as a test may."""
+    """Create a schedule that is due at noon, with its queue and job type, and raise the tick's lock timeout."""
     monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 60_000)
     schedules.set_clock(NOON)
     rows.queue("default")
@@ -89,7 +89,7 @@ def due(schedules, rows, monkeypatch) -> int:
 
 @contextmanager
 def tick_in_its_middle(rival: Any, beside: Any, schedule_id: int) -> Iterator[Beside]:
-    """A tick that holds the schedule, and waits for a key that another transaction seems to take; then it goes on."""
+    """Pause a tick during the block. It has locked the schedule and waits for an uncommitted job key."""
     with rival.connection.transaction(force_rollback=True):
         rival.connection.execute(
             "insert into pgbroker.job_name (tenant_id, name, job_id)"
@@ -102,7 +102,7 @@ def tick_in_its_middle(rival: Any, beside: Any, schedule_id: int) -> Iterator[Be
 
 
 def after_the_tick(rival, beside, schedule_id, act):
-    """What ``act`` answers, which has to wait for a tick that is in its middle."""
+    """Run an action that has to wait for a tick in progress, and return its result."""
     with tick_in_its_middle(rival, beside, schedule_id) as tick:
         acting = beside(act)
         acting.wait_until_blocked()
@@ -110,16 +110,14 @@ def after_the_tick(rival, beside, schedule_id, act):
     return acting.result()
 
 
-def test_an_edit_that_waits_for_a_tick_counts_from_then_on(rival, beside, schedules, due):
+def test_timing_edit_waits_for_tick_and_takes_effect_after_it(rival, beside, schedules, due):
     assert after_the_tick(rival, beside, due, lambda: edit_schedule("s", AT_HALF, actor="ada"))
 
     assert schedules.made(due) == [NOON]
     assert schedules.state(due, "next_run_at", "last_run_at", "made_count") == (NOON + 30 * MINUTE, NOON, 1)
 
 
-def test_an_edit_of_an_argument_that_waits_for_a_tick_leaves_the_next_instant_that_the_tick_has_set(
-    rival, beside, schedules, due
-):
+def test_argument_edit_waits_for_tick_and_keeps_next_run_time(rival, beside, schedules, due):
     words = {**MINUTELY, "arguments": {"text": "x"}}
     assert after_the_tick(rival, beside, due, lambda: edit_schedule("s", words, actor="ada"))
 
@@ -127,7 +125,7 @@ def test_an_edit_of_an_argument_that_waits_for_a_tick_leaves_the_next_instant_th
     assert schedules.tick().made == 0
 
 
-def test_a_disable_that_waits_for_a_tick_finds_its_occurrence_made_and_no_other_comes(rival, beside, schedules, due):
+def test_disable_waits_for_tick_and_stops_later_occurrences(rival, beside, schedules, due):
     assert after_the_tick(rival, beside, due, lambda: disable_schedule("s", actor="ada"))
 
     schedules.set_clock(NOON + 5 * MINUTE)
@@ -135,8 +133,8 @@ def test_a_disable_that_waits_for_a_tick_finds_its_occurrence_made_and_no_other_
     assert schedules.made(due) == [NOON]
 
 
-def test_a_run_by_hand_that_waits_for_a_tick_sees_what_the_tick_has_made(rival, beside, schedules, due):
-    """With the policy *skip* it is refused because of it."""
+def test_manual_run_waits_for_tick_and_sees_its_occurrence(rival, beside, schedules, due):
+    """With the ``skip`` policy, that occurrence causes the manual run to be refused."""
     schedules.edit(due, cron="* * * * *", overlap="skip")
     schedules.rows.run("update pgbroker.schedule set next_run_at = %s, wake_at = %s", NOON, NOON)
     schedules.rows.run("update pgbroker.schedule set counts_from = %s - interval '1 microsecond'", NOON)
@@ -147,7 +145,7 @@ def test_a_run_by_hand_that_waits_for_a_tick_sees_what_the_tick_has_made(rival, 
     assert schedules.made(due) == [NOON]
 
 
-def test_a_delete_that_waits_for_a_tick_leaves_its_job(rival, beside, schedules, due):
+def test_delete_waits_for_tick_and_keeps_its_job(rival, beside, schedules, due):
     after_the_tick(rival, beside, due, lambda: delete_schedule("s", actor="ada"))
 
     assert not Schedule.objects.exists()
@@ -165,9 +163,7 @@ def test_a_delete_that_waits_for_a_tick_leaves_its_job(rival, beside, schedules,
     ],
     ids=["edit", "disable", "enable"],
 )
-def test_a_tick_passes_by_what_somebody_is_changing_and_then_nothing_of_the_past_runs(
-    beside, schedules, due, act, next_run_at
-):
+def test_tick_skips_schedule_being_changed_and_does_not_catch_up(beside, schedules, due, act, next_run_at):
     with transaction.atomic():
         act()
         assert beside(lambda: make_due_occurrences("default", 100)).result().made == 0
@@ -178,8 +174,8 @@ def test_a_tick_passes_by_what_somebody_is_changing_and_then_nothing_of_the_past
 
 
 @pytest.mark.parametrize(("overlap", "state"), [("allow", OccurrenceState.MADE), ("skip", OccurrenceState.SKIPPED)])
-def test_a_run_by_hand_under_way_delays_the_timetable_and_takes_nothing_from_it(beside, schedules, due, overlap, state):
-    """The clock stands at the very instant of the occurrence."""
+def test_uncommitted_manual_run_delays_but_does_not_replace_due_occurrence(beside, schedules, due, overlap, state):
+    """The clock is frozen at the exact time of the occurrence."""
     schedules.rows.run(
         "update pgbroker.schedule set definition = definition || %s::jsonb", f'{{"overlap": "{overlap}"}}'
     )
@@ -196,7 +192,7 @@ def test_a_run_by_hand_under_way_delays_the_timetable_and_takes_nothing_from_it(
 
 
 @pytest.mark.parametrize("is_kept", [True, False])
-def test_of_two_that_create_one_name_the_second_waits_and_is_refused_if_the_first_commits(beside, due, is_kept):
+def test_concurrent_create_waits_and_fails_only_if_first_commits(beside, due, is_kept):
     with transaction.atomic():
         create_schedule("new", MINUTELY, actor="ada")
         second = beside(lambda: create_schedule("new", AT_HALF, actor="bob"))
@@ -212,7 +208,7 @@ def test_of_two_that_create_one_name_the_second_waits_and_is_refused_if_the_firs
     assert [entry.actor for entry in AuditEntry.objects.all()] == ["ada" if is_kept else "bob"]
 
 
-def test_of_two_edits_the_second_changes_what_the_first_has_written(beside, due):
+def test_concurrent_edit_applies_on_top_of_the_first(beside, due):
     edits = [{**MINUTELY, "arguments": {"text": text}} for text in "ab"]
     with transaction.atomic():
         edit_schedule("s", edits[0], actor="ada")
@@ -225,7 +221,7 @@ def test_of_two_edits_the_second_changes_what_the_first_has_written(beside, due)
     assert Schedule.objects.get().definition["arguments"] == {"text": "b"}
 
 
-def test_of_two_runs_by_hand_the_second_is_refused_where_the_policy_is_skip(beside, schedules, due):
+def test_concurrent_manual_run_is_refused_with_skip_policy(beside, schedules, due):
     schedules.edit(due, cron="* * * * *", overlap="skip")
     with transaction.atomic():
         run_schedule_now("s", actor="ada")
@@ -237,7 +233,7 @@ def test_of_two_runs_by_hand_the_second_is_refused_where_the_policy_is_skip(besi
     assert len(schedules.runs(due)) == 1
 
 
-def test_of_two_backfills_the_second_finds_all_made(beside, schedules, due):
+def test_concurrent_backfill_creates_no_duplicates(beside, schedules, due):
     hour = (NOON - timedelta(hours=2), NOON - timedelta(hours=1))
     with transaction.atomic():
         assert len(backfill_schedule("s", *hour, actor="ada").made) == 60
@@ -248,7 +244,7 @@ def test_of_two_backfills_the_second_finds_all_made(beside, schedules, due):
     assert schedules.rows.one("select count(*) from pgbroker.job") == 60
 
 
-def test_of_two_deletes_the_second_finds_nothing(beside, due):
+def test_concurrent_delete_raises_not_found(beside, due):
     with transaction.atomic():
         delete_schedule("s", actor="ada")
         second = beside(lambda: delete_schedule("s", actor="bob"))
@@ -260,11 +256,11 @@ def test_of_two_deletes_the_second_finds_nothing(beside, due):
 
 @pytest.fixture
 def declared(settings):
-    """The code declares ``mine`` and ``good``."""
+    """Declare the schedules ``mine`` and ``good`` in the settings."""
     settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"mine": AT_HALF, "good": AT_HALF}}
 
 
-def test_a_sync_beside_somebody_who_takes_a_name_leaves_it_to_them_and_syncs_the_others(beside, due, declared):
+def test_sync_refuses_concurrently_taken_name_and_syncs_the_rest(beside, due, declared):
     with transaction.atomic():
         create_schedule("mine", MINUTELY, actor="ada")
         sync = beside(sync_schedules)
@@ -276,7 +272,7 @@ def test_a_sync_beside_somebody_who_takes_a_name_leaves_it_to_them_and_syncs_the
     assert AuditEntry.objects.filter(action="schedule.sync").count() == 1
 
 
-def test_a_sync_beside_a_disable_leaves_the_schedule_disabled_and_changed(beside, due, declared, settings):
+def test_sync_during_disable_updates_schedule_and_leaves_it_disabled(beside, due, declared, settings):
     sync_schedules()
     changed = {**AT_HALF, "cron": "45 * * * *"}
     settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"mine": changed, "good": AT_HALF}}
@@ -295,7 +291,7 @@ def test_a_sync_beside_a_disable_leaves_the_schedule_disabled_and_changed(beside
     [({"cron": "30 * * * *"}, NOON + 30 * MINUTE), ({"arguments": {"text": "x"}}, NOON + MINUTE)],
     ids=["timing", "arguments"],
 )
-def test_a_sync_that_waits_for_a_tick_finds_the_schedule_advanced(  # noqa: PLR0917
+def test_sync_waits_for_tick_and_sees_advanced_schedule(  # noqa: PLR0917
     rival, beside, schedules, due, settings, words, next_run_at
 ):
     schedules.rows.run("update pgbroker.schedule set owner = 'code'")

@@ -1,4 +1,4 @@
-"""Verbs on schedules: what they store, refuse and audit, and that nothing of the past runs because of them."""
+"""Schedule actions: what they store, reject and audit. Changing a schedule never triggers past occurrences."""
 
 from datetime import datetime, timedelta
 
@@ -34,7 +34,7 @@ GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on
 
 @pytest.fixture(autouse=True)
 def noon(schedules):
-    """The clock of the database stands at noon."""
+    """Freeze the database clock at noon."""
     schedules.set_clock(NOON)
 
 
@@ -52,7 +52,7 @@ def permitted(*codenames: str) -> User:
     return User.objects.get(pk=user.pk)
 
 
-def test_a_created_schedule_is_due_at_its_first_instant_after_now():
+def test_new_schedule_is_due_at_first_occurrence_after_now():
     schedule_id = create_schedule("hourly", HOURLY, actor="olga", reason="asked for")
 
     made = only()
@@ -67,7 +67,7 @@ def test_a_created_schedule_is_due_at_its_first_instant_after_now():
     assert entry.tenant_id == made.tenant_id
 
 
-def test_one_that_is_made_disabled_says_so_and_rests(schedules):
+def test_schedule_created_disabled_does_not_run(schedules):
     create_schedule("hourly", HOURLY, actor="olga", is_enabled=False)
 
     assert (only().is_enabled, only().disabled_by, only().disabled_at) == (False, "olga", NOON)
@@ -88,7 +88,7 @@ def test_one_that_is_made_disabled_says_so_and_rests(schedules):
         ({"overlap": "sometimes"}, InvalidSchedule, "overlap"),
     ],
 )
-def test_what_could_never_run_is_refused_and_nothing_is_stored(words, error, told):
+def test_invalid_definition_is_rejected_and_nothing_is_stored(words, error, told):
     with pytest.raises(error, match=told):
         create_schedule("s", {**HOURLY, **words}, actor="olga", tenant="new")
 
@@ -97,12 +97,12 @@ def test_what_could_never_run_is_refused_and_nothing_is_stored(words, error, tol
 
 
 @pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", None, 7, "#3"])
-def test_a_name_that_cannot_be_shown_is_refused(name):
+def test_invalid_schedule_name_is_rejected(name):
     with pytest.raises(InvalidOption, match=mentioning("name")):
         create_schedule(name, HOURLY, actor="olga")
 
 
-def test_a_name_is_given_once_in_a_tenant_and_the_callers_writes_stay():
+def test_name_is_unique_per_tenant_and_conflict_leaves_transaction_usable():
     create_schedule("s", HOURLY, actor="olga")
     with transaction.atomic():
         User.objects.create(username="kept")
@@ -117,7 +117,7 @@ def test_a_name_is_given_once_in_a_tenant_and_the_callers_writes_stay():
     assert disable_schedule("s", actor="olga", tenant="other")
 
 
-def test_a_schedule_of_a_rolled_back_transaction_never_was():
+def test_create_rolls_back_with_callers_transaction():
     with transaction.atomic():
         create_schedule("s", HOURLY, actor="olga")
         transaction.set_rollback(True)
@@ -126,7 +126,7 @@ def test_a_schedule_of_a_rolled_back_transaction_never_was():
     assert not AuditEntry.objects.exists()
 
 
-def test_another_timing_counts_from_the_edit_and_nothing_of_the_past_runs(schedules):
+def test_changed_timing_takes_effect_from_the_edit(schedules):
     create_schedule("s", HOURLY, actor="olga")
     schedules.set_clock(NOON + timedelta(hours=3, minutes=20))
 
@@ -138,7 +138,7 @@ def test_another_timing_counts_from_the_edit_and_nothing_of_the_past_runs(schedu
     assert (before["definition"]["cron"], after["definition"]["cron"]) == ("0 * * * *", "15 * * * *")
 
 
-def test_another_argument_leaves_what_is_due_due(schedules):
+def test_editing_arguments_keeps_due_occurrence(schedules):
     create_schedule("s", HOURLY, actor="olga")
     schedules.set_clock(NOON + HOUR)
 
@@ -149,7 +149,7 @@ def test_another_argument_leaves_what_is_due_due(schedules):
     assert JobPayload.objects.get().arguments == {"text": "new"}
 
 
-def test_another_jitter_leaves_what_is_due_due(schedules):
+def test_editing_jitter_keeps_due_occurrence(schedules):
     create_schedule("s", HOURLY, actor="olga")
     schedules.set_clock(NOON + HOUR)
 
@@ -158,7 +158,7 @@ def test_another_jitter_leaves_what_is_due_due(schedules):
     assert schedules.tick().made == 1
 
 
-def test_an_edit_wakes_one_that_has_failed(schedules):
+def test_edit_resets_failures_and_backoff(schedules):
     create_schedule("s", HOURLY, actor="olga")
     Schedule.objects.update(failures=5, failure="broken", failed_at=NOON, wake_at=NOON + 9 * HOUR)
 
@@ -167,14 +167,14 @@ def test_an_edit_wakes_one_that_has_failed(schedules):
     assert (only().failures, only().failure, only().failed_at, only().wake_at) == (0, None, None, NOON + HOUR)
 
 
-def test_an_edit_that_says_the_same_is_none():
+def test_edit_with_equivalent_definition_is_a_no_op():
     create_schedule("s", HOURLY, actor="olga")
 
     assert not edit_schedule("s", {**HOURLY, "misfire": "run_once", "grace": 60}, actor="olga")
     assert audited() == ["schedule.create"]
 
 
-def test_enabling_goes_on_from_now(schedules):
+def test_enable_does_not_catch_up_on_missed_occurrences(schedules):
     create_schedule("s", HOURLY, actor="olga")
     assert disable_schedule("s", actor="olga", reason="too loud")
     assert (only().is_enabled, only().disabled_by, only().disabled_reason) == (False, "olga", "too loud")
@@ -192,7 +192,7 @@ def test_enabling_goes_on_from_now(schedules):
     assert audited() == ["schedule.create", "schedule.disable", "schedule.enable"]
 
 
-def test_what_code_declares_can_be_disabled_and_not_rewritten():
+def test_declared_schedule_can_be_disabled_but_not_edited_or_deleted():
     create_schedule("s", HOURLY, actor="olga")
     Schedule.objects.update(owner="code")
 
@@ -210,7 +210,7 @@ def test_what_code_declares_can_be_disabled_and_not_rewritten():
     assert not Schedule.objects.exists()
 
 
-def test_a_run_by_hand_leaves_the_rhythm_as_it_is(schedules):
+def test_manual_run_does_not_change_next_run_time(schedules):
     create_schedule("s", {**HOURLY, "jitter": 600, "arguments": {"text": "x"}}, actor="olga")
 
     handle = run_schedule_now("s", actor="olga")
@@ -225,7 +225,7 @@ def test_a_run_by_hand_leaves_the_rhythm_as_it_is(schedules):
     assert schedules.tick().made == 1
 
 
-def test_a_disabled_one_can_be_run_by_hand_and_a_run_group_too():
+def test_disabled_run_group_schedule_can_be_run_manually():
     create_schedule("s", {**GROUP, "cron": "0 * * * *", "tz": "UTC"}, actor="olga", is_enabled=False)
 
     handle = run_schedule_now("s", actor="olga")
@@ -235,7 +235,7 @@ def test_a_disabled_one_can_be_run_by_hand_and_a_run_group_too():
     assert sorted(JobName.objects.values_list("name", flat=True)) == ["a", "b"]
 
 
-def test_a_run_by_hand_is_refused_while_the_one_before_runs_where_that_is_the_policy(schedules):
+def test_skip_policy_refuses_manual_run_while_previous_is_unfinished(schedules):
     create_schedule("s", {**HOURLY, "overlap": "skip"}, actor="olga")
     first = run_schedule_now("s", actor="olga")
 
@@ -247,7 +247,7 @@ def test_a_run_by_hand_is_refused_while_the_one_before_runs_where_that_is_the_po
     assert ScheduleRun.objects.count() == 2
 
 
-def test_a_backfill_makes_what_has_not_been_made_once(schedules):
+def test_backfill_creates_each_missing_occurrence_once(schedules):
     create_schedule("s", {**HOURLY, "cron": "*/30 * * * *"}, actor="olga")
     schedules.set_clock(NOON + HOUR)
     schedules.tick_until_done()
@@ -281,7 +281,7 @@ def test_a_backfill_makes_what_has_not_been_made_once(schedules):
         (NOON - timedelta(days=60), NOON, mentioning("1,000")),
     ],
 )
-def test_a_range_that_is_no_bounded_past_is_refused(first, last, told):
+def test_invalid_backfill_range_is_rejected(first, last, told):
     create_schedule("s", HOURLY, actor="olga")
 
     with pytest.raises(InvalidOption, match=told):
@@ -289,7 +289,7 @@ def test_a_range_that_is_no_bounded_past_is_refused(first, last, told):
     assert not Job.objects.exists()
 
 
-def test_a_backfill_leaves_to_the_timetable_what_it_will_make(schedules):
+def test_backfill_leaves_due_occurrences_to_the_scheduler(schedules):
     create_schedule("s", HOURLY, actor="olga")
     schedules.set_clock(NOON + 2 * HOUR)
 
@@ -300,7 +300,7 @@ def test_a_backfill_leaves_to_the_timetable_what_it_will_make(schedules):
     assert Schedule.objects.get().conflict_count == 0
 
 
-def test_a_backfill_makes_run_groups_and_ignores_overlap():
+def test_backfill_creates_run_groups_and_ignores_overlap():
     create_schedule("s", {**GROUP, "cron": "0 * * * *", "tz": "UTC", "overlap": "queue_behind"}, actor="olga")
 
     done = backfill_schedule("s", NOON - 3 * HOUR, NOON, actor="olga")
@@ -311,7 +311,7 @@ def test_a_backfill_makes_run_groups_and_ignores_overlap():
     )
 
 
-def test_users_need_the_permission_of_each_verb():
+def test_each_schedule_action_requires_its_permission():
     create_schedule("s", HOURLY, actor="root")
     user = permitted("toggle_schedule")
 
@@ -329,12 +329,12 @@ def test_users_need_the_permission_of_each_verb():
 
 
 @pytest.mark.parametrize("meant", ["nothing", "#999", 999, "999"])
-def test_what_is_not_there_is_told(meant):
+def test_unknown_schedule_raises_not_found(meant):
     with pytest.raises(ScheduleNotFound, match=mentioning(str(meant).lstrip("#"))):
         disable_schedule(meant, actor="olga")
 
 
-def test_arguments_that_do_not_fit_the_handler_are_refused_by_an_edit_too(schedules):
+def test_edit_rejects_invalid_arguments(schedules):
     create_schedule("s", HOURLY, actor="olga")
 
     with pytest.raises(InvalidSchedule, match="arguments.text"):
@@ -345,13 +345,13 @@ def test_arguments_that_do_not_fit_the_handler_are_refused_by_an_edit_too(schedu
 @pytest.mark.parametrize(
     "meant", [10**5000, -(10**5000), "0" * 25 + "9" * 19, "#" + "9" * 40], ids=["huge", "negative", "zeros", "nines"]
 )
-def test_a_number_that_no_schedule_can_have_is_one_that_is_not_there(meant):
+def test_out_of_range_id_raises_not_found(meant):
     with pytest.raises(ScheduleNotFound):
         disable_schedule(meant, actor="olga")
 
 
 @pytest.mark.parametrize("words", [{"queue": "gone"}, {"priority": "odd"}])
-def test_one_whose_queue_or_level_is_not_declared_any_more_can_be_disabled_mended_and_deleted(settings, words):
+def test_schedule_with_undeclared_queue_or_priority_can_still_be_managed(settings, words):
     for name in ("a", "b"):
         create_schedule(name, HOURLY, actor="olga")
     Schedule.objects.update(definition={**only_definition(), **words})
@@ -364,7 +364,7 @@ def test_one_whose_queue_or_level_is_not_declared_any_more_can_be_disabled_mende
 
 
 @pytest.mark.parametrize("given", [None, "no", 0, []])
-def test_whether_it_is_enabled_is_said_by_true_or_false(given):
+def test_is_enabled_must_be_a_boolean(given):
     with pytest.raises(InvalidOption, match="is_enabled"):
         create_schedule("s", HOURLY, actor="olga", is_enabled=given)
 

@@ -1,4 +1,4 @@
-"""The how-to about schedules: its code and its commands are run in their order, and what it shows is what comes."""
+"""Run the code and commands in docs/how-to/schedules.md, in order, and compare the output shown there."""
 
 import re
 import shlex
@@ -25,7 +25,7 @@ from tests.management.commands import run
 PAGE = (Path(__file__).resolve().parents[2] / "docs/how-to/schedules.md").read_text(encoding="utf-8")
 BLOCKS = re.findall(r"^```(python|console)\n(.*?)^```", PAGE, re.MULTILINE | re.DOTALL)
 
-#: Job types that the page speaks of and does not show.
+#: Job types that the page refers to without defining them.
 OTHERS = {
     "shop.load_orders": lambda: None,
     "shop.bill_orders": lambda region: None,
@@ -50,12 +50,12 @@ def execute(code, names, settings):
 
 
 def words_of(output):
-    """As many columns, of whatever width."""
+    """Split the output into words, so that column widths are ignored."""
     return [line.split() for line in output.splitlines()]
 
 
 def run_commands(text):
-    """Each is done, and prints what follows it."""
+    """Run each command, and check that it succeeds and prints the output shown below it."""
     for shown in re.split(r"^\$ python manage.py ", text, flags=re.MULTILINE)[1:]:
         line, _, output = shown.partition("\n")
         command, *words = shlex.split(line)
@@ -64,7 +64,7 @@ def run_commands(text):
         assert not output or words_of(output) == words_of(ran.out)
 
 
-def test_the_code_and_the_commands_of_the_page_run_in_their_order(handlers, settings):
+def test_code_and_commands_run_in_order(handlers, settings):
     job("shop.cleanup")(lambda: None)
     names = {}
     for kind, text in BLOCKS:
@@ -83,13 +83,13 @@ def test_the_code_and_the_commands_of_the_page_run_in_their_order(handlers, sett
     }  # fmt: skip
 
 
-def test_the_page_has_every_policy_of_overlap_and_every_cause():
+def test_page_lists_every_overlap_policy_and_cause():
     assert re.findall(r"^\| `(\w+)`(?: \(default\))? \| (?:is|are) ", PAGE, re.MULTILINE) == list(Overlap)
     for cause in Cause:
         assert f"`{cause.label}`" in PAGE
 
 
-def test_the_page_has_the_codes_of_the_errors():
+def test_page_lists_error_codes():
     rows = re.findall(r"^\| `(\w+)` \| `(\w+)` \|", PAGE, re.MULTILINE)
     assert [(getattr(django_pgbroker, name), code) for name, code in rows] == [
         (each, each.code) for each in (InvalidSchedule, ScheduleExists, ScheduleNotFound, VerbRefused)

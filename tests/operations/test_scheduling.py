@@ -1,4 +1,4 @@
-"""What one tick makes of schedules that are due: jobs, the history, and the next instants."""
+"""The scheduler's tick: the jobs and history rows that it creates for due schedules, and their next run times."""
 
 import threading
 from datetime import UTC, datetime, timedelta
@@ -33,7 +33,7 @@ def minutes(*numbers):
     return [NOON + number * MINUTE for number in numbers]
 
 
-def test_a_due_occurrence_becomes_one_job_and_the_schedule_waits_for_the_next(schedules):
+def test_due_occurrence_creates_one_job_and_advances_schedule(schedules):
     schedule = schedules.add(cron="* * * * *", arguments={"text": "hello"})
 
     tick = schedules.tick()
@@ -56,7 +56,7 @@ def test_a_due_occurrence_becomes_one_job_and_the_schedule_waits_for_the_next(sc
     assert schedules.state(schedule, *counts) == (1, 0, 0, 0, 0)
 
 
-def test_nothing_is_made_before_its_time_and_nothing_twice(schedules):
+def test_occurrence_is_created_once_and_not_early(schedules):
     schedule = schedules.add(cron="* * * * *", since=NOON + MINUTE)
     assert schedules.tick().made == 0
     schedules.set_clock(NOON + MINUTE - timedelta(microseconds=1))
@@ -66,7 +66,7 @@ def test_nothing_is_made_before_its_time_and_nothing_twice(schedules):
     assert schedules.made(schedule) == minutes(1)
 
 
-def test_all_that_is_on_time_is_made_in_order_and_tells_how_late_the_last_one_was(schedules):
+def test_occurrences_within_grace_are_created_in_order_and_lateness_is_stored(schedules):
     schedule = schedules.add(cron="* * * * *", grace=600)
     schedules.set_clock(NOON + 3.5 * MINUTE)
 
@@ -79,7 +79,7 @@ def test_all_that_is_on_time_is_made_in_order_and_tells_how_late_the_last_one_wa
 
 
 @pytest.mark.parametrize("words", [{"is_enabled": False}, {"removed_at": NOON}])
-def test_a_schedule_that_is_disabled_or_removed_makes_nothing(schedules, words):
+def test_disabled_or_removed_schedule_creates_nothing(schedules, words):
     schedule = schedules.add(cron="* * * * *")
     [(column, value)] = words.items()
     schedules.rows.run(f"update pgbroker.schedule set {column} = %s where id = %s", value, schedule)
@@ -87,7 +87,7 @@ def test_a_schedule_that_is_disabled_or_removed_makes_nothing(schedules, words):
     assert schedules.state(schedule, "next_run_at") == NOON
 
 
-def test_what_happens_once_is_made_once_and_never_looked_at_again(schedules):
+def test_one_off_schedule_runs_once_and_is_never_due_again(schedules):
     schedule = schedules.add(at=NOON + MINUTE)
     schedules.set_clock(NOON + MINUTE)
     assert schedules.tick().made == 1
@@ -97,7 +97,7 @@ def test_what_happens_once_is_made_once_and_never_looked_at_again(schedules):
     assert schedules.made(schedule) == minutes(1)
 
 
-def test_what_happens_once_runs_late_after_an_outage(schedules):
+def test_one_off_schedule_runs_late_after_an_outage(schedules):
     schedule = schedules.add(at=NOON)
     schedules.set_clock(NOON + timedelta(days=3))
     assert schedules.tick().made == 1
@@ -105,7 +105,7 @@ def test_what_happens_once_runs_late_after_an_outage(schedules):
     assert schedules.state(schedule, "next_run_at") is None
 
 
-def test_start_and_end_bound_what_is_made(schedules):
+def test_start_and_end_limit_occurrences(schedules):
     schedule = schedules.add(every=60, start=NOON + MINUTE, end=NOON + 4 * MINUTE, grace=3600)
     schedules.set_clock(NOON + 10 * MINUTE)
     assert schedules.tick().made == 3
@@ -113,7 +113,7 @@ def test_start_and_end_bound_what_is_made(schedules):
     assert schedules.state(schedule, "next_run_at", "wake_at") == (None, None)
 
 
-def test_seconds_of_an_expression_count(schedules):
+def test_cron_seconds_field_is_respected(schedules):
     schedule = schedules.add(cron="*/20 * * * * *", has_seconds=True)
     schedules.set_clock(NOON + timedelta(seconds=45))
     assert schedules.tick().made == 3
@@ -133,7 +133,7 @@ def test_jitter_delays_the_job_and_not_the_occurrence(schedules):
     assert schedules.state(schedule, "next_run_at") == NOON + MINUTE
 
 
-def test_the_options_of_a_schedule_are_those_of_its_jobs(schedules, settings):
+def test_schedule_options_apply_to_its_jobs(schedules, settings):
     settings.PGBROKER = {"PRIORITY_LEVELS": {"urgent": 50}}
     schedule = schedules.add(
         cron="* * * * *", queue="new", priority="urgent", max_attempts=9, timeout=77, expires=120, deadline=600,
@@ -151,7 +151,7 @@ def test_the_options_of_a_schedule_are_those_of_its_jobs(schedules, settings):
     assert schedules.of("job", "(select name from pgbroker.tenant where id = tenant_id)", schedule) == ["acme"]
 
 
-def test_a_job_type_decides_what_the_schedule_leaves_to_it(schedules):
+def test_unset_options_use_job_type_defaults(schedules):
     schedule = schedules.add(cron="* * * * *", job="tests.note", arguments={"text": "x"})
     assert schedules.tick().made == 1
     assert schedules.of("job", "array[priority, max_attempts, timeout_seconds]", schedule) == [[-50, 7, 60]]
@@ -162,7 +162,7 @@ def test_a_job_type_decides_what_the_schedule_leaves_to_it(schedules):
 
 
 def late_hours(schedules, **words):
-    """An hourly schedule of 10:00 that nobody looked at until 13:30."""
+    """Create an hourly schedule that has been due since 10:00."""
     return schedules.add(since=NOON - 2 * HOUR, cron="0 * * * *", grace=300, **words)
 
 
@@ -180,7 +180,7 @@ def shown(run):
     return (run.scheduled_for.hour, run.state, run.cause, run.details)
 
 
-def test_skip_runs_none_of_the_missed_ones_and_tells_them_in_one_row(schedules, half_past_one):
+def test_skip_records_all_missed_occurrences_in_one_row(schedules, half_past_one):
     schedule = late_hours(schedules, misfire="skip")
     tick = schedules.tick()
     assert tick.made == 0
@@ -191,7 +191,7 @@ def test_skip_runs_none_of_the_missed_ones_and_tells_them_in_one_row(schedules, 
     assert [(each.name, each.missed.count, each.is_made_up_for) for each in tick.missed] == [("s", 4, False)]
 
 
-def test_run_once_makes_the_last_missed_one_and_tells_it_all(schedules, half_past_one):
+def test_run_once_creates_last_missed_occurrence_and_records_all(schedules, half_past_one):
     schedule = late_hours(schedules)
     tick = schedules.tick()
     assert [shown(run) for run in schedules.runs(schedule)] == [(13, MADE, MISFIRE, told(10, 11, 12, 13))]
@@ -200,14 +200,14 @@ def test_run_once_makes_the_last_missed_one_and_tells_it_all(schedules, half_pas
     assert [each.is_made_up_for for each in tick.missed] == [True]
 
 
-def test_run_once_lets_the_next_one_on_time_stand_for_the_missed_ones(schedules):
+def test_run_once_lets_on_time_occurrence_replace_missed_ones(schedules):
     schedules.set_clock(NOON + timedelta(seconds=10))
     schedule = late_hours(schedules)
     assert schedules.tick().made == 1
     assert [shown(run) for run in schedules.runs(schedule)] == [(12, MADE, DUE, told(10, 11))]
 
 
-def test_catch_up_makes_the_latest_and_tells_the_rest_in_one_row(schedules, half_past_one):
+def test_catch_up_creates_latest_occurrences_and_records_rest_in_one_row(schedules, half_past_one):
     schedule = late_hours(schedules, misfire="catch_up", catch_up_count=2)
     assert schedules.tick().made == 2
     assert [shown(run) for run in schedules.runs(schedule)] == [
@@ -216,13 +216,13 @@ def test_catch_up_makes_the_latest_and_tells_the_rest_in_one_row(schedules, half
     assert schedules.state(schedule, "missed_count", "made_count") == (2, 2)
 
 
-def test_catch_up_makes_nothing_older_than_its_window(schedules, half_past_one):
+def test_catch_up_creates_nothing_older_than_its_window(schedules, half_past_one):
     schedule = late_hours(schedules, misfire="catch_up", catch_up_window=3600)
     schedules.tick()
     assert [shown(run)[:3] for run in schedules.runs(schedule)] == [(12, MISSED, MISFIRE), (13, MADE, MISFIRE)]
 
 
-def test_very_many_that_are_owed_come_in_several_ticks_each_once(schedules):
+def test_large_backlog_is_spread_over_several_ticks(schedules):
     schedule = schedules.add(since=NOON - 250 * MINUTE, cron="* * * * *", grace=86400)
     ticks = [schedules.tick() for _ in range(4)]
     assert [tick.made for tick in ticks] == [MOST_DUE, MOST_DUE, 51, 0]
@@ -230,7 +230,7 @@ def test_very_many_that_are_owed_come_in_several_ticks_each_once(schedules):
     assert schedules.made(schedule) == minutes(*range(-250, 1))
 
 
-def test_a_catch_up_over_several_ticks_makes_its_count_and_no_more(schedules):
+def test_catch_up_respects_its_count_across_ticks(schedules):
     schedule = schedules.add(
         since=NOON - 400 * MINUTE, cron="* * * * *", grace=1, misfire="catch_up", catch_up_count=250
     )
@@ -239,7 +239,7 @@ def test_a_catch_up_over_several_ticks_makes_its_count_and_no_more(schedules):
     assert schedules.state(schedule, "missed_count") == 150
 
 
-def test_a_minute_of_a_hundred_years_is_missed_in_a_moment(schedules):
+def test_decades_of_missed_occurrences_are_skipped_in_one_tick(schedules):
     schedule = schedules.add(since=datetime(1980, 1, 1, tzinfo=UTC), cron="* * * * *", misfire="skip")
     assert schedules.tick().made <= 2
     assert schedules.runs(schedule)[0].details["missed"]["is_exact"] is False
@@ -249,7 +249,7 @@ def test_a_minute_of_a_hundred_years_is_missed_in_a_moment(schedules):
 # Many schedules
 
 
-def test_a_thousand_due_schedules_are_made_in_one_tick_by_a_few_statements(schedules, django_assert_max_num_queries):
+def test_1000_due_schedules_take_one_tick_and_few_queries(schedules, django_assert_max_num_queries):
     for number in range(MOST_TOGETHER):
         schedules.add(f"s{number}", cron="* * * * *")
     schedules.tick()
@@ -262,7 +262,7 @@ def test_a_thousand_due_schedules_are_made_in_one_tick_by_a_few_statements(sched
     assert schedules.rows.one("select count(distinct schedule_id) from pgbroker.schedule_run") == 1000
 
 
-def test_a_batch_is_cut_at_a_thousand_occurrences_and_the_rest_comes_next(schedules):
+def test_tick_stops_after_1000_occurrences_and_next_tick_continues(schedules):
     every = [schedules.add(f"s{n}", since=NOON - 79 * MINUTE, cron="* * * * *", grace=86400) for n in range(20)]
     ticks = [schedules.tick() for _ in range(3)]
     assert [tick.made for tick in ticks] == [13 * 80, 7 * 80, 0]
@@ -270,7 +270,7 @@ def test_a_batch_is_cut_at_a_thousand_occurrences_and_the_rest_comes_next(schedu
     assert {len(schedules.made(schedule)) for schedule in every} == {80}
 
 
-def test_a_batch_takes_those_that_have_waited_longest(schedules):
+def test_batch_takes_most_overdue_schedules_first(schedules):
     late = schedules.add("late", since=NOON - 2 * MINUTE, at=NOON - 2 * MINUTE)
     schedules.add("later", since=NOON - MINUTE, at=NOON - MINUTE)
     tick = schedules.tick(batch=1)
@@ -278,7 +278,7 @@ def test_a_batch_takes_those_that_have_waited_longest(schedules):
     assert schedules.made(late)
 
 
-def test_an_occurrence_that_is_there_already_is_a_conflict_and_gets_no_second_job(schedules):
+def test_existing_occurrence_counts_as_conflict_and_gets_no_second_job(schedules):
     schedule = schedules.add(cron="* * * * *")
     other = schedules.add("other", cron="* * * * *")
     schedules.rows.run(
@@ -291,7 +291,7 @@ def test_an_occurrence_that_is_there_already_is_a_conflict_and_gets_no_second_jo
     assert schedules.rows.one("select count(*) from pgbroker.job") == 1
 
 
-def test_the_signal_tells_of_each_job_after_the_commit(schedules, observer):
+def test_job_enqueued_signal_is_sent_after_commit(schedules, observer):
     heard = []
 
     def hear(sender, **told):
@@ -314,17 +314,17 @@ def test_middleware_gives_each_job_its_headers(schedules, settings):
     assert set(headers) > {"pgbroker.schedule"}
 
 
-# The duty
+# The maintenance task
 
 
-def test_the_duty_makes_all_that_is_due_and_announces_the_queue(schedules, heard, gateway):
+def test_scheduler_task_creates_all_due_occurrences_and_notifies_queue(schedules, heard, gateway):
     schedules.add(since=NOON - 250 * MINUTE, cron="* * * * *", grace=86400)
     [report] = MaintenanceRunner("default", (Scheduler,), threading.Event()).run_once()
     assert report.moved == 251
     assert heard() == {"default"}
 
 
-def test_a_tick_while_another_process_is_at_it_does_nothing(schedules, rival):
+def test_tick_does_nothing_while_another_process_has_the_lock(schedules, rival):
     schedule = schedules.add(cron="* * * * *")
     with rival.transaction():
         rival.fetch("try_duty_lock", {"key": duty_key("scheduler")})
@@ -334,9 +334,7 @@ def test_a_tick_while_another_process_is_at_it_does_nothing(schedules, rival):
     assert len(schedules.made(schedule)) == 1
 
 
-def test_an_idle_tick_is_one_statement_and_none_on_the_connection_of_django(
-    schedules, gateway, django_assert_num_queries
-):
+def test_idle_tick_runs_one_statement_and_none_on_django_connection(schedules, gateway, django_assert_num_queries):
     schedules.add(cron="* * * * *", since=NOON + MINUTE)
     asked = []
 
@@ -353,8 +351,8 @@ def test_an_idle_tick_is_one_statement_and_none_on_the_connection_of_django(
     assert asked == ["has_due_schedules"]
 
 
-def test_what_a_long_transaction_has_stored_is_found_by_the_look_back(schedules, gateway, monkeypatch):
-    """It was to be woken before the last look, and committed after it."""
+def test_look_back_finds_schedule_committed_by_long_transaction(schedules, gateway, monkeypatch):
+    """The schedule's wake time is before the previous poll, but it was committed after that poll."""
     scheduler = begin_scheduler(gateway)
     assert scheduler.tick(gateway, 10).moved == 0
     schedules.set_clock(NOON + MINUTE)
@@ -367,7 +365,7 @@ def test_what_a_long_transaction_has_stored_is_found_by_the_look_back(schedules,
     assert schedules.made(schedule) == [NOON, NOON + MINUTE]
 
 
-def test_where_django_is_not_to_commit_by_itself_the_scheduler_commits_all_the_same(schedules, gateway):
+def test_scheduler_commits_when_autocommit_is_off(schedules, gateway):
     schedule = schedules.add(cron="* * * * *")
     scheduler = begin_scheduler(gateway)
     connection.set_autocommit(False)

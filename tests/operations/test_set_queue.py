@@ -1,4 +1,4 @@
-"""A queue's ageing, and the jobs that are brought into the order it says, whatever else goes on."""
+"""Changing a queue's ageing with ``set_queue()``, and reordering its jobs under concurrent activity."""
 
 import threading
 from datetime import timedelta
@@ -29,7 +29,7 @@ def queue(broker_database):
 
 
 def astray(queue="mail"):
-    """Jobs whose place is not the one that the ageing of their queue says."""
+    """Return the IDs of jobs whose claim order doesn't match their queue's ageing."""
     return [
         job.pk
         for job in Job.objects.filter(queue__name=queue).annotate(ageing=F("queue__ageing_seconds"))
@@ -41,7 +41,7 @@ def audited():
     return list(AuditEntry.objects.order_by("id").values_list("action", "before", "after", "count"))
 
 
-def test_all_live_jobs_of_the_queue_move_and_no_others(queue, monkeypatch):
+def test_only_live_jobs_in_the_queue_are_reordered(queue, monkeypatch):
     monkeypatch.setattr(reordering, "_BATCH", 3)
     live = [JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED, JobState.PARKED]
     moved = [JobFactory(queue=queue, state=state, priority=p).pk for state in live for p in (-5, 10)]
@@ -69,7 +69,7 @@ def test_all_live_jobs_of_the_queue_move_and_no_others(queue, monkeypatch):
 
 @pytest.fixture
 def passed(monkeypatch):
-    """Set as soon as some pass over the jobs has been made."""
+    """Return an event that is set after the first reordering pass."""
     event = threading.Event()
 
     def pass_over(*args):
@@ -82,7 +82,7 @@ def passed(monkeypatch):
     return event
 
 
-def test_the_same_value_again_does_what_a_killed_process_left_and_else_nothing(queue, monkeypatch):
+def test_setting_same_value_finishes_interrupted_reordering(queue, monkeypatch):
     for _ in range(4):
         JobFactory(queue=queue, priority=10)
     batches = []
@@ -108,8 +108,8 @@ def test_the_same_value_again_does_what_a_killed_process_left_and_else_nothing(q
     assert [entry[3] for entry in audited()] == [1, 2], "what changes nothing is not audited"
 
 
-def test_a_job_that_was_enqueued_before_the_change_and_committed_after_it_moves_too(passed):
-    """The ageing it was given is the old one, and no statement can see it before its commit."""
+def test_job_enqueued_before_change_and_committed_after_it_is_reordered(passed):
+    """The job was given the old ageing, and no statement can see it until it's committed."""
     with beside(lambda: set_queue("mail", ageing_seconds=10, actor="ada")) as (setter, answers), transaction.atomic():
         jobs.add.using(queue="mail", priority=50).enqueue(1)
         setter.start()
@@ -118,7 +118,7 @@ def test_a_job_that_was_enqueued_before_the_change_and_committed_after_it_moves_
     assert astray() == []
 
 
-def test_a_transaction_that_stays_open_is_not_waited_for_for_ever(observer, second_alias, monkeypatch):
+def test_wait_for_open_transaction_is_bounded(observer, second_alias, monkeypatch):
     monkeypatch.setattr(reordering, "_PATIENCE_SECONDS", (0.0, 0.3))
     seen = JobFactory(queue=Queue.objects.get(name="mail"), priority=10)
     with transaction.atomic():
@@ -130,13 +130,13 @@ def test_a_transaction_that_stays_open_is_not_waited_for_for_ever(observer, seco
     assert astray() == []
 
 
-def test_a_job_that_is_enqueued_after_the_change_has_its_place_at_once():
+def test_job_enqueued_after_change_uses_new_ageing():
     set_queue("mail", ageing_seconds=10, actor="ada")
     jobs.add.using(queue="mail", priority=50).enqueue(1)
     assert astray() == []
 
 
-def test_a_row_that_somebody_holds_is_come_back_to(queue, observer, passed):
+def test_locked_job_is_reordered_in_a_later_pass(queue, observer, passed):
     job = JobFactory(queue=queue, priority=10)
     setting = beside(lambda: set_queue("mail", ageing_seconds=10, actor="ada"))
     with setting as (setter, answers), observer.connection.transaction():
@@ -148,7 +148,7 @@ def test_a_row_that_somebody_holds_is_come_back_to(queue, observer, passed):
     assert astray() == []
 
 
-def test_in_the_callers_transaction_all_of_it_is_the_callers(queue):
+def test_change_rolls_back_with_callers_transaction(queue):
     job = JobFactory(queue=queue, priority=10)
     with transaction.atomic():
         assert set_queue("mail", ageing_seconds=10, actor="ada") == (True, 1, False)
@@ -158,7 +158,7 @@ def test_in_the_callers_transaction_all_of_it_is_the_callers(queue):
     assert audited() == []
 
 
-def test_what_the_settings_declare_is_for_a_new_row_and_undoes_no_change(settings):
+def test_ageing_setting_applies_only_to_new_queues(settings):
     set_queue("mail", ageing_seconds=10, actor="ada")
     settings.PGBROKER = {"QUEUES": {"mail": {"ageing_seconds": 5}, "fresh": {"ageing_seconds": 5}, "default": {}}}
     for name in ("mail", "fresh"):
@@ -169,7 +169,7 @@ def test_what_the_settings_declare_is_for_a_new_row_and_undoes_no_change(setting
 
 
 @pytest.mark.parametrize("seconds", [-1, 1_000_001, 1.5, "10", None, True])
-def test_a_number_that_no_ageing_can_be_is_refused(seconds):
+def test_invalid_ageing_is_rejected(seconds):
     with pytest.raises(InvalidOption, match=mentioning("ageing_seconds", "1,000,000")):
         set_queue("mail", ageing_seconds=seconds, actor="ada")
     assert Queue.objects.get(name="mail").ageing_seconds == 60
@@ -181,7 +181,7 @@ def test_a_queue_that_does_not_exist_is_refused_with_the_closest_name():
     assert audited() == []
 
 
-def test_who_may_not_changes_nothing_and_leaves_no_entry(queue):
+def test_user_without_permission_changes_nothing_and_is_not_audited(queue):
     job = JobFactory(queue=queue, priority=10)
     with pytest.raises(NotPermitted, match=mentioning("eve", "queue.set", "mail")):
         set_queue("mail", ageing_seconds=10, actor=User.objects.create_user("eve"))
@@ -190,7 +190,7 @@ def test_who_may_not_changes_nothing_and_leaves_no_entry(queue):
     assert audited() == []
 
 
-def test_a_transaction_that_has_failed_says_so():
+def test_set_queue_in_failed_transaction_raises_database_error():
     with transaction.atomic():
         transaction.set_rollback(True)
         with pytest.raises(BrokerDatabaseError) as raised:

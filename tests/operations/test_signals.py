@@ -1,4 +1,4 @@
-"""Signals: sent once, kept for who comes later, and never lost between the two."""
+"""Workflow signals: ``send_signal()`` unblocks waiting jobs, and is stored for jobs that are enqueued later."""
 
 from datetime import timedelta
 
@@ -23,7 +23,7 @@ def approval(name="approved", **members):
     return {"kind": "signal", "name": name, "deadline": timedelta(days=1), **members}
 
 
-def test_a_signal_unblocks_the_jobs_of_its_tenant_that_wait_for_it_alone():
+def test_signal_unblocks_jobs_in_its_tenant_with_no_other_dependencies():
     waiting = add.using(depends_on=approval()).enqueue(1)
     later = add.using(depends_on=approval(), delay=60).enqueue(2)
     both = add.using(depends_on=[approval(), approval("paid")]).enqueue(3)
@@ -39,14 +39,14 @@ def test_a_signal_unblocks_the_jobs_of_its_tenant_that_wait_for_it_alone():
     assert both.status() is JobState.PENDING
 
 
-def test_a_signal_that_was_sent_before_is_not_waited_for():
+def test_signal_sent_before_enqueue_satisfies_dependency():
     send_signal("approved")
     child = add.using(depends_on=approval()).enqueue(1)
     assert child.status() is JobState.PENDING
     assert edges_of(child)[0].satisfied
 
 
-def test_the_first_signal_counts(gateway):
+def test_only_first_signal_with_a_name_is_stored(gateway):
     child = add.using(depends_on=[approval(), approval("paid")]).enqueue(1)
     assert send_signal("approved", {"by": "ada"}, actor="ada")
     assert not send_signal("approved", {"by": "bob"}, actor="bob")
@@ -58,7 +58,7 @@ def test_the_first_signal_counts(gateway):
     assert list(AuditEntry.objects.values_list("actor", "action")) == [("ada", "signal.send")]
 
 
-def test_a_signal_goes_with_the_transaction_of_its_sender():
+def test_signal_rolls_back_with_senders_transaction():
     child = add.using(depends_on=approval()).enqueue(1)
     with transaction.atomic():
         send_signal("approved")
@@ -77,31 +77,31 @@ def test_a_payload_is_strict_json_of_limited_size(payload, error):
 
 
 @pytest.mark.parametrize("name", ["", "x" * 201, "a\nb", None])
-def test_an_impossible_name_is_refused(name):
+def test_invalid_signal_name_is_rejected(name):
     with pytest.raises(InvalidOption, match=mentioning("name", 200)):
         send_signal(name)
 
 
-def test_a_wait_for_a_signal_needs_a_deadline():
+def test_signal_dependency_requires_deadline():
     with pytest.raises(InvalidOption, match=mentioning("approved", "deadline")):
         add.using(depends_on={"kind": "signal", "name": "approved"})
 
 
-def test_a_user_needs_the_permission():
+def test_send_signal_requires_permission():
     user = get_user_model().objects.create_user("eve")
     with pytest.raises(NotPermitted, match="signal.send"):
         send_signal("approved", actor=user)
     assert not Signal.objects.exists()
 
 
-def test_the_workers_are_told_of_queues_that_have_new_work(gateway, rival):
+def test_signal_notifies_queues_with_unblocked_jobs(gateway, rival):
     add.using(depends_on=approval(), queue="notes").enqueue(1)
     rival.connection.execute("listen pgbroker_wake")
     send_signal("approved")
     assert any(notice.payload == "notes" for notice in rival.connection.notifies(timeout=60))
 
 
-def test_jobs_whose_rows_were_busy_are_unblocked_by_the_duty(gateway, rival):
+def test_sweeper_unblocks_jobs_that_were_locked(gateway, rival):
     busy, free = (add.using(depends_on=approval()).enqueue(number) for number in (1, 2))
     with rival.transaction():
         rival.connection.execute("select from pgbroker.job where id = %s for update", [busy.id])
@@ -116,7 +116,7 @@ def test_jobs_whose_rows_were_busy_are_unblocked_by_the_duty(gateway, rival):
     assert busy.status() is JobState.PENDING
 
 
-def test_the_duty_passes_by_what_was_not_sent_and_comes_round_to_every_name(gateway, rows, monkeypatch):
+def test_sweeper_skips_unsent_signals_and_cycles_through_all_names(gateway, rows, monkeypatch):
     monkeypatch.setattr("django_pgbroker.maintenance.signals._NAMES", 2)
     jobs = [add.using(depends_on=approval(f"s{number}")).enqueue(number) for number in range(5)]
     rows.run("insert into pgbroker.signal (tenant_id, name) select id, 's3' from pgbroker.tenant")
@@ -127,7 +127,7 @@ def test_the_duty_passes_by_what_was_not_sent_and_comes_round_to_every_name(gate
     assert [job.status() for job in jobs].count(JobState.PENDING) == 2
 
 
-def test_a_signal_meets_the_edge_of_a_job_that_is_cancelled_so_that_it_counts_if_the_job_comes_back():
+def test_signal_satisfies_edge_of_cancelled_job_for_later_redrive():
     child = add.using(depends_on=approval()).enqueue(1)
     child.cancel(actor="test")
     send_signal("approved")

@@ -1,4 +1,4 @@
-"""A sync leaves to the next one what another transaction holds, tells it by name, and syncs all else."""
+"""A sync skips and reports schedules that another transaction has locked, and syncs the rest."""
 
 from contextlib import contextmanager
 
@@ -20,14 +20,14 @@ AT_HALF = {**HOURLY, "cron": "30 * * * *"}
 
 @pytest.fixture(autouse=True)
 def noon(schedules, monkeypatch):
-    """The clock stands, and a sync waits no longer than it has to here."""
+    """Freeze the clock and shorten the sync's lock timeout."""
     schedules.set_clock(NOON)
     monkeypatch.setattr(schedule_sync, "LOCK_TIMEOUT_MILLISECONDS", 300)
 
 
 @pytest.fixture
 def declare(settings):
-    """What the code declares from then on: ``PGBROKER["SCHEDULES"]``."""
+    """Return a function that sets ``PGBROKER["SCHEDULES"]``."""
 
     def declare(**schedules):
         settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": schedules}
@@ -37,7 +37,7 @@ def declare(settings):
 
 @contextmanager
 def holding(rival, *names):
-    """A transaction that holds these schedules."""
+    """Lock these schedules for the duration of the block."""
     with rival.connection.transaction(force_rollback=True):
         rival.connection.execute("select from pgbroker.schedule where name = any (%s) for update", [list(names)])
         yield
@@ -51,7 +51,7 @@ def told(caplog):
     return [each.fields.get("schedule") for each in caplog.records if each.event == "schedule.not_synced"]
 
 
-def test_what_somebody_holds_is_left_to_the_next_sync_and_all_else_is_synced(rival, declare, caplog):
+def test_locked_schedule_is_left_for_next_sync_and_others_are_synced(rival, declare, caplog):
     declare(held=HOURLY, changed=HOURLY, same=HOURLY, gone=HOURLY)
     sync_schedules()
     declare(held=AT_HALF, changed=AT_HALF, same=HOURLY, new=HOURLY)
@@ -69,7 +69,7 @@ def test_what_somebody_holds_is_left_to_the_next_sync_and_all_else_is_synced(riv
     assert told(caplog) == ["held"]
 
 
-def test_what_somebody_holds_and_the_code_does_not_declare_any_more_is_put_to_rest_by_the_next_sync(rival, declare):
+def test_locked_undeclared_schedule_is_removed_by_next_sync(rival, declare):
     declare(held=HOURLY, gone=HOURLY)
     sync_schedules()
     declare()
@@ -82,7 +82,7 @@ def test_what_somebody_holds_and_the_code_does_not_declare_any_more_is_put_to_re
     assert sync_schedules().removed == ["held"]
 
 
-def test_what_rests_already_is_of_no_interest_to_a_sync_that_passes_by_others(rival, declare):
+def test_locked_schedule_that_is_already_removed_is_not_reported(rival, declare):
     declare(resting=HOURLY, held=HOURLY)
     sync_schedules()
     declare(held=HOURLY)
@@ -92,7 +92,7 @@ def test_what_rests_already_is_of_no_interest_to_a_sync_that_passes_by_others(ri
         assert sync_schedules().held == ["held"]
 
 
-def test_what_is_to_come_back_and_is_held_comes_back_with_the_next_sync(rival, declare):
+def test_locked_redeclared_schedule_is_restored_by_next_sync(rival, declare):
     declare(held=HOURLY)
     sync_schedules()
     declare()
@@ -106,7 +106,7 @@ def test_what_is_to_come_back_and_is_held_comes_back_with_the_next_sync(rival, d
 
 
 @pytest.mark.parametrize("is_kept", [True, False])
-def test_a_name_that_somebody_is_about_to_give_is_left_to_the_next_sync(declare, is_kept):
+def test_uncommitted_schedule_name_is_left_for_next_sync(declare, is_kept):
     declare(first=HOURLY, held=AT_HALF, last=HOURLY)
     with transaction.atomic():
         create_schedule("held", HOURLY, actor="ada")
@@ -121,7 +121,7 @@ def test_a_name_that_somebody_is_about_to_give_is_left_to_the_next_sync(declare,
     assert (list(report.refused), report.created) == ((["held"], []) if is_kept else ([], ["held"]))
 
 
-def test_a_tenant_that_somebody_is_about_to_create_costs_its_schedules_alone(rival, declare):
+def test_uncommitted_tenant_delays_only_its_own_schedules(rival, declare):
     declare(first=HOURLY, held={**HOURLY, "tenant": "acme"}, last=HOURLY)
     with rival.connection.transaction(force_rollback=True):
         rival.connection.execute("insert into pgbroker.tenant (name) values ('acme')")
@@ -131,7 +131,7 @@ def test_a_tenant_that_somebody_is_about_to_create_costs_its_schedules_alone(riv
     assert sync_schedules().created == ["held"]
 
 
-def test_a_migrate_tells_what_is_held_and_goes_on(rival, declare, caplog):
+def test_migrate_logs_locked_schedules_and_continues(rival, declare, caplog):
     declare(held=HOURLY)
     sync_schedules()
     declare(held=AT_HALF, new=HOURLY)
@@ -143,7 +143,7 @@ def test_a_migrate_tells_what_is_held_and_goes_on(rival, declare, caplog):
     assert crons() == {"held": HOURLY["cron"], "new": HOURLY["cron"]}
 
 
-def test_the_command_says_which_are_held_and_that_it_did_its_work_in_part(rival, declare):
+def test_sync_command_lists_locked_schedules_and_exits_with_partial_status(rival, declare):
     declare(held=HOURLY)
     sync_schedules()
     declare(held=AT_HALF, new=HOURLY)
@@ -155,7 +155,7 @@ def test_the_command_says_which_are_held_and_that_it_did_its_work_in_part(rival,
     assert (done.json["held"], done.json["created"]) == (["held"], ["new"])
 
 
-def test_beside_a_sync_that_does_not_end_nothing_is_synced(rival, declare):
+def test_sync_fails_while_another_sync_has_the_lock(rival, declare):
     declare(new=HOURLY)
     with rival.transaction():
         rival.fetch("lock_schedule_owner", {"owner": "code"})

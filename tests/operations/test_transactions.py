@@ -1,4 +1,4 @@
-"""A job exists if and only if the caller's transaction commits, however that transaction is made."""
+"""A job exists if and only if the caller's transaction commits, however that transaction was started."""
 
 import asyncio
 from contextlib import suppress
@@ -26,7 +26,7 @@ from tests.messages import mentioning
 
 
 class Undo(Exception):
-    """Ends an atomic block with a rollback."""
+    """Raised to roll back an atomic block."""
 
 
 def failing_view(request):
@@ -46,11 +46,11 @@ urlpatterns = [path("fail", failing_view), path("work", working_view), path("asy
 
 
 def poisoned_job():
-    """A job that the database refuses, past all checks."""
+    """Return a job that bypasses validation and is rejected by the database."""
     return decide(add, JobOptions(), get_settings()), '{"left": 1e400000}'
 
 
-def test_in_autocommit_a_job_is_there_at_once(observer):
+def test_job_is_visible_immediately_in_autocommit(observer):
     handle = add.enqueue(1)
 
     assert observer.job_ids() == [handle.id]
@@ -74,7 +74,7 @@ def test_a_rollback_leaves_no_job(observer):
     assert observer.value("select count(*) from pgbroker.job_payload") == 0
 
 
-def test_a_savepoint_takes_only_its_own_jobs_back(observer):
+def test_savepoint_rollback_removes_only_its_own_jobs(observer):
     with transaction.atomic():
         outer = add.enqueue(1)
         with suppress(Undo), transaction.atomic():
@@ -106,7 +106,7 @@ def test_an_on_commit_hook_may_enqueue(observer):
     assert len(observer.job_ids()) == 1
 
 
-def test_a_transaction_managed_by_hand_decides_too(observer):
+def test_enqueue_follows_manually_managed_transaction(observer):
     connection.set_autocommit(False)
     try:
         add.enqueue(1)
@@ -120,7 +120,7 @@ def test_a_transaction_managed_by_hand_decides_too(observer):
     assert observer.job_ids() == [kept.id]
 
 
-def test_a_raw_begin_decides_too(observer):
+def test_enqueue_follows_raw_begin(observer):
     with connection.cursor() as cursor:
         cursor.execute("begin")
         add.enqueue(1)
@@ -129,7 +129,7 @@ def test_a_raw_begin_decides_too(observer):
     assert observer.job_ids() == []
 
 
-def test_an_error_in_a_raw_transaction_never_costs_the_callers_writes(observer):
+def test_error_in_raw_transaction_keeps_callers_writes(observer):
     add.enqueue(0)
 
     with connection.cursor() as cursor:
@@ -142,7 +142,7 @@ def test_an_error_in_a_raw_transaction_never_costs_the_callers_writes(observer):
     assert observer.value("select count(*) from auth_group") == 1
 
 
-def test_times_count_from_the_statement_and_not_from_the_start_of_a_long_transaction(observer):
+def test_times_are_relative_to_statement_not_transaction_start(observer):
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute("select now()")
         began_at = cursor.fetchone()[0]
@@ -168,7 +168,7 @@ def test_another_alias_has_a_transaction_of_its_own(observer, second_alias):
     assert kept.status() is JobState.PENDING
 
 
-def test_an_enqueue_on_another_alias_leaves_the_callers_connection_and_transaction_alone(observer, second_alias):
+def test_enqueue_on_another_alias_leaves_callers_transaction_intact(observer, second_alias):
     with transaction.atomic():
         raw = connection.connection
         enqueue("tests.add", {"left": 1}, using=second_alias)
@@ -178,7 +178,7 @@ def test_an_enqueue_on_another_alias_leaves_the_callers_connection_and_transacti
     assert observer.value("select count(*) from auth_group") == 1
 
 
-def test_repeatable_read_may_enqueue_to_known_names(observer):
+def test_enqueue_with_existing_names_works_in_repeatable_read(observer):
     add.enqueue(0)
 
     with transaction.atomic():
@@ -190,7 +190,7 @@ def test_repeatable_read_may_enqueue_to_known_names(observer):
 
 
 @pytest.mark.parametrize("is_bound_on_server", [False, True])
-def test_an_error_of_enqueue_never_costs_the_callers_writes(observer, monkeypatch, is_bound_on_server):
+def test_enqueue_error_keeps_callers_writes(observer, monkeypatch, is_bound_on_server):
     add.enqueue(0)
     connection.close()
     monkeypatch.setitem(connection.settings_dict["OPTIONS"], "server_side_binding", is_bound_on_server)
@@ -208,7 +208,7 @@ def test_an_error_of_enqueue_never_costs_the_callers_writes(observer, monkeypatc
     assert len(observer.job_ids()) == 2
 
 
-def test_an_error_inside_a_pipeline_never_costs_the_callers_writes(observer):
+def test_error_in_pipeline_mode_keeps_callers_writes(observer):
     add.enqueue(0)
 
     with transaction.atomic():
@@ -239,7 +239,7 @@ def test_a_refused_argument_leaves_the_transaction_usable(observer):
     assert observer.value("select count(*) from auth_group") == 1
 
 
-def test_a_lock_that_is_not_to_be_had_is_a_conflict_and_a_django_error(observer):
+def test_lock_timeout_raises_enqueue_conflict_which_is_operational_error(observer):
     add.enqueue(0)
 
     with observer.connection.transaction():
@@ -256,7 +256,7 @@ def test_a_lock_that_is_not_to_be_had_is_a_conflict_and_a_django_error(observer)
     assert observer.value("select count(*) from auth_group") == 1
 
 
-def test_a_transaction_that_is_broken_already_is_not_made_to_look_whole(observer):
+def test_enqueue_in_aborted_transaction_raises(observer):
     add.enqueue(0)
 
     def lose():
@@ -284,7 +284,7 @@ def test_swallowing_the_error_of_a_broken_transaction_does_not_hide_the_rollback
         assert connection.needs_rollback
 
 
-def test_a_raw_transaction_that_is_broken_already_is_told_what_to_do(observer):
+def test_error_in_aborted_raw_transaction_suggests_atomic(observer):
     with connection.cursor() as cursor:
         cursor.execute("begin")
         with pytest.raises(DatabaseError):
@@ -295,7 +295,7 @@ def test_a_raw_transaction_that_is_broken_already_is_told_what_to_do(observer):
     assert raised.value.sqlstate == "25P02"
 
 
-def test_a_server_that_is_gone_is_an_operational_error(observer):
+def test_lost_connection_raises_operational_error(observer):
     add.enqueue(0)
     observer.connection.execute(f"select pg_terminate_backend({connection.connection.info.backend_pid})")
 
@@ -306,7 +306,7 @@ def test_a_server_that_is_gone_is_an_operational_error(observer):
     connection.close()
 
 
-def test_a_database_that_is_not_migrated_says_so(unmigrated_alias):
+def test_unmigrated_database_error_suggests_migrate(unmigrated_alias):
     with pytest.raises(BrokerDatabaseError, match=mentioning("manage.py migrate")):
         enqueue("tests.add", {"left": 1}, using=unmigrated_alias)
 
@@ -336,7 +336,7 @@ def test_async_code_enqueues_in_the_transaction_of_its_thread(observer):
     assert states == [JobState.PENDING, JobState.SCHEDULED, JobState.PENDING, JobState.PENDING]
 
 
-def test_a_synchronous_call_in_async_code_is_told_the_asynchronous_one(broker_database):
+def test_sync_call_in_async_code_suggests_async_method(broker_database):
     handle = add.enqueue(1)
 
     async def forget_to_await():
@@ -357,9 +357,9 @@ def test_an_async_view_enqueues(observer, settings):
 
 
 class InATestCase(TestCase):
-    """Django's own TestCase, as users write it."""
+    """Enqueueing inside Django's ``TestCase``."""
 
-    def test_a_job_is_there_within_the_test(self):
+    def test_job_is_visible_within_the_test(self):
         assert add.enqueue(1).status() is JobState.PENDING
 
     def test_hooks_are_captured_and_may_be_run(self):
@@ -369,7 +369,7 @@ class InATestCase(TestCase):
         assert len(callbacks) == 1
 
 
-def test_the_data_error_is_the_servers(observer):
+def test_data_error_is_chained_to_psycopg_error(observer):
     with transaction.atomic(), pytest.raises(DataError) as raised:
         insert_job(CallerGateway(), *poisoned_job())
 

@@ -1,4 +1,4 @@
-"""Orders to workers: written into the row that their heartbeats read, audited, and refused where they make no sense."""
+"""Worker control commands are validated, audited and stored in the row that the worker's heartbeat reads."""
 
 import pytest
 from django.contrib.auth.models import Permission, User
@@ -59,7 +59,7 @@ def standing():
 
 
 @every_order
-def test_an_order_is_written_and_audited_with_what_it_changes(worker, name):
+def test_command_is_stored_and_audited_with_its_changes(worker, name):
     before = standing()
     assert ORDERS[name](worker.pk, actor="ada", reason="a deploy", source="command") is True
 
@@ -71,7 +71,7 @@ def test_an_order_is_written_and_audited_with_what_it_changes(worker, name):
 
 
 @every_order
-def test_the_same_order_again_changes_nothing_and_is_not_audited(worker, name):
+def test_repeated_command_changes_nothing_and_is_not_audited(worker, name):
     ORDERS[name](worker.pk, actor="ada")
     before = standing()
     assert ORDERS[name](worker.pk, actor="grace") is False
@@ -80,7 +80,7 @@ def test_the_same_order_again_changes_nothing_and_is_not_audited(worker, name):
 
 
 @every_order
-def test_who_may_not_changes_nothing_and_leaves_no_entry(worker, name):
+def test_user_without_permission_changes_nothing_and_is_not_audited(worker, name):
     before = standing()
     with pytest.raises(NotPermitted, match=f"'django_pgbroker.{PERMISSIONS[name]}'"):
         ORDERS[name](worker.pk, actor=User.objects.create_user("eve"))
@@ -89,7 +89,7 @@ def test_who_may_not_changes_nothing_and_leaves_no_entry(worker, name):
 
 
 @every_order
-def test_who_has_the_permission_may(worker, name):
+def test_user_with_permission_can_send_command(worker, name):
     ada = User.objects.create_user("ada")
     ada.user_permissions.add(Permission.objects.get(codename=PERMISSIONS[name]))
     assert ORDERS[name](worker.pk, actor=User.objects.get(pk=ada.pk)) is True
@@ -97,7 +97,7 @@ def test_who_has_the_permission_may(worker, name):
 
 
 @every_order
-def test_a_worker_that_has_ended_or_never_was_is_not_found(worker, name):
+def test_stopped_or_unknown_worker_is_not_found(worker, name):
     with pytest.raises(WorkerNotFound, match=mentioning(4711, "pgbroker_workers")):
         ORDERS[name](4711, actor="ada")
     Worker.objects.update(stopped_at=worker.started_at, stop_reason="lost")
@@ -107,7 +107,7 @@ def test_a_worker_that_has_ended_or_never_was_is_not_found(worker, name):
 
 
 @pytest.mark.parametrize("order", [pause_queue_on_worker, resume_queue_on_worker])
-def test_a_queue_that_the_worker_does_not_serve_is_refused_with_those_it_does(worker, order):
+def test_unserved_queue_error_lists_the_workers_queues(worker, order):
     with pytest.raises(InvalidOption, match=mentioning("mial", "bulk", "mail")):
         order(worker.pk, "mial", actor="ada")
     with pytest.raises(InvalidName):
@@ -116,26 +116,26 @@ def test_a_queue_that_the_worker_does_not_serve_is_refused_with_those_it_does(wo
 
 
 @pytest.mark.parametrize("size", [0, -1, 10_001, 1.5, "3", None, True])
-def test_a_size_that_no_worker_can_have_is_refused(worker, size):
+def test_invalid_concurrency_is_rejected(worker, size):
     with pytest.raises(InvalidOption, match=mentioning("concurrency", "10,000")):
         resize_worker(worker.pk, size, actor="ada")
     assert standing()[2] is None
 
 
 @pytest.mark.parametrize("worker_id", [0, "1", None, 2**63, True])
-def test_an_id_that_no_worker_can_have_is_refused(worker_id):
+def test_invalid_worker_id_is_rejected(worker_id):
     with pytest.raises(InvalidOption, match="worker_id"):
         drain_worker(worker_id, actor="ada")
 
 
 @pytest.mark.parametrize("words", [{"actor": ""}, {"actor": "a", "reason": "x" * 201}, {"actor": "a", "source": ""}])
-def test_words_that_cannot_be_shown_are_refused(worker, words):
+def test_invalid_actor_reason_or_source_is_rejected(worker, words):
     with pytest.raises(InvalidOption):
         drain_worker(worker.pk, **words)
     assert standing()[0] is None
 
 
-def test_a_rollback_takes_the_order_and_its_entry_back(worker):
+def test_rollback_undoes_command_and_audit_entry(worker):
     with transaction.atomic():
         drain_worker(worker.pk, actor="ada")
         transaction.set_rollback(True)
@@ -143,7 +143,7 @@ def test_a_rollback_takes_the_order_and_its_entry_back(worker):
     assert not AuditEntry.objects.exists()
 
 
-def test_a_transaction_that_has_failed_says_so(worker):
+def test_command_in_failed_transaction_raises_database_error(worker):
     with transaction.atomic():
         transaction.set_rollback(True)
         with pytest.raises(BrokerDatabaseError) as raised:
@@ -152,7 +152,7 @@ def test_a_transaction_that_has_failed_says_so(worker):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_two_orders_at_once_are_both_kept(observer):
+def test_concurrent_commands_are_both_applied(observer):
     worker = WorkerFactory(queues={"mail": 1, "bulk": 5})
     ordering = beside(lambda: pause_queue_on_worker(worker.pk, "bulk", actor="grace"))
     with ordering as (rival, answers), transaction.atomic():
@@ -166,7 +166,7 @@ def test_two_orders_at_once_are_both_kept(observer):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_an_order_that_is_not_committed_holds_no_heartbeat_up(rival):
+def test_uncommitted_command_does_not_block_heartbeat(rival):
     worker = WorkerFactory(queues={"mail": 1})
 
     def beat():

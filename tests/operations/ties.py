@@ -1,4 +1,4 @@
-"""Jobs that end one way or another, and short ways to look at edges, for the tests of dependencies and run groups."""
+"""Helpers that finish jobs and inspect edges, for the dependency and run group tests."""
 
 from django_pgbroker import JobHandle, cancel_job
 from django_pgbroker.domain.states import JobState, Outcome
@@ -11,7 +11,7 @@ from tests.store.jobs import verdict
 
 
 def finish(handle: JobHandle, state: JobState = JobState.COMPLETED) -> None:
-    """End one pending job as a worker's turn does."""
+    """Finish a pending job the way a worker's poll cycle does."""
     if state is JobState.CANCELLED:
         cancel_job(handle.id, actor="test")
         return
@@ -40,7 +40,7 @@ def unmet_of(handle: JobHandle) -> int:
 
 
 def told() -> list[tuple[int | None, int | None]]:
-    """The endings whose dependants are still to be told."""
+    """Return the finished parents whose dependents haven't been updated yet."""
     return list(ParentEnding.objects.order_by("id").values_list("job_id", "run_group_id"))
 
 

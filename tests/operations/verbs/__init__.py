@@ -1,1 +1,1 @@
-"""Tests of what operators do to jobs."""
+"""Tests of operator actions on jobs."""

@@ -1,4 +1,4 @@
-"""Every verb on one job, with options that change something, and the state that it leads to. For matrices."""
+"""A test case for every job action, with options that cause a change and the expected state."""
 
 from collections.abc import Callable
 from datetime import timedelta
@@ -17,7 +17,7 @@ OTHER_QUEUE = "elsewhere"
 
 
 class Act(NamedTuple):
-    """A verb, how it is called on the id of a job, and where a job goes that it changes (None: it stays)."""
+    """An action, a function that applies it to a job ID, and a function that maps the old state to the new one."""
 
     verb: Verb
     call: Callable[..., VerbReport]
@@ -64,7 +64,7 @@ ACTS = [
 
 
 def make_job(state: JobState) -> int:
-    """The id of a job of type ``tests.add`` in this state, beside another queue to move to."""
+    """Create a ``tests.add`` job in this state and a second queue to move it to. Return the job's ID."""
     QueueFactory(name=OTHER_QUEUE)
     if state.is_finished:
         return int(ArchivedJobFactory(state=state, job_type__name="tests.add", arguments={"left": 1}).pk)
@@ -76,10 +76,10 @@ def make_job(state: JobState) -> int:
 
 
 def state_of(job_id: int) -> JobState:
-    """The one state of a job, live or finished.
+    """Return the state of a live or archived job.
 
     Raises:
-        AssertionError: it exists in both tables, or in none.
+        AssertionError: The job is in both tables or in neither.
     """
     found = [
         *Job.objects.filter(pk=job_id).values_list("state", flat=True),

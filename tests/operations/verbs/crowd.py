@@ -1,4 +1,4 @@
-"""Very many jobs at once, made by the server itself."""
+"""Insert large numbers of jobs with a single SQL statement."""
 
 from tests.maintenance.rows import Rows
 
@@ -6,7 +6,7 @@ from tests.maintenance.rows import Rows
 def add_dead_letters(
     rows: Rows, count: int, *, queue: str = "default", error: str = "no such order", job_type: str = "tests.add"
 ) -> list[int]:
-    """Dead letters with ids that ascend, ended a minute ago; returns the first id and the last one."""
+    """Insert dead letters with consecutive IDs that finished a minute ago. Return the first and last IDs."""
     first = rows.one(
         """
         with numbers as (
@@ -34,7 +34,7 @@ def add_dead_letters(
 
 
 def add_waiting_jobs(rows: Rows, count: int, *, queue: str = "default", state: int = 0) -> list[int]:
-    """Jobs that wait, with their payloads; returns the first id and the last one."""
+    """Insert waiting jobs and their payloads. Return the first and last IDs."""
     first = rows.one(
         """
         with stored as (

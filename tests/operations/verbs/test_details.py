@@ -1,4 +1,4 @@
-"""What each verb on jobs does to the row, beyond its state."""
+"""The columns that each job action changes, other than the state."""
 
 from datetime import timedelta
 
@@ -32,7 +32,7 @@ HOUR = timedelta(hours=1)
 
 
 def order_of(job):
-    """What the claim order must be."""
+    """Return the job's expected claim order."""
     return job.available_at - timedelta(seconds=job.priority * job.queue.ageing_seconds)
 
 
@@ -40,7 +40,7 @@ def reread(job_id):
     return Job.objects.select_related("queue", "payload").get(pk=job_id)
 
 
-def test_a_job_that_is_run_now_is_due_and_claimed_in_its_turn():
+def test_run_now_makes_job_due_and_updates_claim_order():
     job = JobFactory(scheduled=True, priority=5)
     run_jobs_now(job.pk, actor="ada")
     job = reread(job.pk)
@@ -49,7 +49,7 @@ def test_a_job_that_is_run_now_is_due_and_claimed_in_its_turn():
 
 
 @pytest.mark.parametrize("state", [JobState.PENDING, JobState.SCHEDULED])
-def test_a_postponed_job_starts_after_its_time(state):
+def test_postponed_job_is_scheduled_for_the_given_time(state):
     job = JobFactory(state=state, priority=5)
     at = timezone.now() + HOUR
     postpone_jobs(job.pk, run_at=at, actor="ada")
@@ -64,7 +64,7 @@ def test_a_job_that_would_expire_before_it_could_start_is_not_postponed():
     assert reread(job.pk).state == JobState.PENDING
 
 
-def test_a_priority_moves_a_job_within_its_queue_and_the_same_one_again_is_no_change():
+def test_priority_change_updates_claim_order_and_repeat_is_a_no_op():
     job = JobFactory(priority=0)
     set_job_priorities(job.pk, "user", actor="ada")
     job = reread(job.pk)
@@ -74,7 +74,7 @@ def test_a_priority_moves_a_job_within_its_queue_and_the_same_one_again_is_no_ch
     assert AuditEntry.objects.count() == 1
 
 
-def test_a_moved_job_waits_by_the_ageing_of_its_new_queue():
+def test_moved_job_uses_ageing_of_new_queue():
     job = JobFactory(priority=7)
     QueueFactory(name="slow", ageing_seconds=1_000)
     move_jobs(job.pk, "slow", actor="ada")
@@ -84,7 +84,7 @@ def test_a_moved_job_waits_by_the_ageing_of_its_new_queue():
         move_jobs(job.pk, "slov", actor="ada")
 
 
-def test_a_released_job_waits_for_nothing_any_more():
+def test_release_unparks_job():
     job = JobFactory(state=JobState.PARKED, parked_reason=4, parked_on=-1)
     release_jobs(job.pk, actor="ada")
     job = reread(job.pk)
@@ -94,7 +94,7 @@ def test_a_released_job_waits_for_nothing_any_more():
 @pytest.mark.parametrize(
     ("keep_attempts", "expected"), [(False, (0, 3, 0, 0)), (True, (3, 4, 2, 1))], ids=["reset", "kept"]
 )
-def test_a_redriven_job_is_the_same_job(keep_attempts, expected):
+def test_redriven_job_keeps_its_id_payload_and_options(keep_attempts, expected):
     dead = ArchivedJobFactory(
         dead=True, deaths=2, interruptions=1, priority=9, correlation_id="c-1", created_by="shop", headers={"a": 1},
         timeout_seconds=77, version=2, arguments={"left": 4},
@@ -116,7 +116,7 @@ def test_a_redriven_job_is_the_same_job(keep_attempts, expected):
     assert JobHandle(dead.pk).status() is JobState.PENDING
 
 
-def test_a_job_that_was_archived_before_time_outs_were_kept_gets_the_default(settings):
+def test_archived_job_without_timeout_gets_default_on_retry(settings):
     settings.PGBROKER = {"DEFAULT_TIMEOUT_SECONDS": 123}
     dead = ArchivedJobFactory(dead=True)
     retry_jobs(dead.pk, actor="ada")
@@ -124,7 +124,7 @@ def test_a_job_that_was_archived_before_time_outs_were_kept_gets_the_default(set
     assert (job.timeout_seconds, job.is_tracked) == (123, False)
 
 
-def test_attempts_that_are_kept_never_pass_their_bound():
+def test_kept_attempts_do_not_exceed_maximum():
     dead = ArchivedJobFactory(dead=True, attempt=1000, max_attempts=1000)
     redrive_jobs(dead.pk, keep_attempts=True, actor="ada")
     job = reread(dead.pk)
@@ -145,7 +145,7 @@ def test_a_discarded_dead_letter_is_cancelled_and_keeps_its_error():
 
 
 @pytest.mark.parametrize("is_dead", [False, True])
-def test_edited_arguments_are_checked_stored_and_audited_with_those_before(is_dead):
+def test_edited_arguments_are_validated_stored_and_audited(is_dead):
     more = {"job_type__name": "tests.add"}
     job = (
         ArchivedJobFactory(dead=True, arguments={"left": 1}, **more)
@@ -171,7 +171,7 @@ def test_an_edit_wakes_the_workers_of_its_queue(heard):
     assert heard() == {"mail"}
 
 
-def test_arguments_that_nothing_can_check_are_not_edited(settings):
+def test_edit_rejects_unknown_type_missing_job_and_oversized_payload(settings):
     unknown = JobFactory(job_type__name="nobody.knows")
     with pytest.raises(UnknownJobType):
         edit_job(unknown.pk, {}, actor="ada")
@@ -182,7 +182,7 @@ def test_arguments_that_nothing_can_check_are_not_edited(settings):
 
 
 @pytest.mark.parametrize("state", [JobState.PENDING, JobState.RUNNING, JobState.COMPLETED, JobState.DEAD])
-def test_a_clone_carries_what_its_original_carries(state):
+def test_clone_copies_priority_and_payload(state):
     more = {"priority": 3, "job_type__name": "tests.add"}
     if state.is_finished:
         original = ArchivedJobFactory(state=state, arguments={"left": 2}, headers={"h": 1}, **more)
@@ -201,7 +201,7 @@ def test_a_clone_carries_what_its_original_carries(state):
     assert AuditEntry.objects.get().after == {"clone": handle.id, "queue": "default"}
 
 
-def test_a_clone_may_differ():
+def test_clone_can_override_queue_priority_and_arguments():
     QueueFactory(name="other")
     original = ArchivedJobFactory(job_type__name="tests.add")
     clone = reread(clone_job(original.pk, queue="other", priority="user", arguments={"left": 8}, actor="ada").id)
@@ -210,7 +210,7 @@ def test_a_clone_may_differ():
         clone_job(4711, actor="ada")
 
 
-def test_running_jobs_are_asked_and_waiting_ones_end_in_one_call():
+def test_one_call_cancels_waiting_jobs_and_flags_running_jobs():
     waiting, running = JobFactory(), JobFactory(running=True)
     report = cancel_jobs([waiting.pk, running.pk], actor="ada")
     assert (report.changed, report.requested) == (2, 1)
@@ -220,7 +220,7 @@ def test_running_jobs_are_asked_and_waiting_ones_end_in_one_call():
 
 
 @pytest.mark.parametrize("act", ["update pgbroker.audit_entry set actor = 'x'", "delete from pgbroker.audit_entry"])
-def test_the_audit_is_append_only_for_all_but_its_owner(act):
+def test_audit_log_is_append_only_for_non_owners(act):
     cancel_jobs(JobFactory().pk, actor="ada")
     with connection.cursor() as cursor:
         cursor.execute("create role clerk")

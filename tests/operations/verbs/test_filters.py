@@ -1,4 +1,4 @@
-"""Verbs on all jobs that match a filter: exactly those, in batches, whatever else is in the tables."""
+"""Bulk actions change exactly the jobs that match a ``JobFilter``, in batches."""
 
 from datetime import timedelta
 
@@ -57,7 +57,7 @@ def dead(**more):
     ],
     ids=lambda value: next(iter(value), ""),
 )
-def test_each_part_of_a_filter_chooses(chosen, matching, other):
+def test_each_filter_field_selects_matching_jobs(chosen, matching, other):
     now = timezone.now()
 
     def at(fields):
@@ -80,7 +80,7 @@ def test_each_part_of_a_filter_chooses(chosen, matching, other):
         (run_jobs_now, {JobState.SCHEDULED}),
     ],
 )
-def test_a_filter_without_states_means_all_that_wait_or_else_the_dead_letters(verb, states):
+def test_filter_without_states_defaults_to_waiting_jobs_or_dead_letters(verb, states):
     for state in JobState:
         if state.is_finished:
             ArchivedJobFactory(state=state)
@@ -90,14 +90,14 @@ def test_a_filter_without_states_means_all_that_wait_or_else_the_dead_letters(ve
 
 
 @pytest.mark.django_db
-def test_a_retry_by_a_filter_takes_the_retries_that_wait_and_nothing_that_was_never_tried():
+def test_retry_by_filter_skips_jobs_that_were_never_attempted():
     retry = JobFactory(scheduled=True, attempt=1).pk
     JobFactory(scheduled=True)
     assert retry_jobs(JobFilter(queue="default"), actor="ada").ids == (retry,)
 
 
 @pytest.mark.django_db
-def test_chosen_states_narrow_it():
+def test_states_narrow_the_filter():
     jobs = {state: JobFactory(state=state).pk for state in (JobState.PENDING, JobState.SCHEDULED)}
     assert cancel_jobs(JobFilter(states=("scheduled",)), actor="ada").ids == (jobs[JobState.SCHEDULED],)
 
@@ -142,7 +142,7 @@ def test_chosen_states_narrow_it():
         (lambda: edit_job(JobFilter(), {}, actor="a"), "job_id"),
     ],
 )
-def test_what_is_impossible_is_refused_before_anything_is_changed(call, message):
+def test_invalid_input_is_rejected_before_any_change(call, message):
     JobFactory()
     dead()
     with pytest.raises(InvalidOption, match=message):
@@ -151,7 +151,7 @@ def test_what_is_impossible_is_refused_before_anything_is_changed(call, message)
 
 
 @pytest.mark.django_db
-def test_a_queue_that_does_not_exist_is_named_with_the_one_that_was_meant():
+def test_unknown_queue_error_suggests_closest_name():
     JobFactory(queue__name="mail")
     with pytest.raises(UnknownQueue, match=mentioning("mial", "mail")):
         cancel_jobs(JobFilter(queue="mial"), actor="ada")
@@ -159,7 +159,7 @@ def test_a_queue_that_does_not_exist_is_named_with_the_one_that_was_meant():
         purge_queue("mial", actor="ada")
 
 
-def test_who_leaves_a_verb_to_a_job_hears_why_nobody_would_carry_it_out(broker_database, rows):
+def test_background_action_reports_why_it_would_not_run(broker_database, rows):
     def ask():
         return redrive_jobs(JobFilter(queue="default"), in_background=True, actor="ada").obstacle
 
@@ -172,7 +172,7 @@ def test_who_leaves_a_verb_to_a_job_hears_why_nobody_would_carry_it_out(broker_d
 
 
 @pytest.mark.django_db
-def test_a_purge_takes_the_pending_jobs_of_one_queue_alone():
+def test_purge_removes_only_pending_jobs_of_one_queue():
     pending = JobFactory(queue__name="mail").pk
     others = {JobFactory(queue__name="mail", state=state).pk for state in (2, 3, 4)} | {JobFactory().pk}
     report = purge_queue("mail", actor="ada", reason="spam")
@@ -182,7 +182,7 @@ def test_a_purge_takes_the_pending_jobs_of_one_queue_alone():
     assert (entry.action, entry.target["filter"]) == ("queue.purge", {"states": ["pending"], "queue": "mail"})
 
 
-def test_a_filter_reaches_over_windows_and_batches_and_takes_nothing_else(broker_database, rows):
+def test_filter_spans_windows_and_batches_without_touching_other_jobs(broker_database, rows):
     first, _ = add_dead_letters(rows, 300, queue="mail")
     add_dead_letters(rows, 45_000, queue="other")
     _, last = add_dead_letters(rows, 900, queue="mail")
@@ -200,7 +200,7 @@ def test_a_filter_reaches_over_windows_and_batches_and_takes_nothing_else(broker
     assert entries.last().target["jobs"][-1] == last
 
 
-def test_a_count_ends_where_it_was_asked_to(broker_database, rows):
+def test_count_stops_at_the_limit(broker_database, rows):
     add_dead_letters(rows, 2_500)
     few = count_matching(verbs.REDRIVE_JOB, JobFilter(queue="default"), most=10)
     many = count_matching(verbs.REDRIVE_JOB, JobFilter(queue="default"), most=2_500)
@@ -208,7 +208,7 @@ def test_a_count_ends_where_it_was_asked_to(broker_database, rows):
     assert (many.count, many.is_exact) == (2_500, True)
 
 
-def test_more_than_can_be_done_at_once_is_left_to_a_job_unless_it_may_not(broker_database, rows):
+def test_large_action_runs_in_background_unless_disabled(broker_database, rows):
     add_waiting_jobs(rows, MOST_AT_ONCE + 1)
     report = set_job_priorities(JobFilter(queue="default"), 50, actor="ada")
     assert (report.changed, AuditEntry.objects.count()) == (0, 0)
@@ -219,15 +219,15 @@ def test_more_than_can_be_done_at_once_is_left_to_a_job_unless_it_may_not(broker
     assert (report.changed, report.background_job_id) == (MOST_AT_ONCE + 2, None)
 
 
-def test_jobs_that_come_after_a_verb_has_begun_are_not_its_own(broker_database, rows, observer):
-    """A redriven job that dies again at once must not be redriven for ever."""
+def test_action_ignores_jobs_that_arrive_after_it_starts(broker_database, rows, observer):
+    """A redriven job that immediately dies again must not be redriven forever."""
     [first, _] = add_dead_letters(rows, 3)
     rows.run("update pgbroker.archived_job set finished_at = now() + interval '1 h' where id = %s", first)
     assert redrive_jobs(JobFilter(queue="default"), actor="ada").changed == 2
     assert observer.value("select id from pgbroker.archived_job") == first
 
 
-def test_a_bulk_verb_goes_with_the_callers_transaction(broker_database, rows):
+def test_bulk_action_rolls_back_with_callers_transaction(broker_database, rows):
     add_waiting_jobs(rows, 700)
     with transaction.atomic():
         assert cancel_jobs(JobFilter(states=("pending",)), actor="ada").changed == 700
@@ -235,7 +235,7 @@ def test_a_bulk_verb_goes_with_the_callers_transaction(broker_database, rows):
     assert (Job.objects.count(), AuditEntry.objects.count()) == (700, 0)
 
 
-def test_a_verb_that_fails_costs_the_caller_nothing_but_itself(broker_database, rows):
+def test_failed_action_keeps_callers_writes(broker_database, rows):
     job = JobFactory()
     rows.run("alter table pgbroker.audit_entry add constraint no_ada check (actor <> 'ada')")
     try:
@@ -249,7 +249,7 @@ def test_a_verb_that_fails_costs_the_caller_nothing_but_itself(broker_database, 
     assert Job.objects.get().queue.name == "kept"
 
 
-def test_a_verb_works_in_a_transaction_that_was_begun_by_hand(broker_database):
+def test_action_works_in_raw_transaction(broker_database):
     job = JobFactory()
     with connection.cursor() as cursor:
         cursor.execute("begin")

@@ -1,4 +1,4 @@
-"""Every verb on a job in every state: it does exactly what the one list of verbs says, audited, or changes nothing."""
+"""Every job action in every job state either makes its declared, audited change or changes nothing."""
 
 import pytest
 
@@ -19,17 +19,17 @@ EVERY_STATE = pytest.mark.parametrize("state", JobState, ids=str)
 
 
 def everything():
-    """All rows of jobs."""
+    """Return all job, archived job and payload rows."""
     return [list(model.objects.order_by("pk").values()) for model in (Job, ArchivedJob, JobPayload)]
 
 
-def test_the_matrix_has_every_verb_on_jobs():
+def test_matrix_covers_every_job_action():
     assert {act.verb.name for act in ACTS} == {verb.name for verb in VERBS if verb.subject == "job"} - _WITHOUT_STATES
 
 
 @EVERY_ACT
 @EVERY_STATE
-def test_a_verb_changes_a_job_in_a_state_that_it_applies_to_and_refuses_any_other(act, state):
+def test_action_changes_job_in_applicable_state_and_refuses_others(act, state):
     job_id = make_job(state)
     before = everything()
     report = act.call(job_id, actor="ada", reason="why", source="command")
@@ -56,7 +56,7 @@ def test_a_verb_changes_a_job_in_a_state_that_it_applies_to_and_refuses_any_othe
 
 
 @pytest.mark.parametrize("act", [act for act in ACTS if act.verb.filter_states], ids=lambda act: act.verb.name)
-def test_an_id_without_a_job_is_refused_beside_those_that_are_changed(act):
+def test_unknown_id_is_refused_while_other_jobs_are_changed(act):
     job_id = make_job(min(act.verb.states))
     report = act.call([job_id, 4_711_000], actor="ada")
     assert (report.changed, report.refused) == (1, 1)
@@ -66,7 +66,7 @@ def test_an_id_without_a_job_is_refused_beside_those_that_are_changed(act):
 @pytest.mark.extended
 @EVERY_ACT
 @EVERY_STATE
-def test_no_verb_touches_the_lease_of_a_job(act, state):
+def test_no_action_changes_a_lease(act, state):
     job_id = make_job(state)
     lease = ("lease_token", "lease_expires_at", "worker_id", "attempt")
     before = Job.objects.filter(pk=job_id).values(*lease).first()

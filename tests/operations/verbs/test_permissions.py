@@ -1,4 +1,4 @@
-"""One function decides who may do what; every verb asks it, in general and for each queue and tenant."""
+"""Every job action checks its Django permission, and calls the permission hook for each queue and tenant."""
 
 import pytest
 from django.contrib.auth import get_user_model
@@ -22,7 +22,7 @@ HERE = f"{__name__}.allow_mail"
 
 
 def allow_mail(user, verb, *, queue, tenant):
-    """A hook: only jobs of queue *mail*, and none of tenant *secret*."""
+    """A permission hook that allows only the ``mail`` queue and denies the ``secret`` tenant."""
     return queue in (None, "mail") and tenant != "secret"
 
 
@@ -37,7 +37,7 @@ def user_with():
 
 
 @pytest.mark.parametrize("act", ACTS, ids=lambda act: act.verb.name)
-def test_a_verb_wants_its_own_permission_and_no_other(act, user_with):
+def test_action_requires_only_its_own_permission(act, user_with):
     job_id = make_job(min(act.verb.states))
     every = {verb.permission for verb in VERBS} | {"change_job", "delete_job", "add_job", "view_job"}
     user = user_with(*every - {act.verb.permission})
@@ -53,12 +53,12 @@ def test_a_verb_wants_its_own_permission_and_no_other(act, user_with):
     assert AuditEntry.objects.get().actor == "grace"
 
 
-def test_there_is_a_permission_for_every_verb():
+def test_every_action_has_a_permission():
     assert {verb.permission for verb in VERBS} <= set(Permission.objects.values_list("codename", flat=True))
 
 
 @pytest.mark.parametrize("user", [AnonymousUser(), None], ids=["anonymous", "inactive"])
-def test_nobody_and_a_user_who_has_left_may_do_nothing(user, user_with):
+def test_anonymous_and_inactive_users_are_denied(user, user_with):
     user = user or user_with(is_active=False, is_superuser=True)
     with pytest.raises(NotPermitted):
         cancel_job(JobFactory().pk, actor=user)
@@ -76,7 +76,7 @@ def test_a_refused_user_does_not_learn_whether_a_job_exists(user_with):
                 call()
 
 
-def test_the_hook_is_asked_for_the_queue_and_the_tenant_of_each_job(settings, user_with):
+def test_hook_checks_queue_and_tenant_of_each_job(settings, user_with):
     settings.PGBROKER = {"PERMISSION_HOOK": HERE}
     allowed = JobFactory(queue__name="mail").pk
     elsewhere, secret = JobFactory().pk, JobFactory(queue__name="mail", tenant__name="secret").pk
@@ -94,7 +94,7 @@ def test_the_hook_is_asked_for_the_queue_and_the_tenant_of_each_job(settings, us
     assert cancel_jobs([elsewhere, secret], actor="code is trusted").changed == 2
 
 
-def test_the_hook_is_asked_for_the_queue_that_a_job_is_moved_to(settings, user_with):
+def test_hook_checks_target_queue_of_move(settings, user_with):
     settings.PGBROKER = {"PERMISSION_HOOK": HERE}
     QueueFactory(name="default")
     job = JobFactory(queue__name="mail")
@@ -103,7 +103,7 @@ def test_the_hook_is_asked_for_the_queue_that_a_job_is_moved_to(settings, user_w
     assert Job.objects.get().queue.name == "mail"
 
 
-def test_the_hook_is_asked_for_the_tenant_of_each_job_in_the_queue_that_it_is_moved_to(settings, user_with):
+def test_hook_checks_each_tenant_against_target_queue_of_move(settings, user_with):
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.allow_by_both"}
     QueueFactory(name="mail")
     one, other = JobFactory(tenant__name="one"), JobFactory(tenant__name="other")
@@ -116,14 +116,14 @@ def allow_by_both(user, verb, *, queue, tenant):
     return queue != "mail" or tenant in (None, "one")
 
 
-def test_who_may_not_reach_a_job_learns_nothing_of_its_arguments(settings, user_with):
+def test_edit_checks_permission_before_validating_arguments(settings, user_with):
     settings.PGBROKER = {"PERMISSION_HOOK": HERE}
     secret = JobFactory(job_type__name="tests.add")
     [refusal] = edit_job(secret.pk, {"wrong": 1}, actor=user_with("edit_job")).refusals
     assert refusal.kind is RefusalKind.NOT_PERMITTED
 
 
-def test_jobs_of_the_broker_itself_are_not_brought_back_by_hand(user_with):
+def test_dead_internal_job_cannot_be_retried_or_redriven(user_with):
     own = ArchivedJobFactory(dead=True, job_type__name="pgbroker.change_jobs")
     user = user_with("retry_job", "redrive_job")
     for verb in (retry_jobs, redrive_jobs):
@@ -133,7 +133,7 @@ def test_jobs_of_the_broker_itself_are_not_brought_back_by_hand(user_with):
     assert retry_jobs(waiting.pk, actor=user).changed == 1
 
 
-def test_the_hook_narrows_and_never_widens(settings, user_with):
+def test_hook_cannot_grant_missing_permission(settings, user_with):
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.allow_all"}
     assert not may(user_with("view_job"), CANCEL_JOB)
 
@@ -143,13 +143,13 @@ def allow_all(user, verb, **place):
 
 
 @pytest.mark.parametrize("path", ["nowhere.hook", f"{__name__}.HERE"])
-def test_a_hook_that_cannot_be_used_refuses_and_says_so(path, settings, user_with):
+def test_invalid_hook_raises_configuration_error(path, settings, user_with):
     settings.PGBROKER = {"PERMISSION_HOOK": path}
     with pytest.raises(ConfigurationError, match="PERMISSION_HOOK"):
         cancel_job(JobFactory().pk, actor=user_with("cancel_job"))
 
 
-def test_roles_grow_and_the_dangerous_verbs_are_for_admins():
+def test_roles_are_ordered_and_dangerous_actions_require_admin():
     assert Role.VIEWER < Role.OPERATOR < Role.ADMIN
     by_name = {verb.name: verb.role for verb in VERBS}
     for name in ("job.cancel", "job.retry", "queue.pause"):

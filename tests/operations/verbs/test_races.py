@@ -1,4 +1,4 @@
-"""A verb beside a worker, a duty or another verb on one job, on two connections: one comes first, the other sees it."""
+"""A job action racing with a worker, a maintenance task or another action on a second connection."""
 
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
@@ -69,7 +69,7 @@ def verb(name, **more):
 
 WHO = {"actor": "grace", "reason": None}
 
-#: What others do to a job, by the state that it is in before.
+#: The competing operations, by the job's initial state.
 RACERS = {
     JobState.PENDING: [claim, expire, verb("cancel_jobs", **WHO)],
     JobState.SCHEDULED: [promote, expire, verb("cancel_jobs", **WHO), verb("run_jobs_now")],
@@ -84,7 +84,7 @@ RACERS = {
     JobState.EXPIRED: [verb("redrive_jobs", keep_attempts=True, timeout_seconds=60, is_revival=False)],
 }
 
-#: Where a racer leaves the job.
+#: The job's state after each competing operation.
 AFTER = {
     "claim": JobState.RUNNING,
     "expire": JobState.EXPIRED,
@@ -113,7 +113,7 @@ EVERY_RACE = pytest.mark.parametrize(
 
 
 def check(report, act, job_id, met):
-    """The verb met the job in state ``met``: it did what it does to such a job, once, or refused it."""
+    """Check that the action changed the job once or refused it, as expected for a job in state ``met``."""
     if act.verb.applies_to(met):
         assert (report.changed, report.refused) == (1, 0)
         assert state_of(job_id) is act.target(met)
@@ -125,7 +125,7 @@ def check(report, act, job_id, met):
 
 
 @EVERY_RACE
-def test_a_verb_that_comes_second_waits_and_goes_by_what_it_finds_then(  # noqa: PLR0917
+def test_action_waits_for_competing_transaction_and_sees_its_result(  # noqa: PLR0917
     act, state, racer, broker_database, rival, rows
 ):
     job_id = make_job(state)
@@ -149,7 +149,7 @@ def test_a_verb_that_comes_second_waits_and_goes_by_what_it_finds_then(  # noqa:
 
 @EVERY_ACT
 @pytest.mark.parametrize("state", [JobState.PENDING, JobState.SCHEDULED, JobState.RUNNING], ids=str)
-def test_nobody_waits_for_a_verb_that_holds_a_job_and_nothing_is_lost(act, state, broker_database, rival):
+def test_worker_skips_job_locked_by_action_and_succeeds_after_commit(act, state, broker_database, rival):
     job_id = make_job(state)
     token = Job.objects.get(pk=job_id).lease_token
     with transaction.atomic():
@@ -170,7 +170,7 @@ def test_nobody_waits_for_a_verb_that_holds_a_job_and_nothing_is_lost(act, state
     assert AuditEntry.objects.count() == report.changed
 
 
-def test_a_row_that_somebody_holds_for_long_is_left_to_them_and_said_so(broker_database, rival, monkeypatch):
+def test_action_times_out_on_locked_job(broker_database, rival, monkeypatch):
     monkeypatch.setattr("django_pgbroker.operations.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
     job_id = make_job(JobState.PENDING)
     with rival.transaction():
@@ -181,8 +181,8 @@ def test_a_row_that_somebody_holds_for_long_is_left_to_them_and_said_so(broker_d
     assert cancel_jobs(job_id, actor="ada").changed == 1
 
 
-def test_verbs_that_cross_on_many_jobs_end_without_an_error_and_each_job_is_in_one_place(broker_database):
-    """Back and forth between the tables: whoever locked out of order would meet the other one in a deadlock."""
+def test_concurrent_bulk_actions_do_not_deadlock_or_lose_jobs(broker_database):
+    """Jobs move back and forth between the tables, so locking them out of order would cause a deadlock."""
     ids = [make_job(JobState.DEAD) for _ in range(60)]
 
     def loop(verb, chosen):
@@ -204,7 +204,7 @@ def test_verbs_that_cross_on_many_jobs_end_without_an_error_and_each_job_is_in_o
     assert sum(AuditEntry.objects.values_list("count", flat=True)) == sum(changed)
 
 
-def test_a_renewal_does_not_wait_for_a_verb_and_keeps_the_other_leases(broker_database, rival):
+def test_lease_renewal_skips_job_locked_by_action_and_renews_others(broker_database, rival):
     job_id, other = make_job(JobState.PENDING), make_job(JobState.PENDING)
     claims = [claim_one_job(rival, each, 1, 60.0) for each in (job_id, other)]
     with transaction.atomic():
