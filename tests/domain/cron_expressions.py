@@ -1,4 +1,4 @@
-"""Random cron expressions, zones and instants for property tests: all that the dialect has, most of it near changes."""
+"""Hypothesis strategies for the whole cron syntax, time zones, and times near clock changes."""
 
 from datetime import UTC, datetime, timedelta
 from typing import Any
@@ -77,7 +77,7 @@ policies = st.fixed_dictionaries(
 
 @st.composite
 def zones_and_instants(draw: Any) -> tuple[str, datetime]:
-    """A zone and an instant within three days of a change of its clock, where it has one."""
+    """Generate a time zone and a time within three days of one of its clock changes, if it has any."""
     zone = draw(st.sampled_from(ZONES))
     change = draw(st.sampled_from(list_changes(zone, draw(st.integers(1975, 2060)))))
     away = draw(st.one_of(st.integers(-9000, 9000), st.integers(-200_000, 200_000)))

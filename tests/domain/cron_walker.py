@@ -1,7 +1,7 @@
-"""A second way from a cron expression to its instants, for tests: slow, plain, and without a line of the package.
+"""A slow, simple reference implementation of cron that shares no code with the package.
 
-It makes every date of a range, asks of each whether it matches, makes the times of those that do, and asks zoneinfo
-what each means by going there and back. Nothing walks, so nothing can be jumped over.
+It checks every date in a range, builds the local times of the matching dates, and converts each one with a round trip
+through zoneinfo. It never searches ahead, so it can't skip an occurrence.
 """
 
 import calendar
@@ -14,7 +14,7 @@ WEEKDAYS = {"sun": 0, "mon": 1, "tue": 2, "wed": 3, "thu": 4, "fri": 5, "sat": 6
 
 
 def numbers(text: str, lowest: int, highest: int, names: dict[str, int] | None = None) -> set[int]:
-    """The plain numbers of a field; what is not plain is left to the callers."""
+    """Return the plain numbers in a field. The callers handle ``L``, ``W`` and ``#``."""
     found: set[int] = set()
     for item in text.lower().split(","):
         span, _, step = item.partition("/")
@@ -34,7 +34,7 @@ def numbers(text: str, lowest: int, highest: int, names: dict[str, int] | None =
 
 @dataclass
 class Walker:
-    """An expression in a zone; see the module."""
+    """A cron expression in a time zone."""
 
     text: str
     zone: str
@@ -98,7 +98,7 @@ class Walker:
         return WEEKDAYS[text] if text in WEEKDAYS else int(text) % 7
 
     def meanings(self, wall: datetime) -> set[datetime]:
-        """The instants of a wall time under the policies."""
+        """Return the UTC times that a local time maps to under the ``missing`` and ``repeated`` policies."""
         found = []
         for fold in (0, 1):
             instant = wall.replace(tzinfo=self.tz, fold=fold).astimezone(UTC)
@@ -110,7 +110,7 @@ class Walker:
         return {"first": set(found[:1]), "second": set(found[-1:]), "both": set(found)}[self.repeated]
 
     def _end_of_gap(self, wall: datetime) -> datetime:
-        """The instant at which the clock jumps over ``wall``, second by second from what is surely before it."""
+        """Find the time at which the clock jumps over ``wall``, to the second, by binary search."""
         low = wall.replace(tzinfo=self.tz, fold=1).astimezone(UTC)
         high = wall.replace(tzinfo=self.tz, fold=0).astimezone(UTC)
         before = low.astimezone(self.tz).utcoffset()
@@ -120,7 +120,7 @@ class Walker:
         return high
 
     def between(self, first: datetime, last: datetime) -> list[datetime]:
-        """All its instants from ``first`` to before ``last``."""
+        """Return all occurrences from ``first`` (inclusive) to ``last`` (exclusive)."""
         found: set[datetime] = set()
         day = first.date() - timedelta(days=2)
         while day <= last.date() + timedelta(days=2):

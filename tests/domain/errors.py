@@ -1,8 +1,8 @@
-"""Classes of errors for the tests of classification and policies."""
+"""Exception classes for the tests of error classification and retry policies."""
 
 
 class Refused(Exception):
-    """The base of the three."""
+    """The root of a three-level exception hierarchy."""
 
 
 class CardRefused(Refused):
@@ -19,7 +19,7 @@ class Outer:
 
 
 class OddMeta(type):
-    """A metaclass that answers nothing that is asked of a class."""
+    """A metaclass that raises when a class's name, module or MRO is read."""
 
     def __getattribute__(cls, name):
         if name in ("__mro__", "__module__", "__qualname__", "__name__"):

@@ -1,4 +1,4 @@
-"""A wrong call fails where it is made, with the name of the job type and of the argument."""
+"""Binding arguments to a handler's signature. Errors name the job type and the argument."""
 
 from typing import TYPE_CHECKING, Any, Literal
 
@@ -19,7 +19,7 @@ def bind(handler, *args, **kwargs):
     return bind_arguments("shop.send", read_signature(handler), args, kwargs)
 
 
-def test_positional_and_named_arguments_become_names_and_defaults_stay_with_the_handler():
+def test_arguments_are_bound_by_name_without_defaults():
     assert bind(send, 7, copies=2) == {"order_id": 7, "copies": 2}
 
 
@@ -52,7 +52,7 @@ def test_a_wrong_call_names_the_job_type_and_the_argument(args, kwargs, argument
     ("annotation", "value"),
     [(float, 1), (float, 1.5), (int | None, None), (Any, object()), (dict[str, int], {}), (Literal["a", "b"], "b")],
 )
-def test_a_value_that_fits_its_annotation_is_taken(annotation, value):
+def test_value_matching_its_annotation_is_accepted(annotation, value):
     def handler(x): ...
 
     handler.__annotations__["x"] = annotation
@@ -63,7 +63,7 @@ def test_a_value_that_fits_its_annotation_is_taken(annotation, value):
 @pytest.mark.parametrize(
     ("annotation", "value"), [(float, True), (float, "1"), (dict, []), (None, 1), (Literal["a"], "b"), (str | int, [])]
 )
-def test_a_value_of_another_kind_is_refused(annotation, value):
+def test_value_of_wrong_type_is_rejected(annotation, value):
     def handler(x): ...
 
     handler.__annotations__["x"] = annotation
@@ -72,20 +72,20 @@ def test_a_value_of_another_kind_is_refused(annotation, value):
         bind(handler, value)
 
 
-def test_annotations_that_only_a_type_checker_knows_are_not_judged():
+def test_type_checking_only_annotations_are_not_validated():
     def handler(price: "Decimal", count: "int"): ...
 
     assert bind(handler, "1.10", 2) == {"price": "1.10", "count": 2}
 
 
-def test_the_context_is_no_argument_of_the_job():
+def test_ctx_is_not_a_job_argument():
     def handler(ctx, order_id): ...
 
     assert read_signature(handler).takes_context
     assert bind(handler, 7) == {"order_id": 7}
 
 
-def test_a_handler_with_open_keywords_takes_any_name():
+def test_handler_with_kwargs_accepts_any_name():
     def handler(a, **rest): ...
 
     assert bind(handler, 1, b=2) == {"a": 1, "b": 2}

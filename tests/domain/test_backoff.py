@@ -1,4 +1,4 @@
-"""Waits between attempts: doubled, capped before they overflow, spread by full jitter."""
+"""Retry policies: how their delays grow, their caps, jitter and validation."""
 
 from datetime import timedelta
 from random import Random
@@ -32,7 +32,7 @@ def test_the_bound_doubles_until_the_cap():
 
 
 @pytest.mark.parametrize("attempt", [16, 50, 2_000, 32_767, 10**9])
-def test_a_large_attempt_waits_for_the_cap_and_no_longer(attempt):
+def test_delay_for_large_attempt_number_equals_cap(attempt):
     assert (
         Exponential(base_seconds=5, factor=5, cap_seconds=3600, jitter=False).delay_seconds(attempt, always(0.0))
         == 3600
@@ -51,11 +51,11 @@ def test_full_jitter_draws_from_zero_to_the_bound(drawn, seconds):
     st.integers(-5, 10**6),
     st.floats(0, 1, exclude_max=True),
 )
-def test_no_wait_is_negative_or_beyond_the_cap(base, factor, cap, attempt, drawn):
+def test_delay_is_never_negative_or_above_cap(base, factor, cap, attempt, drawn):
     assert 0 <= Exponential(base, factor, cap).delay_seconds(attempt, always(drawn)) <= cap
 
 
-def test_a_constant_wait_is_always_the_same():
+def test_constant_delay_does_not_change():
     assert {Constant(30, jitter=0).delay_seconds(attempt, always(0.5)) for attempt in (1, 2, 2000)} == {30.0}
 
 
@@ -95,12 +95,12 @@ def test_a_constant_wait_is_always_the_same():
         lambda: Delays([1], jitter=2),
     ],
 )
-def test_a_policy_that_makes_no_sense_cannot_be_built(build):
+def test_invalid_policy_arguments_are_rejected(build):
     with pytest.raises(ConfigurationError):
         build()
 
 
-def test_all_policies_and_any_object_of_that_shape_are_retry_policies():
+def test_built_in_and_duck_typed_policies_satisfy_protocol():
     class Own:
         def delay_seconds(self, attempt, random):
             return 10.0 * attempt
@@ -110,13 +110,13 @@ def test_all_policies_and_any_object_of_that_shape_are_retry_policies():
     assert not isinstance(30, RetryPolicy)
 
 
-def test_linear_waits_grow_by_a_step_until_the_cap():
+def test_linear_delay_grows_by_step_until_cap():
     policy = Linear(10, cap_seconds=35, jitter=0)
 
     assert [policy.delay_seconds(attempt, always(0.5)) for attempt in (1, 2, 3, 4, 10**400)] == [10, 20, 30, 35, 35]
 
 
-def test_written_waits_come_in_their_order_and_the_last_again():
+def test_listed_delays_are_used_in_order_and_last_one_repeats():
     policy = Delays([5, 30, 300], jitter=0)
 
     assert [policy.delay_seconds(attempt, always(0.5)) for attempt in (1, 2, 3, 4, 2000)] == [5, 30, 300, 300, 300]
@@ -134,16 +134,16 @@ def test_written_waits_come_in_their_order_and_the_last_again():
         (Constant(LONGEST_DELAY_SECONDS), 1, LONGEST_DELAY_SECONDS / 1.2, LONGEST_DELAY_SECONDS),
     ],
 )
-def test_fixed_waits_are_spread_upwards_and_never_above_the_cap(policy, attempt, least, most):
+def test_jitter_lengthens_fixed_delays_without_exceeding_cap(policy, attempt, least, most):
     assert policy.delay_seconds(attempt, always(0.0)) == pytest.approx(least)
     assert policy.delay_seconds(attempt, always(1 - 1e-12)) == pytest.approx(most)
     assert policy.delay_seconds(attempt, always(1 - 1e-12)) <= most
 
 
-def test_decorrelated_waits_draw_from_the_base_to_three_times_the_one_before():
+def test_decorrelated_delay_is_between_base_and_three_times_previous():
     draws = iter([0.5, 0.25])
 
-    # from 2 to 6 the middle is 4, from 2 to 12 a quarter is 4.5
+    # Halfway from 2 to 6 is 4. A quarter of the way from 2 to 12 is 4.5.
     assert Decorrelated(2).delay_seconds(2, lambda: next(draws)) == pytest.approx(4.5)
 
 
@@ -166,7 +166,7 @@ POLICIES = st.one_of(
 
 
 @given(POLICIES, st.integers(1, 10**6), st.randoms(use_true_random=False))
-def test_every_wait_of_every_policy_lies_between_its_extremes_and_within_a_year(policy, attempt, random):
+def test_every_delay_is_within_policy_bounds_and_at_most_a_year(policy, attempt, random):
     least = policy.delay_seconds(attempt, always(0.0))
     most = policy.delay_seconds(attempt, always(1 - 2**-53))
     wait = policy.delay_seconds(attempt, random.random)
@@ -178,8 +178,8 @@ def test_every_wait_of_every_policy_lies_between_its_extremes_and_within_a_year(
     ("policy", "least", "most"),
     [(Exponential(cap_seconds=100), 0, 100), (Constant(50, jitter=1), 50, 100), (Linear(10), 200, 240)],
 )
-def test_the_draws_of_a_jitter_are_even(policy, least, most):
-    """Mean and quartiles of 10,000 draws lie where those of an even spread lie, within a fiftieth of its width."""
+def test_jitter_is_uniformly_distributed(policy, least, most):
+    """The mean and quartiles of 10,000 draws match a uniform distribution to within 2% of its width."""
     random = Random(7)
     waits = sorted(policy.delay_seconds(20, random.random) for _ in range(10_000))
     width = most - least
@@ -189,21 +189,21 @@ def test_the_draws_of_a_jitter_are_even(policy, least, most):
         assert waits[int(10_000 * part)] == pytest.approx(least + width * part, abs=width / 50)
 
 
-def test_decorrelated_waits_are_spread_over_their_whole_range():
+def test_decorrelated_delays_cover_their_whole_range():
     random = Random(7)
     waits = sorted(Decorrelated(1, 100).delay_seconds(20, random.random) for _ in range(10_000))
 
     assert waits[0] < 3
     assert waits[-1] == 100
-    # half of a chain's waits are drawn with a cap above them: no value is where most of them are
+    # The delays don't cluster at one value, such as the cap.
     assert waits[2_500] < 20 < waits[5_000] < 80
 
 
-def test_a_jitter_of_zero_switches_it_off_as_in_the_other_policies():
+def test_exponential_jitter_of_zero_disables_jitter():
     assert Exponential(jitter=0).jitter is False
 
 
 @pytest.mark.parametrize("make", [Constant, Decorrelated, Exponential, Linear, lambda span: Delays([span])])
-def test_a_timedelta_is_refused_with_the_number_to_write(make):
+def test_timedelta_error_suggests_number_of_seconds(make):
     with pytest.raises(ConfigurationError, match=mentioning("timedelta", 120)):
         make(timedelta(minutes=2))

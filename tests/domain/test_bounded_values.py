@@ -173,7 +173,7 @@ def test_the_fast_and_the_slow_path_write_the_same_json(value):
 
 @settings(max_examples=60)
 @given(st.lists(st.booleans(), min_size=1, max_size=6), st.lists(st.tuples(st.integers(0, 5), st.integers(0, 5))))
-def test_any_graph_of_containers_is_refused_or_comes_back_equal(kinds, edges):
+def test_any_container_graph_is_rejected_or_round_trips(kinds, edges):
     nodes = [[] if is_list else {} for is_list in kinds]
     for number, (parent, child) in enumerate(edges):
         container, member = nodes[parent % len(nodes)], nodes[child % len(nodes)]

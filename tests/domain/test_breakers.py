@@ -1,4 +1,4 @@
-"""Circuit breakers as the code declares them: impossible rules are refused at once, resources are shared."""
+"""Declaring circuit breakers: validating their arguments, and sharing a breaker through a resource."""
 
 from datetime import timedelta
 
@@ -18,17 +18,17 @@ from django_pgbroker.domain.failures.breakers import CircuitBreaker, collect_bre
     ],
     ids=str,
 )  # fmt: skip
-def test_impossible_rules_are_refused_and_the_message_names_the_argument(given):
+def test_invalid_argument_error_names_the_argument(given):
     with pytest.raises(ConfigurationError, match=next(iter(given))):
         CircuitBreaker(**given)
 
 
-def test_spans_are_timedeltas_or_seconds():
+def test_durations_accept_timedelta_or_seconds():
     rules = CircuitBreaker(open_for=timedelta(minutes=2), window=30)
     assert (rules.open_seconds, rules.window_seconds) == (120.0, 30.0)
 
 
-def test_a_dict_of_arguments_is_read_and_a_wrong_word_is_refused_with_the_right_one():
+def test_dict_is_accepted_and_unknown_key_error_suggests_correct_key():
     assert read_breaker("queue 'mail'", {"failures": 3}) == CircuitBreaker(failures=3)
     with pytest.raises(ConfigurationError, match=r"queue 'mail'.*'failure'.*'failures'"):
         read_breaker("queue 'mail'", {"failure": 3})
@@ -36,12 +36,12 @@ def test_a_dict_of_arguments_is_read_and_a_wrong_word_is_refused_with_the_right_
         read_breaker("queue 'mail'", {"failures": 0})
 
 
-def test_what_is_no_breaker_is_refused():
+def test_value_of_wrong_type_is_rejected():
     with pytest.raises(ConfigurationError, match="job type 'a.b'.*CircuitBreaker"):
         read_breaker("job type 'a.b'", 5)
 
 
-def test_types_of_one_resource_share_a_breaker_and_all_others_have_their_own():
+def test_only_job_types_with_same_resource_share_a_breaker():
     stripe, own = CircuitBreaker(resource="stripe"), CircuitBreaker()
     declared = collect_breakers(
         [(("a.charge", "a.pay"), stripe), (("b.refund",), stripe), (("c.mail",), own)], {"mail": own}

@@ -1,4 +1,4 @@
-"""Which errors are retried: the nearest named class decides, and the job type before the settings."""
+"""Which errors are retried. The most specific listed class decides, and the job type overrides the settings."""
 
 import pytest
 from hypothesis import given
@@ -16,24 +16,24 @@ def explain(error, *, retry_on=(), no_retry_on=(), project=NOTHING):
     return explain_no_retry(error, (ErrorRules("the job type", retry_on, no_retry_on), project))
 
 
-def test_without_words_everything_is_retried():
+def test_every_error_is_retried_by_default():
     assert explain(StolenCard()) is None
 
 
-def test_a_class_that_is_named_is_not_retried_and_neither_are_its_subclasses():
+def test_no_retry_on_covers_class_and_its_subclasses():
     assert mentions(explain(Refused(), no_retry_on=(Refused,)), "Refused", "no_retry_on", "the job type")
     assert mentions(explain(StolenCard(), no_retry_on=(Refused,)), "StolenCard", "Refused", "no_retry_on")
     assert explain(ValueError(), no_retry_on=(Refused,)) is None
 
 
-def test_the_nearest_class_decides_either_way():
+def test_most_specific_class_decides():
     words = {"retry_on": (CardRefused,), "no_retry_on": (Refused, StolenCard)}
     assert explain(Refused(), **words) is not None
     assert explain(CardRefused(), **words) is None
     assert explain(StolenCard(), **words) is not None
 
 
-def test_of_two_bases_the_first_in_the_order_of_classes_decides():
+def test_first_base_class_in_mro_decides():
     class Both(CardRefused, ConnectionError):
         pass
 
@@ -41,7 +41,7 @@ def test_of_two_bases_the_first_in_the_order_of_classes_decides():
     assert explain(Both(), retry_on=(ConnectionError,), no_retry_on=(CardRefused,)) is not None
 
 
-def test_for_one_class_the_job_type_wins_and_for_a_nearer_class_the_settings_do():
+def test_job_type_overrides_settings_unless_settings_are_more_specific():
     never = ErrorRules("the settings", no_retry_on=(CardRefused,))
     assert explain(CardRefused(), retry_on=(CardRefused,), project=never) is None
     assert mentions(
@@ -49,20 +49,20 @@ def test_for_one_class_the_job_type_wins_and_for_a_nearer_class_the_settings_do(
     )
 
 
-def test_where_some_are_to_be_retried_others_are_not():
+def test_retry_on_excludes_unlisted_errors():
     assert mentions(explain(KeyError(), retry_on=(ValueError,)), "KeyError", "retry_on", "the job type")
     project = ErrorRules("the settings", retry_on=("builtins.OSError",))
     assert mentions(explain(KeyError(), project=project), "KeyError", "retry_on", project[0])
     assert explain(ConnectionError(), project=project) is None
 
 
-def test_an_exception_group_goes_by_its_own_class():
+def test_exception_group_is_classified_by_its_own_class():
     group = ExceptionGroup("two", [Refused(), Refused()])
     assert explain(group, no_retry_on=(Refused,)) is None
     assert explain(group, no_retry_on=(ExceptionGroup,)) is not None
 
 
-def test_a_class_that_hides_itself_is_classified_all_the_same():
+def test_class_that_blocks_introspection_is_still_classified():
     assert explain(Odd(), no_retry_on=(Exception,)) is not None
 
 
@@ -75,7 +75,7 @@ def test_a_class_that_hides_itself_is_classified_all_the_same():
         ("not_there.Error", "not_there.Error"),
     ],
 )
-def test_the_same_class_in_both_lists_of_one_place_is_refused(retry_on, no_retry_on):
+def test_same_class_in_both_lists_is_rejected(retry_on, no_retry_on):
     with pytest.raises(ConfigurationError, match=mentioning("retry_on", "no_retry_on")):
         read_error_rules("the job type", retry_on, no_retry_on)
 
@@ -85,7 +85,7 @@ NAMES = st.frozensets(KINDS, max_size=4)
 
 
 @given(st.sampled_from([StolenCard, CardRefused, Refused, ValueError]), NAMES, NAMES, NAMES, NAMES)
-def test_the_first_class_of_the_order_that_is_named_decides(kind, own_yes, own_no, all_yes, all_no):
+def test_first_listed_class_in_mro_decides_for_any_rules(kind, own_yes, own_no, all_yes, all_no):
     own_no, all_no = own_no - own_yes, all_no - all_yes
     project = ErrorRules("the settings", tuple(all_yes), tuple(all_no))
     is_retried = explain(kind(), retry_on=tuple(own_yes), no_retry_on=tuple(own_no), project=project) is None

@@ -1,4 +1,4 @@
-"""Cron expressions: what the dialect takes, what it refuses and how it says so, and which wall times match."""
+"""Parsing cron expressions: the accepted syntax, error messages and matching local times."""
 
 import pickle
 import threading
@@ -87,7 +87,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("expression", "field", "hint"), REFUSED)
-def test_what_is_not_in_the_dialect_is_refused_with_the_field_and_what_to_write(expression, field, hint):
+def test_invalid_expression_error_names_field_and_gives_hint(expression, field, hint):
     with pytest.raises(InvalidSchedule) as refused:
         parse_cron(expression)
 
@@ -96,12 +96,12 @@ def test_what_is_not_in_the_dialect_is_refused_with_the_field_and_what_to_write(
 
 
 @pytest.mark.parametrize("value", [None, 5, b"* * * * *", ["*"] * 5])
-def test_what_is_no_text_is_refused(value):
+def test_non_string_expression_is_rejected(value):
     with pytest.raises(InvalidSchedule, match=mentioning(repr(value))):
         parse_cron(value)
 
 
-def test_a_date_that_the_rule_both_makes_impossible_is_refused_and_either_would_take_it():
+def test_date_impossible_under_day_rule_both_is_valid_under_either():
     with pytest.raises(InvalidSchedule, match=mentioning(1, "mon#2")):
         parse_cron("0 0 1 * mon#2", day_rule="both")
 
@@ -121,7 +121,7 @@ def test_an_unknown_day_rule_is_refused():
 
 
 @pytest.mark.parametrize("alias", ALIASES)
-def test_an_alias_is_what_it_stands_for_in_any_case_and_with_seconds_too(alias):
+def test_alias_matches_its_expression_in_any_case_and_with_seconds(alias):
     parsed = parse_cron(alias.upper())
 
     assert parsed.fields == parse_cron(ALIASES[alias]).fields
@@ -165,7 +165,7 @@ def test_an_alias_is_what_it_stands_for_in_any_case_and_with_seconds_too(alias):
         ("0 0 W15 * *", "0 0 15W * *"),
     ],
 )
-def test_two_ways_to_write_the_same_have_the_same_times(one, other):
+def test_equivalent_expressions_have_the_same_times(one, other):
     times = []
     for text in (one, other):
         parsed, wall = parse_cron(text), START
@@ -195,7 +195,7 @@ def test_two_ways_to_write_the_same_have_the_same_times(one, other):
         ("0 0 30,31 2,3 *", ["03-30", "03-31", "03-30"]),
     ],
 )
-def test_letters_of_the_days_mean_what_the_page_says(expression, days):
+def test_last_nearest_and_nth_day_syntax_selects_expected_days(expression, days):
     assert days_of(expression, len(days)) == days
 
 
@@ -210,7 +210,7 @@ def test_letters_of_the_days_mean_what_the_page_says(expression, days):
         ("0 0 */2 * mon", ["01-01", "01-15", "01-29", "02-05"]),
     ],
 )
-def test_with_the_rule_both_a_day_must_fit_both_fields(expression, days):
+def test_day_rule_both_requires_both_day_fields_to_match(expression, days):
     assert days_of(expression, len(days), day_rule=DayRule.BOTH) == days
 
 
@@ -228,7 +228,7 @@ def test_with_the_rule_both_a_day_must_fit_both_fields(expression, days):
         ("7", False),
     ],
 )
-def test_an_hour_of_a_star_or_its_step_follows_the_clock_and_no_other(hour, is_elapsed):
+def test_only_wildcard_hour_or_its_step_follows_the_clock(hour, is_elapsed):
     assert parse_cron(f"0 {hour} * * *").follows_the_clock is is_elapsed
 
 
@@ -239,7 +239,7 @@ def test_the_rarest_dates_are_found_in_both_directions():
     assert leap_monday.previous_before(datetime(2112, 2, 29)) == datetime(2072, 2, 29)
 
 
-def test_where_the_calendar_ends_there_is_nothing_more():
+def test_no_occurrence_beyond_datetime_range():
     daily = parse_cron("0 7 * * *")
 
     assert daily.next_after(datetime(9999, 12, 31, 12)) is None
@@ -248,7 +248,7 @@ def test_where_the_calendar_ends_there_is_nothing_more():
 
 @settings(max_examples=40, deadline=None)
 @given(expression=expressions, rule=st.sampled_from(["either", "both"]), day=st.integers(0, 20_000))
-def test_wall_times_forward_and_backward_are_those_of_the_walker(expression, rule, day):
+def test_next_and_previous_times_match_reference_implementation(expression, rule, day):
     try:
         parsed = parse_cron(expression, day_rule=rule)
     except InvalidSchedule as error:
@@ -280,7 +280,7 @@ def read(text: str) -> CronExpression | InvalidSchedule:
 
 @settings(max_examples=150, deadline=None)
 @given(text=TEXTS)
-def test_u5_any_text_is_an_expression_with_a_next_time_or_the_documented_error(text):
+def test_u5_any_text_parses_or_raises_invalid_schedule(text):
     answer = read(text)
 
     if isinstance(answer, InvalidSchedule):
@@ -309,14 +309,14 @@ def test_threads_may_share_an_expression():
     assert wrong == []
 
 
-def test_an_expression_survives_the_way_to_another_process():
+def test_expression_is_picklable():
     parsed = parse_cron("0 7 * * mon-fri")
 
     assert pickle.loads(pickle.dumps(parsed)) == parsed
     assert pickle.loads(pickle.dumps(parsed)).next_after(START) == parsed.next_after(START)
 
 
-def test_the_longest_expression_is_taken():
+def test_expression_listing_every_minute_fits_length_limit():
     every_minute = ",".join(map(str, range(60)))
 
     assert len(f"{every_minute} * * * *") < LONGEST_EXPRESSION

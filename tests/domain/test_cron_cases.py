@@ -1,4 +1,4 @@
-"""Public bug cases about cron and time zones, under their ids, as far as no running scheduler is needed."""
+"""Public bug cases about cron and time zones that don't need a running scheduler, by case ID."""
 
 import os
 import subprocess
@@ -24,7 +24,7 @@ def following(recurrence: Recurrence, start: str, count: int) -> list[str]:
     return [f"{each:%Y-%m-%dT%H:%MZ}" for each in recurrence.list_next(at(start), count)]
 
 
-#: id, expression, zone, options, where it is asked, what comes next
+#: The case ID, expression, time zone, options, start time and expected next occurrences.
 CASES = [
     ("B001", "0 20 * * *", "Europe/Paris", {}, "2022-10-29T22:00Z",
      ["2022-10-30T19:00Z", "2022-10-31T19:00Z", "2022-11-01T19:00Z"]),
@@ -103,7 +103,7 @@ CASES = [
     ("expression", "zone", "options", "start", "expected"),
     [pytest.param(*case[1:], id=f"{case[0]}-{number}") for number, case in enumerate(CASES)],
 )
-def test_a_cron_case_gives_the_instants_that_its_user_is_owed(expression, zone, options, start, expected):
+def test_cron_case_has_expected_occurrences(expression, zone, options, start, expected):
     recurrence = Recurrence(cron=expression, zone=zone, **options)
 
     assert following(recurrence, start, len(expected)) == expected
@@ -123,7 +123,7 @@ def test_a_cron_case_gives_the_instants_that_its_user_is_owed(expression, zone, 
         ("B031", "0 0 * * fri-mon"),
     ],
 )
-def test_b015_b020_b021_b022_b031_what_cannot_be_meant_is_refused_with_the_one_documented_error(case, expression):
+def test_b015_b020_b021_b022_b031_invalid_expression_raises_invalid_schedule(case, expression):
     with pytest.raises(InvalidSchedule) as refused:
         Recurrence(cron=expression, zone="UTC")
 
@@ -132,7 +132,7 @@ def test_b015_b020_b021_b022_b031_what_cannot_be_meant_is_refused_with_the_one_d
 
 def test_b008_next_previous_and_match_agree_about_a_time_that_does_not_exist():
     hourly = Recurrence(cron="0 * * * *", zone=LORD_HOWE)
-    half_past_two = at("2019-10-05T15:30Z")  # 02:30 local, at which the clock arrives from 02:00
+    half_past_two = at("2019-10-05T15:30Z")  # 02:30 local time, which the clock jumps to from 02:00.
 
     assert hourly.previous_before(at("2019-10-05T16:00Z")) == at("2019-10-05T14:30Z")
     assert hourly.next_after(at("2019-10-05T14:30Z")) == at("2019-10-05T16:00Z")
@@ -140,7 +140,7 @@ def test_b008_next_previous_and_match_agree_about_a_time_that_does_not_exist():
     assert hourly.matches(at("2019-10-05T16:00Z"))
 
 
-def test_b012_b033_the_previous_occurrence_is_never_in_the_future_and_is_one_that_next_gives():
+def test_b012_b033_previous_occurrence_is_in_the_past_and_agrees_with_next():
     weekly = Recurrence(cron="10 3 * * 0", zone="Europe/Prague")
     assert weekly.previous_before(at("2025-10-19T10:00Z")) == at("2025-10-19T01:10Z")
 
@@ -161,9 +161,7 @@ def test_b012_b033_the_previous_occurrence_is_never_in_the_future_and_is_one_tha
 @pytest.mark.parametrize(
     ("grace_seconds", "jobs"), [pytest.param(300, 1, id="within the grace"), pytest.param(10, 0, id="past it")]
 )
-def test_b024_a_noon_that_fell_into_a_deploy_runs_once_within_its_grace_and_is_told_as_missed_after_it(
-    grace_seconds, jobs
-):
+def test_b024_occurrence_during_deploy_runs_within_grace_or_is_missed(grace_seconds, jobs):
     noon = Recurrence(cron="0 12 * * *", zone=NEW_YORK)
     rule = MisfireRule(MisfirePolicy.SKIP, grace=timedelta(seconds=grace_seconds))
 
@@ -174,20 +172,20 @@ def test_b024_a_noon_that_fell_into_a_deploy_runs_once_within_its_grace_and_is_t
     assert decision.next_run_at == at("2024-09-12T16:00Z")
 
 
-def test_b025_a_changed_schedule_counts_from_the_change_and_runs_nothing_of_the_past():
+def test_b025_changed_expression_does_not_trigger_past_occurrences():
     changed = Recurrence(cron="0 0 11 * *", zone="UTC")
 
     assert changed.next_after(at("2015-05-12T10:00Z")) == at("2015-06-11T00:00Z")
 
 
-def test_b029_a_changed_zone_counts_from_the_change_and_runs_nothing_of_the_past():
+def test_b029_changed_time_zone_does_not_trigger_past_occurrences():
     moved = Recurrence(cron="0 5 1 * *", zone="Europe/Berlin")
 
     assert moved.next_after(at("2016-05-17T14:00Z")) == at("2016-06-01T03:00Z")
 
 
 @pytest.mark.extended
-def test_b032_the_zone_of_the_process_has_no_say():
+def test_b032_process_time_zone_has_no_effect():
     program = (
         "from datetime import datetime\n"
         "from django_pgbroker.domain.schedules.recurrence import Recurrence\n"

@@ -1,4 +1,4 @@
-"""Cron expressions in words."""
+"""Plain English descriptions of cron expressions."""
 
 import pytest
 from hypothesis import assume, given, settings
@@ -56,11 +56,11 @@ def test_an_expression_reads_as_a_sentence(expression, words):
         ("30 0 7 * * *", "At 07:00:30 every day"),
     ],
 )
-def test_seconds_are_told_where_there_are_any(expression, words):
+def test_description_includes_seconds(expression, words):
     assert describe_cron(parse_cron(expression, has_seconds=True)) == words
 
 
-def test_a_day_that_both_fields_must_match_reads_so():
+def test_description_reflects_day_rule_both():
     assert (
         describe_cron(parse_cron("0 0 13 * fri", day_rule="both")) == "At 00:00 on day 13 of the month if it is Friday"
     )
@@ -68,7 +68,7 @@ def test_a_day_that_both_fields_must_match_reads_so():
 
 @settings(max_examples=100, deadline=None)
 @given(expression=expressions)
-def test_every_expression_has_words_that_begin_with_its_times(expression):
+def test_every_description_is_well_formed_and_starts_with_its_times(expression):
     try:
         words = describe_cron(parse_cron(expression))
     except InvalidSchedule as error:

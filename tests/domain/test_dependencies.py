@@ -1,4 +1,4 @@
-"""What ``depends_on`` may be: handles, ids, names and references with policies and deadlines, checked without SQL."""
+"""Parsing and validating ``depends_on`` (handles, IDs, names and references) and completion policies."""
 
 from datetime import UTC, datetime, timedelta
 from typing import ClassVar
@@ -63,7 +63,7 @@ class GroupLike(Handle):
         ("load", Target(TargetKind.TEXT, name="load"), ["load"]),
     ],
 )
-def test_a_target_is_read_and_shown(given, target, shown):
+def test_target_is_parsed_and_described(given, target, shown):
     assert read_edge(given).target == read_edge(Dependency(given)).target == target
     assert mentions(target, *shown)
 
@@ -78,7 +78,7 @@ def test_a_target_is_read_and_shown(given, target, shown):
         Dependency(Dependency(7)),
     ],
 )  # fmt: skip
-def test_what_is_no_target_is_refused(given):
+def test_invalid_target_is_rejected(given):
     with pytest.raises(InvalidOption, match="depends_on"):
         read_edge(given)
 
@@ -94,7 +94,7 @@ def test_policies_and_deadlines_are_read():
         read_edge(Dependency(7, deadline=NOON.replace(tzinfo=None)))
 
 
-def test_what_may_never_come_needs_a_deadline():
+def test_deferred_and_signal_dependencies_require_deadline():
     key = {"kind": "job", "key": "k"}
     assert read_edge(Dependency(key, deferred=True, deadline=DAY)).is_deferred
     with pytest.raises(InvalidOption, match=mentioning("'k'", "deadline=")):
@@ -107,19 +107,19 @@ def test_what_may_never_come_needs_a_deadline():
 
 
 @pytest.mark.parametrize("target", [7, JobLike(7), GroupLike(7), {"kind": "signal", "name": "s"}])
-def test_what_exists_or_is_no_name_cannot_be_deferred(target):
+def test_id_handle_or_signal_cannot_be_deferred(target):
     with pytest.raises(InvalidOption, match=mentioning("deferred=True")):
         read_edge(Dependency(target, deferred=True, deadline=DAY))
 
 
-def test_a_plain_name_cannot_be_deferred_for_nobody_knows_what_it_will_be():
+def test_deferred_requires_explicit_kind_and_boolean_flag():
     with pytest.raises(InvalidOption, match=mentioning("load", "kind")):
         read_edge(Dependency("load", deferred=True, deadline=DAY))
     with pytest.raises(InvalidOption, match=mentioning("deferred", 1)):
         read_edge(Dependency({"kind": "job", "key": "k"}, deferred=1, deadline=DAY))
 
 
-def test_several_are_read_in_their_order_and_each_once():
+def test_dependencies_keep_their_order_and_are_deduplicated():
     assert [edge.target.id for edge in read_dependencies([9, 7, 9, {"kind": "job", "id": 7}])] == [9, 7]
     assert read_dependencies(None) == read_dependencies([]) == ()
     assert len(read_dependencies({"kind": "job", "id": 7})) == 1
@@ -127,17 +127,17 @@ def test_several_are_read_in_their_order_and_each_once():
         read_dependencies([7, Dependency(7, deadline=DAY)])
 
 
-def test_the_number_of_edges_is_bounded_after_doubles_are_gone():
+def test_edge_limit_applies_after_deduplication():
     assert len(read_dependencies([*range(1, 1001), 1])) == 1000
     with pytest.raises(InvalidOption, match=mentioning("1,001", "1,000", "run_group")):
         read_dependencies([*range(1, 1002)])
 
 
-def test_options_without_ties_have_no_links():
+def test_options_without_dependencies_group_or_key_have_no_links():
     assert read_links(NO_OPTIONS) is read_links(JobOptions(depends_on=[], priority=3)) is None
 
 
-def test_a_group_brings_its_tenant_and_its_database():
+def test_links_take_tenant_and_database_from_group():
     links = read_links(JobOptions(group=GroupLike(7, "other"), name="n", key="k"))
     assert links == Links((), 7, "acme", "other", "n", "k")
 
@@ -153,24 +153,24 @@ def test_a_group_brings_its_tenant_and_its_database():
         ({"depends_on": {"kind": "job", "name": "n"}}, ["depends_on", "group="]),
     ],
 )
-def test_impossible_ties_are_refused(options, words):
+def test_invalid_link_options_are_rejected(options, words):
     with pytest.raises(InvalidOption, match=mentioning(*words)):
         read_links(JobOptions(**options))
 
 
-def test_policies_of_completion_are_read():
+def test_completion_policies_are_parsed():
     assert read_completion("all_finished") == Completion(CompletionPolicy.ALL_FINISHED)
     assert read_completion(at_least(3)) == Completion(CompletionPolicy.AT_LEAST, 3.0)
     assert read_completion(share(1)) == Completion(CompletionPolicy.SHARE, 1.0)
 
 
 @pytest.mark.parametrize("count", [0, -1, 1.5, "3", None, True])
-def test_at_least_takes_a_whole_number_from_one(count):
+def test_at_least_requires_positive_integer(count):
     with pytest.raises(InvalidOption, match=mentioning("at_least", repr(count))):
         at_least(count)
 
 
 @pytest.mark.parametrize("part", [0, -0.1, 1.01, float("nan"), float("inf"), 10**400, "0.5", None, True])
-def test_a_share_is_more_than_nothing_and_at_most_all(part):
+def test_share_must_be_above_zero_and_at_most_one(part):
     with pytest.raises(InvalidOption, match=mentioning("share", 0, 1)):
         share(part)

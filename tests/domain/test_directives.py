@@ -1,4 +1,4 @@
-"""What a handler decides by Retry, Snooze, Cancel and Discard, and which errors make a dead letter at once."""
+"""The outcomes of raising ``Retry``, ``Snooze``, ``Cancel``, ``Discard`` and non-retryable errors."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -33,7 +33,7 @@ def raised(error, cause):
         return again
 
 
-def test_a_discard_is_a_dead_letter_at_once_with_its_error():
+def test_discard_makes_dead_letter_immediately():
     verdict = judge(Discard("the account is closed"))
     assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
     assert verdict.reason == verdict.error.message == "the account is closed"
@@ -41,18 +41,18 @@ def test_a_discard_is_a_dead_letter_at_once_with_its_error():
 
 
 @pytest.mark.parametrize("directive", [Discard("closed"), Retry(5)])
-def test_a_failure_that_was_raised_from_an_error_keeps_the_traceback_of_that_error(directive):
+def test_directive_keeps_traceback_of_its_cause(directive):
     verdict = judge(raised(directive, KeyError("the cause")))
     assert "KeyError: 'the cause'" in verdict.error.traceback
     assert type(directive).__name__ in verdict.error.traceback
 
 
-def test_a_retry_may_wait_a_timedelta_and_is_a_failure():
+def test_retry_accepts_timedelta_and_counts_as_failure():
     verdict = judge(Retry(timedelta(minutes=2), "busy"))
     assert (verdict.outcome, verdict.delay_seconds, verdict.reason) == (Outcome.FAILED, 120, "busy")
 
 
-def test_a_retry_without_a_wait_asks_the_policy_about_the_error_it_was_raised_from():
+def test_retry_without_delay_uses_policy_for_its_cause():
     policy = ByError({KeyError: Constant(7, jitter=0)}, default=HALF_A_MINUTE)
     assert judge(raised(Retry(), KeyError()), policy).delay_seconds == 7
     assert judge(Retry(), policy).delay_seconds == 30
@@ -62,13 +62,13 @@ class Throttled(Exception):
     retry_after = 100
 
 
-def test_a_request_to_wait_is_kept_with_jitter_above_it_and_also_through_a_retry():
+def test_retry_after_is_honoured_with_jitter_unless_retry_sets_delay():
     assert judge(Throttled()).delay_seconds == pytest.approx(105)
     assert judge(raised(Retry(), Throttled())).delay_seconds == pytest.approx(105)
     assert judge(raised(Retry(5), Throttled())).delay_seconds == 5
 
 
-def test_a_snooze_may_wait_until_an_aware_moment_and_a_second_if_that_has_passed():
+def test_snooze_until_accepts_aware_datetime_and_waits_at_least_a_second():
     later = judge(Snooze(until=datetime.now(UTC) + timedelta(hours=1)))
     assert later.delay_seconds == pytest.approx(3600, abs=60)
     assert judge(Snooze(until=datetime(2000, 1, 1, tzinfo=UTC))).delay_seconds == 1
@@ -83,12 +83,12 @@ def test_a_snooze_may_wait_until_an_aware_moment_and_a_second_if_that_has_passed
         Snooze,
     ],
 )
-def test_a_snooze_without_one_clear_moment_is_an_error_in_the_handler(make):
+def test_snooze_requires_exactly_one_valid_delay_or_time(make):
     with pytest.raises(ValueError, match=mentioning("Snooze")):
         make()
 
 
-def test_one_more_snooze_than_allowed_is_a_dead_letter():
+def test_exceeding_snooze_limit_makes_dead_letter():
     assert judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=1).next_state is JobState.SCHEDULED
     verdict = judge(Snooze(5, "not yet"), most_snoozes=2, snoozes=2)
     assert (verdict.outcome, verdict.next_state) == (Outcome.SNOOZED, JobState.DEAD)
@@ -96,7 +96,7 @@ def test_one_more_snooze_than_allowed_is_a_dead_letter():
     assert numbers_in(judge(Snooze(5), most_snoozes=10_000, snoozes=10_000).reason) == [10_001, 10_000]
 
 
-def test_an_error_that_is_not_retried_is_a_dead_letter_whatever_attempts_are_left():
+def test_non_retryable_error_makes_dead_letter_despite_remaining_attempts():
     verdict = judge(KeyError("no"), no_retry_on=(LookupError,))
     assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)
     assert mentions(verdict.reason, "KeyError", "LookupError", "no_retry_on")
@@ -106,17 +106,17 @@ def test_an_error_that_is_not_retried_is_a_dead_letter_whatever_attempts_are_lef
 @pytest.mark.parametrize(
     ("directive", "state"), [(Retry(5), "SCHEDULED"), (Snooze(5), "SCHEDULED"), (Cancel(), "CANCELLED")]
 )
-def test_a_directive_is_obeyed_whatever_the_words_say_of_exceptions(directive, state):
+def test_no_retry_on_does_not_apply_to_directives(directive, state):
     assert judge(directive, no_retry_on=(Exception,)).next_state is JobState[state]
 
 
-def test_a_time_out_is_no_error_of_the_handler_but_a_timeout_error_that_it_raises_is():
+def test_no_retry_on_applies_to_raised_timeout_error_but_not_job_timeout():
     stop = Stop(StopKind.TIMED_OUT, "longer than 5 s")
     assert judge_stop(make_claim(), stop, 500, HALF_A_MINUTE, error=TimeoutError()).next_state is JobState.SCHEDULED
     assert judge(TimeoutError(), no_retry_on=(TimeoutError,)).next_state is JobState.DEAD
 
 
-def test_a_time_out_whose_policy_breaks_waits_and_says_so():
+def test_timeout_with_broken_policy_falls_back_and_reports_it():
     stop = Stop(StopKind.TIMED_OUT, "longer than 5 s")
     broken = Broken()
     verdict = judge_stop(make_claim(), stop, 500, broken, choose=lambda: 0.5)

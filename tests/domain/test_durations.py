@@ -1,4 +1,4 @@
-"""Durations in words."""
+"""Human-readable durations."""
 
 import pytest
 
@@ -28,6 +28,6 @@ def test_an_age_has_one_unit(seconds: float, words: str):
     assert describe_age(seconds) == words
 
 
-def test_what_is_to_come_has_one_unit_too():
+def test_future_time_has_one_unit():
     assert describe_wait(540.5) == "in 9 min"
     assert describe_wait(0.2) == "in 0 s"

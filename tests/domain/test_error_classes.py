@@ -1,4 +1,4 @@
-"""Names of exception classes: as classes, as dotted names, through re-exports, and never by importing anything."""
+"""Matching exception classes by class, dotted name or re-export, without importing anything."""
 
 import sys
 from types import ModuleType
@@ -19,7 +19,7 @@ from tests.messages import mentioning
 HERE = "tests.domain.errors"
 
 
-def test_a_class_names_itself_and_nothing_else():
+def test_class_matches_only_itself():
     assert is_named(CardRefused, CardRefused)
     assert not is_named(CardRefused, Refused)
 
@@ -34,23 +34,23 @@ def test_a_class_names_itself_and_nothing_else():
         (ConfigurationError, "django_pgbroker.ConfigurationError"),
     ],
 )
-def test_a_dotted_name_fits_by_where_a_class_is_written_or_found(kind, name):
+def test_dotted_name_matches_defining_or_reexporting_module(kind, name):
     assert is_named(kind, name)
 
 
 @pytest.mark.parametrize("name", [f"{HERE}.Refused", f"{HERE}.Nothing", f"{HERE}.Outer.Nothing", "nowhere.CardRefused"])
-def test_another_name_does_not_fit(name):
+def test_other_dotted_name_does_not_match(name):
     assert not is_named(CardRefused, name)
 
 
-def test_no_module_is_imported_to_find_out():
+def test_matching_imports_no_module():
     unloaded = "tabnanny"
     assert unloaded not in sys.modules
     assert not is_named(ValueError, f"{unloaded}.NannyNag")
     assert unloaded not in sys.modules
 
 
-def test_a_module_that_loads_its_parts_on_demand_is_not_made_to(monkeypatch):
+def test_matching_does_not_trigger_lazy_module_attributes(monkeypatch):
     asked = []
     lazy = ModuleType("lazy_module")
     lazy.__getattr__ = asked.append
@@ -60,18 +60,18 @@ def test_a_module_that_loads_its_parts_on_demand_is_not_made_to(monkeypatch):
     assert not asked
 
 
-def test_a_metaclass_that_hides_everything_hides_nothing_from_the_order_of_classes():
+def test_mro_is_read_despite_metaclass_that_blocks_introspection():
     assert list_classes(Odd())[1:] == (Exception, BaseException, object)
     assert name_class(list_classes(Odd())[0]).startswith("<"), "a placeholder"
 
 
 @pytest.mark.parametrize("value", [42, None, int, ValueError(), "ValueError", "a b.c", "", "a..b", ".a", "x." * 200])
-def test_what_names_no_exception_is_refused(value):
+def test_value_that_names_no_exception_is_rejected(value):
     with pytest.raises(ConfigurationError, match=mentioning("retry_on", "builtins.ValueError")):
         read_error_name("retry_on", value)
 
 
-def test_one_name_may_stand_alone_and_more_than_a_hundred_are_too_many():
+def test_error_names_accept_one_value_or_a_list_of_at_most_100():
     assert read_error_names("retry_on", ValueError) == (ValueError,)
     assert read_error_names("retry_on", "a.B") == ("a.B",)
     assert read_error_names("retry_on", [ValueError, "a.B"]) == (ValueError, "a.B")

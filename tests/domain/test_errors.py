@@ -1,4 +1,4 @@
-"""Errors: each has a code of its own that stays, and survives the way to another process."""
+"""The package's exceptions have unique codes, and can be pickled."""
 
 import pickle
 
@@ -15,7 +15,7 @@ CLASSES = sorted(
 )
 
 
-def test_every_class_has_a_code_of_its_own():
+def test_every_exception_class_has_unique_code():
     codes = [each.code for each in CLASSES]
 
     assert len(set(codes)) == len(codes) >= 14
@@ -33,13 +33,13 @@ def test_every_class_has_a_code_of_its_own():
         errors.UnknownQueue("no such queue"),
     ],
 )
-def test_an_error_is_the_same_in_another_process(error):
+def test_exception_is_picklable(error):
     copy = pickle.loads(pickle.dumps(error))
 
     assert (type(copy), str(copy), vars(copy)) == (type(error), str(error), vars(error))
 
 
-def test_a_failed_job_tells_as_much_as_is_known():
+def test_job_failed_message_includes_only_known_details():
     assert mentions(
         errors.JobFailed(7, "dead", "ValueError", "no such order"), 7, "dead", "ValueError", "no such order"
     )
@@ -47,7 +47,7 @@ def test_a_failed_job_tells_as_much_as_is_known():
     assert "None" not in str(errors.JobFailed(7, "expired"))
 
 
-def test_a_value_is_shown_whatever_its_repr_does():
+def test_show_value_handles_failing_and_long_repr():
     class Rude:
         def __repr__(self):
             raise RuntimeError

@@ -1,4 +1,4 @@
-"""Errors of one fault have one fingerprint, whatever changes between two calls of it."""
+"""Errors from the same fault get the same fingerprint, regardless of details that vary between calls."""
 
 import subprocess
 import sys
@@ -79,16 +79,16 @@ def fail_hiding(error, other):
         raise error from None
 
 
-def test_values_in_the_message_do_not_count():
+def test_values_in_message_are_ignored():
     assert fingerprint_of(convert, "a") == fingerprint_of(convert, "b")
     assert fingerprint_of(fail, KeyError(7)) == fingerprint_of(fail, KeyError(8))
 
 
-def test_words_in_the_message_count():
+def test_words_in_message_affect_fingerprint():
     assert fingerprint_of(fail, OSError("connection refused")) != fingerprint_of(fail, OSError("connection reset"))
 
 
-def test_the_line_does_not_count():
+def test_line_number_is_ignored():
     def raise_here_or_there(where):
         if where:
             raise ValueError("no such order")
@@ -97,7 +97,7 @@ def test_the_line_does_not_count():
     assert fingerprint_of(raise_here_or_there, 0) == fingerprint_of(raise_here_or_there, 1)
 
 
-def test_the_class_and_the_functions_count():
+def test_class_and_call_stack_affect_fingerprint():
     prints = {
         fingerprint_of(convert, "a"),
         fingerprint_of(convert, None),
@@ -107,19 +107,19 @@ def test_the_class_and_the_functions_count():
     assert len(prints) == 4
 
 
-def test_the_depth_of_a_recursion_does_not_count():
+def test_recursion_depth_is_ignored():
     assert fingerprint_of(recurse, 1) == fingerprint_of(recurse, 50)
     assert fingerprint_of(ping, 10) == fingerprint_of(ping, 50)
 
 
-def test_where_an_endless_recursion_happens_to_end_does_not_count():
+def test_frame_where_recursion_limit_is_hit_is_ignored():
     def down(depth):
         return ping(10**9) if depth == 0 else down(depth - 1)
 
     assert len({fingerprint_of(down, depth) for depth in range(4)}) == 1
 
 
-def test_pythons_own_functions_do_not_count():
+def test_standard_library_frames_are_ignored():
     with ThreadPoolExecutor(1) as pool:
         in_a_thread = caught(pool.submit(divide, 1).result)
     names = [frame.tb_frame.f_code.co_name for frame in _frames(in_a_thread)]
@@ -128,14 +128,14 @@ def test_pythons_own_functions_do_not_count():
 
 
 def call_from(module, call):
-    """A function of another module that calls this one."""
+    """Return a function that calls ``call`` and appears to be defined in ``module``."""
     names = {"__name__": module, "call": call}
     exec("def run():\n    return call()", names)
     return names["run"]
 
 
 @pytest.mark.parametrize("caller", ["handlers.executor", "pools.thread", "pools.asyncio", "pools.sync_threads"])
-def test_whoever_called_the_handler_does_not_count(caller):
+def test_worker_frames_above_handler_are_ignored(caller):
     def own_middleware():
         return call_from("django_pgbroker.worker.handlers.middleware", partial(divide, 1))()
 
@@ -152,7 +152,7 @@ def _frames(error):
         frame = frame.tb_next
 
 
-def test_causes_count_by_class_and_the_last_one_by_message():
+def test_cause_class_and_root_cause_message_affect_fingerprint():
     prints = [
         fingerprint_of(fail, ValueError("x")),
         fingerprint_of(fail_from, ValueError("x"), OSError("refused")),
@@ -167,20 +167,20 @@ def prints_of_seven():
     return fingerprint_of(fail_from, ValueError("x"), OSError("8"))
 
 
-def test_what_was_being_handled_counts_unless_it_is_hidden():
+def test_context_affects_fingerprint_unless_suppressed():
     shown = fingerprint_of(fail_while_handling, ValueError("x"), OSError("refused"))
     assert shown != fingerprint_of(fail_while_handling, ValueError("x"), TypeError("refused"))
     hidden = fingerprint_of(fail_hiding, ValueError("x"), OSError("refused"))
     assert hidden == fingerprint_of(fail_hiding, ValueError("x"), TypeError("refused"))
 
 
-def test_a_circle_of_causes_has_an_end():
+def test_cyclic_causes_terminate():
     first, second = ValueError("a"), TypeError("b")
     first.__cause__, second.__cause__ = second, first
     assert fingerprint_error(first) != fingerprint_error(second)
 
 
-def test_a_group_is_its_parts_whatever_their_order_and_number():
+def test_exception_group_ignores_order_nesting_and_duplicates():
     boths = [caught(convert, "a"), caught(divide, 1)]
     group = fingerprint_error(ExceptionGroup("some failed", boths))
     assert group == fingerprint_error(ExceptionGroup("some failed", [*reversed(boths), caught(convert, "b")]))
@@ -188,18 +188,18 @@ def test_a_group_is_its_parts_whatever_their_order_and_number():
     assert group != fingerprint_error(ExceptionGroup("some failed", boths[:1]))
 
 
-def test_a_group_without_an_end_costs_a_moment():
+def test_huge_exception_group_has_fingerprint():
     group = ExceptionGroup("level", [ValueError("x")])
     for _ in range(900):
         group = ExceptionGroup("level", [group, *[ValueError(str(n)) for n in range(500)]])
     assert fingerprint_error(group) > 0
 
 
-def test_an_error_that_was_never_raised_has_one_too():
+def test_unraised_error_has_fingerprint():
     assert fingerprint_error(ValueError()) != fingerprint_error(TypeError())
 
 
-def test_it_is_positive_and_fits_a_signed_64_bit_column():
+def test_fingerprint_is_positive_and_fits_bigint():
     errors = [caught(convert, "a"), caught(divide, 1), *(type(f"E{n}", (Exception,), {})() for n in range(200))]
     prints = [fingerprint_error(error) for error in errors]
     assert all(0 < each < 2**63 for each in prints)
@@ -229,12 +229,12 @@ class Untellable(Exception):
     ],
     ids=lambda error: type(error).__name__,
 )
-def test_no_error_is_an_obstacle(error):
+def test_misbehaving_exception_has_fingerprint(error):
     assert fingerprint_error(error) > 0
 
 
 @given(st.text(), st.lists(st.sampled_from([ValueError, TypeError, KeyError, OSError]), min_size=1, max_size=5))
-def test_any_text_and_any_causes_have_one(text, classes):
+def test_any_message_and_cause_chain_has_stable_fingerprint(text, classes):
     error = None
     for each in classes:
         made = each(text)
@@ -264,7 +264,7 @@ for call, args in ((charge, ("a7",)), (unpack, ()), (charge, ("a8",)), ({}.__get
 
 
 def run_script(python, place, seed):
-    """Run the script from a folder of its own, under a seed of its own."""
+    """Run the script in the given directory with the given hash seed."""
     place.mkdir()
     (place / "script.py").write_text(SCRIPT)
     ran = subprocess.run(
@@ -274,30 +274,30 @@ def run_script(python, place, seed):
     return ran.stdout.split()
 
 
-def test_it_is_the_same_in_every_process_and_folder(tmp_path):
+def test_fingerprint_is_independent_of_process_and_directory(tmp_path):
     first, second = (run_script(sys.executable, tmp_path / seed, seed) for seed in ("1", "2"))
     assert first == second
     assert first[0] == first[2]
     assert len(set(first)) == 3
 
 
-def test_it_is_the_same_in_every_python(tmp_path):
+def test_fingerprints_match_released_values(tmp_path):
     """Fingerprints are stored, so every Python version and every release must compute these values."""
     released = ["46147fee669c97a8", "28dba25ac90b2bf7", "46147fee669c97a8", "54c99e542d7168e2"]
     assert run_script(sys.executable, tmp_path / "here", "0") == released
 
 
-def test_a_failure_without_an_error_is_one_for_each_class_and_job_type():
+def test_failure_without_exception_has_fingerprint_per_class_and_job_type():
     pairs = [(name, job_type) for name in ("WorkerLost", "TimedOut") for job_type in ("shop.charge", "shop.send")]
     assert len({fingerprint_absence(*pair) for pair in pairs}) == 4
 
 
 @given(st.integers(1, 2**63 - 1))
-def test_what_is_written_is_read_again(number):
+def test_fingerprint_round_trips_through_hex(number):
     assert read_fingerprint(write_fingerprint(number)) == read_fingerprint(number) == number
 
 
 @pytest.mark.parametrize("value", [0, -1, 2**63, True, None, "", "7", "0" * 16, "f" * 16, "x" * 16, "0x000000000000ff"])
-def test_what_is_no_fingerprint_is_refused(value):
+def test_invalid_fingerprint_is_rejected(value):
     with pytest.raises(InvalidOption, match="16 hexadecimal digits"):
         read_fingerprint(value)

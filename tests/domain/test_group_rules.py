@@ -1,4 +1,4 @@
-"""A run group is decided by its counters, its policy and nothing else."""
+"""Deciding a run group's state from its counters and completion policy."""
 
 import pytest
 from hypothesis import given
@@ -60,7 +60,7 @@ COUNTS = st.integers(0, 6)
 
 
 @given(st.tuples(COUNTS, COUNTS, COUNTS, COUNTS), st.sampled_from(CompletionPolicy), st.sampled_from(GroupState))
-def test_a_group_is_never_undecided_without_open_members_nor_failed_with_some_nor_undone(numbers, policy, state):
+def test_group_decision_invariants_hold_for_any_counts(numbers, policy, state):
     still_open, completed, failed, cancelled = numbers
     members = still_open + completed + failed + cancelled
     counted = group(members, completed, failed, cancelled=cancelled, policy=policy, threshold=0.5, state=state)
@@ -91,5 +91,5 @@ def test_a_group_that_is_not_sealed_is_never_decided(completed, failed, policy):
         (group(3, 2, 1), [1, 3]),
     ],
 )
-def test_a_failure_says_what_was_missing(counted, why):
+def test_failure_description_includes_counts_and_threshold(counted, why):
     assert mentions(describe_failure(counted), *why)

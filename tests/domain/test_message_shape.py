@@ -1,4 +1,4 @@
-"""Two messages that differ only in their values have one shape; the examples of the how-to are true."""
+"""Error messages that differ only in their values normalize to the same shape."""
 
 import re
 from datetime import UTC, datetime
@@ -20,7 +20,7 @@ _HEX = st.text(st.sampled_from("0123456789abcdef"), min_size=12, max_size=40).fi
     lambda text: re.search(r"\d", text)
 )
 
-#: A value as messages carry it: two draws of one kind differ in nothing else.
+#: Strategies for the kinds of values that appear in error messages.
 VALUES = {
     "a number": st.one_of(st.integers().map(str), st.floats(allow_nan=False, allow_infinity=False).map(str)),
     "a large number with commas": st.integers(0, 10**12).map("{:,}".format),
@@ -46,7 +46,7 @@ VALUES = {
 
 
 @pytest.mark.parametrize("kind", VALUES)
-def test_values_do_not_count(kind: str):
+def test_values_do_not_affect_shape(kind: str):
     @settings(max_examples=30)
     @given(VALUES[kind], VALUES[kind])
     def check(first: str, second: str) -> None:
@@ -66,7 +66,7 @@ def test_values_do_not_count(kind: str):
         ("the users' table is locked", "the orders' table is locked"),
     ],
 )
-def test_words_count(first: str, second: str):
+def test_words_affect_shape(first: str, second: str):
     assert shape_message(first) != shape_message(second)
 
 
@@ -84,7 +84,7 @@ def test_words_count(first: str, second: str):
         ),
     ],
 )
-def test_one_fault_has_one_shape_in_every_version_of_python(earlier: str, later: str):
+def test_shape_is_the_same_across_python_versions(earlier: str, later: str):
     assert shape_message(earlier) == shape_message(later)
 
 
@@ -92,7 +92,7 @@ def test_only_the_first_line_counts():
     assert shape_message("\n  duplicate key\nDETAIL:  Key (id)=(7)") == "duplicate key"
 
 
-def test_ten_megabytes_cost_no_more_than_a_line():
+def test_only_the_start_of_a_huge_message_is_scanned():
     for text in ("x" * 10_000_000, "'a " * 3_000_000, "/a" * 5_000_000, "1:" * 5_000_000, "a@b." * 2_500_000):
         with mock.patch.object(message_shape, "_shape", wraps=message_shape._shape) as scan:
             assert len(shape_message(text)) <= 300
@@ -104,17 +104,17 @@ def test_any_text_has_a_shape(text: str):
     assert len(shape_message(text)) <= 300
 
 
-def test_the_examples_of_the_page_are_true():
+def test_documented_examples_are_correct():
     rows = re.findall(r"^\| `(.+?)` +\| `(.+?)` +\|$", PAGE.read_text(encoding="utf-8"), re.M)
     assert len(rows) >= 6
     for message, shape in rows:
         assert shape_message(message) == shape
 
 
-def test_an_identifier_is_one_however_it_is_written():
+def test_uuid_has_the_same_shape_in_any_format():
     one = UUID("0d0d6fa0-0000-4000-8000-00000000007f")
     assert len({shape_message(f"no order {each}") for each in (one, one.hex, str(one).upper())}) == 1
 
 
-def test_a_whole_number_as_long_as_an_identifier_leaves_no_sign():
+def test_sign_is_dropped_from_number_as_long_as_an_identifier():
     assert shape_message(f"no such order [-{10**31}]") == shape_message("no such order [0]") == "no such order [#]"

@@ -1,4 +1,4 @@
-"""Misfires: which missed occurrences run, what is told of the others, and that no outage makes a burst."""
+"""Misfire policies: which missed occurrences run, how the rest are reported, and the limit on bursts."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -25,13 +25,13 @@ def hours(decision) -> list[int]:
 
 
 def after_outage(policy: str, now: str = "2026-05-05T13:30Z", **options):
-    """The hourly schedule, last looked at when 10:00 was next."""
+    """Return the decision for an hourly schedule that has been due since 10:00."""
     rule = MisfireRule(MisfirePolicy(policy), grace=GRACE, **options)
     return decide(HOURLY, rule, at("2026-05-05T10:00Z"), at(now))
 
 
 @pytest.mark.parametrize("policy", MisfirePolicy)
-def test_an_occurrence_within_its_grace_runs_under_every_policy_and_nothing_is_told(policy):
+def test_occurrence_within_grace_runs_under_every_policy(policy):
     decision = after_outage(policy, now="2026-05-05T10:05:00Z")
 
     assert decision[:3] == ((Due(at("2026-05-05T10:00Z")),), None, at("2026-05-05T11:00Z"))
@@ -44,28 +44,28 @@ def test_nothing_is_due_before_its_time(policy):
     assert decision[:3] == ((), None, at("2026-05-05T10:00Z"))
 
 
-def test_skip_runs_nothing_that_was_missed_and_says_what_it_was():
+def test_skip_drops_and_reports_missed_occurrences():
     decision = after_outage("skip")
 
     missed = Missed(4, True, at("2026-05-05T10:00Z"), at("2026-05-05T13:00Z"))
     assert decision[:3] == ((), missed, at("2026-05-05T14:00Z"))
 
 
-def test_skip_still_runs_what_is_on_time():
+def test_skip_still_runs_on_time_occurrence():
     decision = after_outage("skip", now="2026-05-05T13:03Z")
 
     assert hours(decision) == [13]
     assert decision.dropped == Missed(3, True, at("2026-05-05T10:00Z"), at("2026-05-05T12:00Z"))
 
 
-def test_run_once_runs_the_last_that_was_missed_and_tells_it_of_all():
+def test_run_once_runs_last_missed_occurrence_with_summary_of_all():
     decision = after_outage("run_once")
 
     missed = Missed(4, True, at("2026-05-05T10:00Z"), at("2026-05-05T13:00Z"))
     assert decision[:3] == ((Due(at("2026-05-05T13:00Z"), True, missed),), None, at("2026-05-05T14:00Z"))
 
 
-def test_run_once_lets_a_run_that_is_on_time_stand_for_what_was_missed():
+def test_run_once_lets_on_time_occurrence_replace_missed_ones():
     decision = after_outage("run_once", now="2026-05-05T13:03Z")
 
     missed = Missed(3, True, at("2026-05-05T10:00Z"), at("2026-05-05T12:00Z"))
@@ -73,7 +73,7 @@ def test_run_once_lets_a_run_that_is_on_time_stand_for_what_was_missed():
     assert decision.dropped is None
 
 
-def test_catch_up_runs_the_latest_up_to_its_count_in_order_and_says_what_it_left():
+def test_catch_up_runs_latest_occurrences_up_to_count_and_reports_rest():
     decision = after_outage("catch_up", count=2)
 
     assert decision.due == (Due(at("2026-05-05T12:00Z"), True), Due(at("2026-05-05T13:00Z"), True))
@@ -88,7 +88,7 @@ def test_catch_up_runs_nothing_that_is_older_than_its_window():
     assert decision.dropped == Missed(2, True, at("2026-05-05T10:00Z"), at("2026-05-05T11:00Z"))
 
 
-def test_catch_up_with_room_for_all_leaves_nothing():
+def test_catch_up_drops_nothing_within_its_limits():
     decision = after_outage("catch_up", now="2026-05-05T13:03Z")
 
     assert [(each.scheduled_for.hour, each.is_missed) for each in decision.due] == [
@@ -97,7 +97,7 @@ def test_catch_up_with_room_for_all_leaves_nothing():
     assert decision.dropped is None
 
 
-def test_catch_up_with_a_window_shorter_than_the_age_of_all_leaves_all():
+def test_catch_up_drops_everything_outside_its_window():
     decision = after_outage("catch_up", window=timedelta(minutes=6))
 
     assert decision.due == ()
@@ -110,7 +110,7 @@ def test_catch_up_with_a_window_shorter_than_the_age_of_all_leaves_all():
     [EVERY_SECOND, Recurrence(every=timedelta(seconds=1), zone="UTC")],
     ids=["cron", "interval"],
 )  # fmt: skip
-def test_ten_years_of_outage_of_an_every_second_schedule_end_in_a_bounded_decision(policy, recurrence):
+def test_decision_is_bounded_after_ten_year_outage(policy, recurrence):
     now = at("2026-05-05T10:00:00Z")
     rule = MisfireRule(policy, grace=timedelta(seconds=1), count=1000, window=timedelta(days=366))
 
@@ -126,7 +126,7 @@ def test_ten_years_of_outage_of_an_every_second_schedule_end_in_a_bounded_decisi
     assert decision.next_run_at <= now + timedelta(seconds=1)
 
 
-def test_a_long_catch_up_goes_on_where_the_last_decision_ended_until_all_are_made():
+def test_long_catch_up_continues_across_decisions():
     rule = MisfireRule(MisfirePolicy.CATCH_UP, grace=timedelta(seconds=1), count=250)
     now, next_run_at = at("2026-05-05T10:00:00Z"), at("2026-05-05T09:00:00Z")
 
@@ -138,12 +138,12 @@ def test_a_long_catch_up_goes_on_where_the_last_decision_ended_until_all_are_mad
         dropped += [decision.dropped] if decision.dropped else []
         next_run_at = decision.next_run_at
 
-    # 250 that were missed, and the two that are not older than their grace
+    # 250 missed occurrences, plus two that are still within the grace period.
     assert made == [now - timedelta(seconds=number) for number in range(251, -1, -1)]
     assert [each.last for each in dropped] == [now - timedelta(seconds=252)]
 
 
-def test_a_schedule_that_has_ended_makes_its_last_and_has_no_next():
+def test_ended_schedule_runs_last_occurrence_and_has_no_next():
     ending = Recurrence(cron="0 * * * *", zone="UTC", end=at("2026-05-05T11:30Z"))
 
     decision = decide(ending, MisfireRule(grace=GRACE), at("2026-05-05T10:00Z"), at("2026-05-06T00:00Z"))
@@ -153,7 +153,7 @@ def test_a_schedule_that_has_ended_makes_its_last_and_has_no_next():
     assert decision.next_run_at is None
 
 
-def test_a_time_that_is_no_occurrence_any_more_is_not_made():
+def test_stored_time_that_no_longer_matches_is_not_run():
     changed = Recurrence(cron="30 * * * *", zone="UTC")
 
     decision = decide(changed, MisfireRule(grace=GRACE), at("2026-05-05T10:00Z"), at("2026-05-05T10:02Z"))
@@ -178,7 +178,7 @@ RULES = st.builds(
     since=MOMENTS,
     outage=st.timedeltas(timedelta(0), timedelta(days=9)),
 )
-def test_every_occurrence_is_made_or_told_exactly_once(expression, rule, since, outage):
+def test_every_occurrence_is_run_or_reported_exactly_once(expression, rule, since, outage):
     recurrence = Recurrence(cron=expression, zone="Europe/Berlin")
     next_run_at = recurrence.next_after(since)
     now = next_run_at + outage
@@ -219,7 +219,7 @@ def test_every_occurrence_is_made_or_told_exactly_once(expression, rule, since, 
          [1000, "2025-05-05 10:00:00", "2026-05-05 12:00:00"]),
     ],
 )  # fmt: skip
-def test_what_was_missed_is_told_in_words(missed, words):
+def test_missed_summary_includes_count_and_range(missed, words):
     assert mentions(missed, *words, "UTC")
     exact = Missed(missed.count, True, missed.first, missed.last)
     assert (str(missed) == str(exact)) is missed.is_exact
@@ -237,7 +237,7 @@ def test_what_was_missed_is_told_in_words(missed, words):
         ({"count": 1001}, "count"),
     ],
 )
-def test_numbers_out_of_bounds_are_refused_by_name(options, field):
+def test_invalid_rule_error_names_the_field(options, field):
     with pytest.raises(InvalidSchedule) as refused:
         MisfireRule(**options)
 

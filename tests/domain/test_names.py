@@ -1,4 +1,4 @@
-"""Names work exactly as they are or are refused: none can reach SQL, a channel or a command line as anything else."""
+"""Validating queue, job type and tenant names, and suggesting close matches for unknown names."""
 
 import pytest
 
@@ -26,19 +26,19 @@ HOSTILE = [
 
 
 @pytest.mark.parametrize("name", [*HOSTILE, "a" * 101, "a:5", "a,b"])
-def test_a_queue_cannot_have_a_name_that_means_something_elsewhere(name):
+def test_unsafe_or_long_queue_name_is_rejected(name):
     with pytest.raises(InvalidName, match=mentioning("queue", 100)):
         check_queue_name(name)
 
 
 @pytest.mark.parametrize("name", [*HOSTILE, "a" * 201])
-def test_a_job_type_cannot_have_a_name_that_means_something_elsewhere(name):
+def test_unsafe_or_long_job_type_name_is_rejected(name):
     with pytest.raises(InvalidName, match=mentioning("job type", 200)):
         check_job_type_name(name)
 
 
 @pytest.mark.parametrize("name", ["", " a", "a ", "a\x00", "a\n", "\ud800", "a" * 101, None, 7])
-def test_a_tenant_cannot_have_a_name_that_cannot_be_shown_or_stored(name):
+def test_unprintable_padded_or_long_tenant_name_is_rejected(name):
     with pytest.raises(InvalidName, match=mentioning("tenant", 100)):
         check_tenant_name(name)
 
@@ -53,7 +53,7 @@ def test_a_job_type_may_have_a_colon_and_two_hundred_characters():
 
 
 @pytest.mark.parametrize("name", ["a'b", 'a"b', "x; DROP TABLE y--", "%s", "two words", "🚀", "\\"])
-def test_a_tenant_may_be_called_anything_that_can_be_shown(name):
+def test_tenant_name_can_be_any_printable_text(name):
     assert check_tenant_name(name) == name
 
 
@@ -63,7 +63,7 @@ def test_a_suggestion_names_the_closest_known_names():
     assert "shop.other" not in suggestion
 
 
-def test_a_suggestion_minds_no_case():
+def test_suggestion_ignores_case():
     suggestion = suggest("queues", ["QUEUES", "LISTEN"])
     assert "QUEUES" in suggestion
     assert "LISTEN" not in suggestion

@@ -1,4 +1,4 @@
-"""Whatever a handler raises, and whatever that does when it is asked, ``judge_error`` makes a verdict to be stored."""
+"""Any exception that a handler raises, however it misbehaves, produces an outcome that can be stored."""
 
 import pytest
 from hypothesis import given
@@ -21,7 +21,7 @@ RULES = (
 
 
 class Raising(Exception):
-    """Every question is answered by an exception that handlers do not expect."""
+    """An exception whose methods and properties all raise."""
 
     def __str__(self):
         raise SystemExit
@@ -43,7 +43,7 @@ class Raising(Exception):
 
 
 class Texts(Exception):
-    """Its text is what it is told."""
+    """An exception whose ``str()`` is the given text."""
 
     def __init__(self, text):
         super().__init__()
@@ -123,7 +123,7 @@ def check(verdict):
 
 @pytest.mark.parametrize("name", ODD)
 @pytest.mark.parametrize("attempt", [1, 3])
-def test_an_error_that_answers_oddly_is_judged_and_can_be_stored(name, attempt):
+def test_misbehaving_exception_has_storable_outcome(name, attempt):
     error = ODD[name]()
     try:
         raise error
@@ -149,7 +149,7 @@ def test_an_error_that_answers_oddly_is_judged_and_can_be_stored(name, attempt):
     attempt=st.integers(1, 32_767),
     snoozes=st.integers(0, 5),
 )
-def test_whatever_an_error_says_its_verdict_can_be_stored(error, attempt, snoozes):
+def test_any_error_message_has_storable_outcome(error, attempt, snoozes):
     verdict = judge(error, attempt=attempt, max_attempts=10, snoozes=snoozes)
 
     check(verdict)

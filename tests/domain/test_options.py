@@ -1,4 +1,4 @@
-"""Options of one job: absurd, naive and contradictory ones are refused before any SQL."""
+"""Validating job options: out-of-range values, naive datetimes, unknown names and contradictions."""
 
 from datetime import UTC, datetime, timedelta, timezone
 from zoneinfo import ZoneInfo
@@ -25,7 +25,7 @@ NOON = datetime(2030, 6, 1, 12, tzinfo=UTC)
 
 
 @pytest.mark.parametrize(("given", "seconds"), [(0, 0), (1.5, 1.5), (timedelta(minutes=2), 120), (10**9, 10**9)])
-def test_a_span_is_a_timedelta_or_seconds(given, seconds):
+def test_duration_accepts_timedelta_or_seconds(given, seconds):
     assert read_duration("delay", given) == seconds
 
 
@@ -46,12 +46,12 @@ def test_a_span_is_a_timedelta_or_seconds(given, seconds):
         pytest.param(10**5000, id="5000 digits"),
     ],
 )
-def test_an_absurd_span_is_refused_by_name(given):
+def test_invalid_duration_error_names_the_option(given):
     with pytest.raises(InvalidOption, match=mentioning("delay")):
         read_duration("delay", given)
 
 
-def test_a_time_keeps_its_instant_whatever_its_zone():
+def test_time_is_preserved_in_any_time_zone():
     tokyo = NOON.astimezone(ZoneInfo("Asia/Tokyo"))
     angeles = NOON.astimezone(ZoneInfo("America/Los_Angeles"))
 
@@ -68,12 +68,12 @@ def test_a_time_keeps_its_instant_whatever_its_zone():
         (datetime.max.replace(tzinfo=timezone(timedelta(hours=-14))), 100),
     ],
 )
-def test_a_naive_or_absurd_time_is_refused(given, message):
+def test_naive_or_out_of_range_time_is_rejected(given, message):
     with pytest.raises(InvalidOption, match=mentioning("run_at", message)):
         read_time("run_at", given)
 
 
-def test_a_moment_is_a_span_a_time_or_open():
+def test_expiry_accepts_duration_datetime_or_none():
     assert read_moment("expires", None) == Instant()
     assert read_moment("expires", 60) == Instant(seconds=60.0)
     assert read_moment("expires", NOON) == Instant(at=NOON)
@@ -87,7 +87,7 @@ def test_a_whole_number_out_of_bounds_is_refused(given):
         read_whole("max_attempts", given, 1, 1000)
 
 
-def test_a_time_out_is_a_timedelta_or_a_number_of_whole_seconds():
+def test_timeout_accepts_timedelta_or_whole_seconds():
     assert read_seconds("timeout", timedelta(minutes=5), 1, 1000) == 300
     assert read_seconds("timeout", 300.0, 1, 1000) == 300
     for given in (0, 1001, 0.5, timedelta(seconds=1.5), True, "5", None):
@@ -105,18 +105,18 @@ def test_a_time_out_is_a_timedelta_or_a_number_of_whole_seconds():
         ("proirity", "priority"),
     ],
 )
-def test_a_word_that_is_no_option_is_told_with_the_one_that_was_meant(word, meant):
+def test_unknown_option_error_suggests_closest_option(word, meant):
     message = describe_unknown(word, OPTION_NAMES)
     assert repr(word) in message
     assert [name for name in OPTION_NAMES if repr(name) in message] == [meant]
 
 
-def test_a_word_that_resembles_no_option_is_told_with_all_of_them():
+def test_unknown_option_without_close_match_lists_all_options():
     assert mentions(describe_unknown("order_id", OPTION_NAMES), *OPTION_NAMES)
 
 
 @pytest.mark.parametrize("given", ["", "a\x00", "a\nb", "\ud800", "x" * 201, 7, b"a"])
-def test_a_text_that_cannot_be_shown_or_stored_is_refused(given):
+def test_empty_unprintable_or_long_text_is_rejected(given):
     with pytest.raises(InvalidOption, match=mentioning("correlation_id", 200)):
         read_text("correlation_id", given)
 
@@ -136,5 +136,5 @@ def test_options_that_contradict_each_other_are_refused(options):
         JobOptions(**options)
 
 
-def test_a_span_and_a_time_are_not_compared_without_the_clock_of_the_database():
+def test_duration_and_datetime_are_not_compared_without_database_clock():
     assert JobOptions(delay=10**9, expires=NOON).expires == NOON

@@ -1,4 +1,4 @@
-"""Strict JSON: every line of docs/reference/payload.md, and what the encoder promises beyond it."""
+"""Payload encoding: every row of the table in docs/reference/payload.md, plus limits and error paths."""
 
 import json
 import uuid
@@ -99,7 +99,7 @@ REFUSED: dict[str, list[object]] = {
     "nesting deeper than 100 levels": [nest(100)],
     "any other object": [Thing(), Thing, object(), len, Ellipsis, 1j],
 }
-#: lines of the table with a test of their own below
+#: Rows of the table that have their own tests below.
 ELSEWHERE = {
     "a `str` subclass such as `SafeString` (not an enum)",
     "a value over the size limit",
@@ -129,17 +129,17 @@ def is_same(left: object, right: object) -> bool:
     return left == right
 
 
-def test_every_line_of_the_page_has_a_case_here_and_no_case_is_undocumented():
+def test_cases_match_rows_of_documented_table():
     assert sorted(rows_of_page()) == sorted([*KEPT, *TYPED, *REFUSED, *ELSEWHERE])
 
 
 @pytest.mark.parametrize("value", pairs(KEPT))
-def test_what_the_page_says_is_kept_is_json_for_the_same_value(value):
+def test_documented_json_values_round_trip(value):
     assert is_same(json.loads(encode_result(value)), value)
 
 
 @pytest.mark.parametrize("value", pairs(REFUSED))
-def test_what_the_page_says_is_refused_is_refused_with_its_path_and_a_hint(value):
+def test_documented_unsupported_values_are_rejected_with_path_and_hint(value):
     with pytest.raises(InvalidPayload) as raised:
         encode({"items": [0, {"price": value}]}, "arguments")
 
@@ -164,7 +164,7 @@ def test_a_safe_string_arrives_as_plain_text():
     assert decoded == {"html": "<b>"}
 
 
-def test_the_path_names_keys_that_are_no_identifiers_in_brackets():
+def test_error_path_puts_non_identifier_keys_in_brackets():
     with pytest.raises(InvalidPayload, match=r"^arguments\.a\['two words'\]\[0\]: "):
         encode_arguments({"a": {"two words": [b""]}})
 
@@ -193,7 +193,7 @@ def test_a_payload_of_exactly_the_limit_is_stored_and_one_byte_more_is_not():
         encode_arguments(fitting, size - 1)
 
 
-def test_a_result_names_its_own_root():
+def test_error_path_of_result_starts_with_result():
     with pytest.raises(InvalidPayload, match=r"^result\[0\]: "):
         encode_result([b""])
 
@@ -210,7 +210,7 @@ json_values = st.recursive(
 
 
 @given(json_values)
-def test_any_json_value_comes_back_the_same(value):
+def test_any_json_value_round_trips(value):
     assert is_same(json.loads(encode_result(value, 10**9)), value)
 
 
@@ -223,11 +223,11 @@ def test_sanitised_text_can_be_stored_and_keeps_its_limit(text, limit):
     assert len(clean) <= limit
 
 
-def test_sanitising_shows_what_was_there():
+def test_sanitising_escapes_nul_and_surrogates():
     assert sanitise_text("a\x00b\udc80c", 100) == r"a\x00b\udc80c"
 
 
-def test_a_long_text_is_cut_with_a_mark_that_says_its_length():
+def test_truncated_text_includes_original_length():
     clean = sanitise_text("x" * 1000, 100)
 
     assert clean.startswith("xxx")

@@ -1,4 +1,4 @@
-"""When a worker counts as alive, and how its queues read."""
+"""Worker liveness, and formatting a worker's queues."""
 
 import pytest
 
@@ -29,5 +29,5 @@ def test_a_worker_is_lost_after_five_heartbeats(age: float, facts: dict[str, obj
         ("x", "x"),
     ],
 )
-def test_queues_read_as_on_the_command_line(queues: object, words: str):
+def test_queues_are_formatted_as_on_command_line(queues: object, words: str):
     assert describe_queues(queues) == words

@@ -1,4 +1,4 @@
-"""How far a job is: what may be told, and the percentage that comes of it."""
+"""Validating job progress and calculating its percentage."""
 
 import math
 from decimal import Decimal
@@ -26,7 +26,7 @@ def test_a_percentage_is_never_below_0_nor_above_100(done, total):
     ("done", "total", "percent"),
     [(0, 7, 0), (1, 4, 25), (7, 7, 100), (9, 7, 100), (5e-324, 1e308, 0), (Decimal("2.5"), 10, 25), (3, None, None)],
 )
-def test_the_percentage_is_what_one_expects(done, total, percent):
+def test_percentage_is_calculated_from_done_and_total(done, total, percent):
     assert make_progress(done, total).percent == percent
 
 
@@ -34,13 +34,13 @@ NOT_AMOUNTS = [-1, math.nan, math.inf, 10**400, "7", b"7", True, [1], object(), 
 
 
 @pytest.mark.parametrize(("argument", "value"), [*product(["done", "total"], NOT_AMOUNTS), ("done", None)])
-def test_what_is_no_amount_is_refused_by_its_name(argument, value):
+def test_invalid_amount_error_names_the_argument(argument, value):
     with pytest.raises(InvalidOption, match=mentioning("progress", argument)) as caught:
         make_progress(**{"done": 1, argument: value})
     assert len(str(caught.value)) < 200
 
 
-def test_a_total_of_nothing_is_refused_and_a_stage_that_is_no_text():
+def test_zero_total_and_non_string_stage_are_rejected():
     with pytest.raises(InvalidOption, match=mentioning("total", 0)):
         make_progress(0, 0)
     with pytest.raises(InvalidOption, match=mentioning("stage", 7)):
@@ -48,12 +48,12 @@ def test_a_total_of_nothing_is_refused_and_a_stage_that_is_no_text():
 
 
 @given(st.text(st.characters(), max_size=500))
-def test_every_stage_can_be_stored_and_none_is_long(text):
+def test_stage_is_sanitised_and_truncated(text):
     stage = make_progress(1, stage=text).stage
     assert len(stage) <= STAGE_LIMIT
     assert "\x00" not in stage
     stage.encode("utf-8")
 
 
-def test_what_is_told_is_kept():
+def test_progress_keeps_given_values():
     assert make_progress(2, 5, "load") == Progress(2.0, 5.0, "load")

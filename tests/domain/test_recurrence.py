@@ -1,4 +1,4 @@
-"""Recurrences: what holds for every expression, zone and instant, against an independent walker; intervals; bounds."""
+"""``Recurrence``: property tests against a reference implementation, intervals, bounds, jitter and previews."""
 
 import re
 from datetime import UTC, datetime, timedelta, timezone
@@ -25,7 +25,7 @@ def at(text: str) -> datetime:
 
 
 def recur(expression: str, zone: str, **policies: str) -> Recurrence:
-    """The recurrence, unless the expression has no date: then the example counts for nothing."""
+    """Build the recurrence, or discard the Hypothesis example if the expression never matches."""
     try:
         return Recurrence(cron=expression, zone=zone, **policies)
     except InvalidSchedule as error:
@@ -35,7 +35,7 @@ def recur(expression: str, zone: str, **policies: str) -> Recurrence:
 
 @BOUNDED
 @given(expression=expressions, place=zones_and_instants(), policies=policies)
-def test_next_previous_and_between_give_what_the_walker_finds(expression, place, policies):
+def test_next_previous_and_between_match_reference_implementation(expression, place, policies):
     zone, instant = place
     recurrence = recur(expression, zone, **policies)
     walker = Walker(expression, zone, **policies)
@@ -56,7 +56,7 @@ def test_next_previous_and_between_give_what_the_walker_finds(expression, place,
 @pytest.mark.extended
 @BOUNDED
 @given(expression=expressions_of_few_times, place=zones_and_instants(), policies=policies)
-def test_a_year_of_any_expression_is_the_walkers_year_forward_and_backward(expression, place, policies):
+def test_a_year_of_occurrences_matches_reference_in_both_directions(expression, place, policies):
     zone, instant = place
     recurrence = recur(expression, zone, **policies)
     last = instant + timedelta(days=400)
@@ -69,7 +69,7 @@ def test_a_year_of_any_expression_is_the_walkers_year_forward_and_backward(expre
 
 @BOUNDED
 @given(expression=expressions, place=zones_and_instants(), policies=policies, share=st.floats(0, 1, exclude_max=True))
-def test_u1_u2_instants_increase_and_are_the_same_from_wherever_it_is_asked(expression, place, policies, share):
+def test_u1_u2_occurrences_increase_and_do_not_depend_on_start_time(expression, place, policies, share):
     zone, instant = place
     recurrence = recur(expression, zone, **policies)
 
@@ -84,7 +84,7 @@ def test_u1_u2_instants_increase_and_are_the_same_from_wherever_it_is_asked(expr
 
 @BOUNDED
 @given(expression=expressions, place=zones_and_instants(), policies=policies)
-def test_u3_each_instant_reads_back_as_a_time_of_the_expression_or_is_the_end_of_a_jump(expression, place, policies):
+def test_u3_each_occurrence_matches_expression_or_ends_a_clock_jump(expression, place, policies):
     zone, instant = place
     recurrence = recur(expression, zone, **policies)
     naive = Recurrence(cron=expression, zone="UTC", day_rule=policies["day_rule"])
@@ -110,7 +110,7 @@ SECONDS = st.sampled_from(["*", "*/7", "0", "59", "10-20/3,45", "1/30"])
     place=zones_and_instants(),
     policies=policies,
 )
-def test_seconds_come_first_and_are_walked_as_well(expression, place, policies):
+def test_expressions_with_seconds_match_reference_implementation(expression, place, policies):
     zone, instant = place
     recurrence = Recurrence(cron=expression, zone=zone, has_seconds=True, **policies)
     found = Walker(expression, zone, has_seconds=True, **policies).between(instant, instant + timedelta(days=2))
@@ -132,7 +132,7 @@ def test_an_interval_keeps_to_its_anchor_in_both_directions(every, anchor, insta
     assert (after - anchor) % every == timedelta(0)
 
 
-def test_an_interval_is_elapsed_time_whatever_the_clocks_of_its_zone_do():
+def test_interval_is_elapsed_time_across_clock_changes():
     recurrence = Recurrence(every=timedelta(hours=6), anchor=at("2026-03-28T12:00Z"), zone="Europe/Berlin")
 
     assert recurrence.list_next(at("2026-03-28T12:00Z"), 3) == [
@@ -148,7 +148,7 @@ def test_an_interval_without_an_anchor_counts_from_its_start_or_from_1970():
     assert started.list_next(at("2020-01-01T00:00Z"), 2) == [at("2026-01-01T09:30Z"), at("2026-01-02T09:30Z")]
 
 
-def test_what_happens_once_is_due_once():
+def test_one_off_recurrence_has_one_occurrence():
     once = Recurrence(at=at("2026-05-05T12:00+02:00"), zone="Europe/Berlin")
 
     assert once.list_next(at("2026-01-01T00:00Z"), 5) == [at("2026-05-05T10:00Z")]
@@ -158,7 +158,7 @@ def test_what_happens_once_is_due_once():
 
 
 @pytest.mark.parametrize("pattern", [{"cron": "0 * * * *"}, {"every": timedelta(hours=1)}], ids=["cron", "every"])
-def test_the_start_counts_and_the_end_does_not(pattern):
+def test_start_is_inclusive_and_end_is_exclusive(pattern):
     recurrence = Recurrence(zone="UTC", start=at("2026-01-01T10:00Z"), end=at("2026-01-01T13:00Z"), **pattern)
     due = [at("2026-01-01T10:00Z"), at("2026-01-01T11:00Z"), at("2026-01-01T12:00Z")]
 
@@ -175,7 +175,7 @@ def test_lists_are_bounded():
     assert len(every_second.list_between(at("2016-01-01T00:00Z"), at("2026-01-01T00:00Z"), 10**9)) == MOST_LISTED
 
 
-def test_an_instant_in_any_zone_is_the_same_instant_and_one_without_a_zone_is_refused():
+def test_aware_time_in_any_zone_is_accepted_and_naive_time_is_rejected():
     daily = Recurrence(cron="0 7 * * *", zone="Europe/Berlin")
     asked = datetime(2026, 6, 1, 12, tzinfo=timezone(timedelta(hours=9)))
 
@@ -187,7 +187,7 @@ def test_an_instant_in_any_zone_is_the_same_instant_and_one_without_a_zone_is_re
 @pytest.mark.parametrize(
     "far", [datetime(1, 1, 1, tzinfo=UTC), datetime(9999, 12, 31, tzinfo=UTC)], ids=["past", "to come"]
 )
-def test_instants_beyond_the_calendar_are_answered_too(far):
+def test_extreme_datetimes_do_not_raise(far):
     daily = Recurrence(cron="0 7 * * *", zone="Europe/Berlin")
 
     after, before = daily.next_after(far), daily.previous_before(far)
@@ -195,7 +195,7 @@ def test_instants_beyond_the_calendar_are_answered_too(far):
     assert before is None or before < far
 
 
-def test_a_jitter_is_the_same_each_time_within_its_bound_and_spreads_schedules_and_occurrences():
+def test_jitter_is_deterministic_bounded_and_well_spread():
     spread = Recurrence(cron="0 * * * *", zone="UTC", jitter=timedelta(minutes=5))
     due = spread.list_next(at("2026-01-01T00:00Z"), 50)
 
@@ -207,7 +207,7 @@ def test_a_jitter_is_the_same_each_time_within_its_bound_and_spreads_schedules_a
     assert Recurrence(cron="0 * * * *", zone="UTC").delay_of(due[0], "a") == timedelta(0)
 
 
-def test_a_jitter_is_the_same_whatever_the_zone_of_the_instant():
+def test_jitter_is_independent_of_time_zone():
     spread = Recurrence(cron="0 * * * *", zone="UTC", jitter=timedelta(minutes=5))
     instant = at("2026-01-01T00:00Z")
 
@@ -239,7 +239,7 @@ def test_a_jitter_is_the_same_whatever_the_zone_of_the_instant():
         ({"cron": "61 * * * *"}, "minute"),
     ],
 )  # fmt: skip
-def test_what_cannot_be_is_refused_with_the_field_named(options, field):
+def test_invalid_option_error_names_the_field(options, field):
     with pytest.raises(InvalidSchedule) as refused:
         Recurrence(**{"zone": "UTC", **options})
 
@@ -247,7 +247,7 @@ def test_what_cannot_be_is_refused_with_the_field_named(options, field):
     assert str(refused.value).startswith(f"{field}: ")
 
 
-def test_words_of_policies_are_stored_as_they_are_compared():
+def test_policy_strings_are_converted_to_enums():
     worded = Recurrence(cron="0 2 * * *", zone="UTC", missing="skip", repeated="both", day_rule="both")
 
     assert worded == Recurrence(
@@ -266,7 +266,7 @@ def times_in(notes):
     return [(when, note and set(re.findall(r"\d+[-:][-:\d]*\d", note))) for when, note in notes]
 
 
-def test_a_preview_shows_local_times_and_what_the_clock_does():
+def test_preview_shows_local_times_and_notes_clock_changes():
     moved = Recurrence(cron="30 2 * * *", zone="America/New_York")
     assert times_in(notes_of(moved, "2026-03-08T06:30Z", 2)) == [
         ("03-06 02:30", ""),
@@ -289,7 +289,7 @@ def test_a_preview_shows_local_times_and_what_the_clock_does():
     ]
 
 
-def test_a_preview_of_a_day_that_was_left_out_names_it():
+def test_preview_notes_a_day_skipped_by_the_time_zone():
     noon = Recurrence(cron="30 0 12 * * *", has_seconds=True, zone="Pacific/Apia")
 
     assert times_in(notes_of(noon, "2011-12-29T23:00Z", 2)[1:]) == [
@@ -299,13 +299,13 @@ def test_a_preview_of_a_day_that_was_left_out_names_it():
     ]
 
 
-def test_what_is_no_occurrence_has_no_note():
+def test_time_that_is_not_an_occurrence_has_no_note():
     daily = Recurrence(cron="30 5 * * *", zone="America/New_York")
 
     assert [each.note for each in daily.describe([at("2026-03-08T07:00Z"), at("2026-03-08T07:30Z")])] == ["", ""]
 
 
-def test_an_occurrence_that_is_now_is_of_the_past():
+def test_preview_lists_current_occurrence_as_past():
     daily = Recurrence(cron="0 7 * * *", zone="UTC")
 
     past, to_come = daily.preview(at("2026-01-05T07:00Z"))
@@ -326,7 +326,7 @@ def test_an_occurrence_that_is_now_is_of_the_past():
         ("*", "Europe/Berlin", "2026-03-29", []),
     ],
 )
-def test_a_step_of_hours_that_the_clock_makes_uneven_has_a_note(hour, zone, day, gaps):
+def test_preview_notes_hour_step_made_uneven_by_clock_change(hour, zone, day, gaps):
     _, to_come = Recurrence(cron=f"0 {hour} * * *", zone=zone).preview(at(f"{day}T00:00Z"))
 
     assert [gap for each in to_come for gap in re.findall(r"\b\d+ h\b", each.note)] == gaps

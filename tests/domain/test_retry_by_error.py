@@ -1,4 +1,4 @@
-"""Policies that look at the error, and what becomes of those that break."""
+"""Retry policies that depend on the error, and the fallback for policies that fail."""
 
 from datetime import timedelta
 from types import SimpleNamespace
@@ -20,14 +20,14 @@ def wait(policy, error=None, attempt=1):
     return wait_after(read_policy(policy), attempt, lambda: 0.5, error)
 
 
-def test_the_nearest_class_of_the_error_chooses_and_all_others_take_the_default():
+def test_most_specific_class_selects_policy_and_others_use_default():
     policy = ByError({Refused: fixed(1), "tests.domain.errors.CardRefused": fixed(2)}, default=fixed(3))
 
     waits = [wait(policy, error).seconds for error in (Refused(), CardRefused(), StolenCard(), ValueError(), None)]
     assert waits == [1, 2, 2, 3, 3]
 
 
-def test_policies_may_be_nested_and_functions():
+def test_policies_can_be_nested_or_functions():
     inner = ByError({StolenCard: lambda attempt: 7}, default=lambda attempt, error: len(str(error)))
     policy = ByError({Refused: inner}, default=fixed(3))
 
@@ -36,13 +36,13 @@ def test_policies_may_be_nested_and_functions():
     assert wait(policy, ValueError()).seconds == 3
 
 
-def test_a_function_is_given_the_attempt_and_where_it_takes_two_the_error():
+def test_function_receives_attempt_and_optionally_error():
     assert wait(lambda attempt: attempt * 10, attempt=3).seconds == 30
     assert wait(lambda attempt, error: timedelta(minutes=attempt), ValueError(), attempt=3).seconds == 180
     assert wait(lambda attempt, error: 5 if error is None else 6).seconds == 5
 
 
-def test_a_method_and_a_callable_object_are_functions_too():
+def test_methods_and_callable_objects_are_accepted():
     class Host:
         def wait(self, attempt):
             return 4
@@ -74,13 +74,13 @@ async def wait_async(attempt):
         SimpleNamespace(delay_seconds=lambda attempt, random, error: 5),
     ],
 )
-def test_what_cannot_be_a_policy_is_refused_when_it_is_declared(policy):
+def test_invalid_policy_is_rejected_at_declaration(policy):
     with pytest.raises(ConfigurationError):
         read_policy(policy)
 
 
 @pytest.mark.parametrize("policies", [{}, [], {ValueError: 5}, {"ValueError": fixed(1)}, {int: fixed(1)}])
-def test_a_choice_that_makes_no_sense_is_refused(policies):
+def test_invalid_by_error_mapping_is_rejected(policies):
     with pytest.raises(ConfigurationError):
         ByError(policies)
 
@@ -102,16 +102,16 @@ def raise_exit(attempt):
         (lambda attempt: timedelta(-1), "seconds"),
     ],
 )
-def test_one_that_breaks_is_replaced_by_exponential_back_off_and_says_so(policy, why):
+def test_broken_policy_falls_back_to_exponential_and_reports_it(policy, why):
     answer = wait(policy, ValueError(), attempt=3)
     assert answer.seconds == Exponential().delay_seconds(3, lambda: 0.5) == 2
     assert mentions(answer.fault, why, "Exponential()")
 
 
 @pytest.mark.parametrize("seconds", [float("inf"), 10**400, timedelta.max])
-def test_no_answer_is_longer_than_a_year(seconds):
+def test_delay_is_capped_at_one_year(seconds):
     assert wait(lambda attempt: seconds) == (LONGEST_DELAY_SECONDS, None)
 
 
-def test_an_error_whose_class_hides_itself_takes_the_policy_of_its_base():
+def test_class_that_blocks_introspection_uses_policy_of_its_base():
     assert wait(ByError({Exception: Delays([9], jitter=0)}), Odd()).seconds == 9

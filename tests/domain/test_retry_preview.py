@@ -1,4 +1,4 @@
-"""What a policy will do, in numbers and in words."""
+"""Previewing a retry policy's delays, and describing the policy."""
 
 import pytest
 from hypothesis import given
@@ -28,7 +28,7 @@ def wait_for_the_bank(attempt):
         (lambda attempt: attempt * 2, [(1, 2, 2), (2, 4, 4), (3, 6, 6)]),
     ],
 )
-def test_the_bounds_of_each_attempt(policy, bounds):
+def test_preview_returns_delay_bounds_for_each_attempt(policy, bounds):
     assert [tuple(each) for each in preview_delays(policy, 3)] == [pytest.approx(each) for each in bounds]
 
 

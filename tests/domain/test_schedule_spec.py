@@ -1,4 +1,4 @@
-"""Definitions of schedules: what is written is read back the same, and whatever is wrong is told by its name."""
+"""Schedule definitions round-trip through JSON, and validation errors name the invalid field."""
 
 import json
 import string
@@ -24,7 +24,7 @@ INSTANT = datetime(2026, 5, 5, 12, tzinfo=UTC)
 names = st.text(string.ascii_lowercase, min_size=1, max_size=8)
 spans = st.integers(1, 86_400)
 MEMBER_WORDS = st.sampled_from(["job", "arguments", "depends_on", "on_failure", "timeout"])
-# a negative zero would not come back as one, and is refused
+# Negative zero doesn't round-trip and is rejected, so avoid generating it.
 FLOATS = st.floats(allow_nan=False, allow_infinity=False).map(lambda number: number + 0.0)
 values = st.recursive(
     st.none() | st.booleans() | st.integers(-(2**70), 2**70) | FLOATS
@@ -88,12 +88,12 @@ def definitions(draw):
 
 
 def as_the_table_has_it(written):
-    """jsonb keeps no order of keys."""
+    """Serialize with sorted keys, because jsonb doesn't preserve key order."""
     return json.dumps(written, sort_keys=True)
 
 
 @given(definitions())
-def test_what_is_written_is_read_back_the_same(given):
+def test_definition_round_trips_through_json(given):
     spec = read_schedule(given)
     written = spec.as_json()
     assert read_schedule(written) == spec
@@ -115,12 +115,12 @@ words = st.sampled_from(WORDS) | names | st.integers() | st.none()
 
 
 @given(st.dictionaries(words, odd, max_size=8))
-def test_hostile_definitions_are_refused_by_the_one_error(given):
+def test_arbitrary_definition_raises_only_invalid_schedule(given):
     refused_or_read(given)
 
 
 @given(st.dictionaries(st.sampled_from(WORDS), odd, max_size=3))
-def test_a_good_definition_with_hostile_words_is_refused_by_the_one_error_or_can_be_stored(given):
+def test_arbitrary_option_values_are_rejected_or_storable(given):
     refused_or_read(BASE | given)
 
 
@@ -134,7 +134,7 @@ def test_a_good_definition_with_hostile_words_is_refused_by_the_one_error_or_can
         ),
     )
 )  # fmt: skip
-def test_hostile_templates_are_refused_by_the_one_error_or_can_be_stored(template):
+def test_arbitrary_template_is_rejected_or_storable(template):
     refused_or_read({"run_group": template, "cron": "@daily", "tz": "UTC"})
 
 
@@ -152,7 +152,7 @@ def refused_or_read(given):
 
 
 @given(values)
-def test_whatever_the_table_has_is_read_or_refused_by_the_one_error(value):
+def test_arbitrary_stored_json_raises_invalid_schedule(value):
     try:
         read_stored(json.dumps(value))
     except InvalidSchedule:
@@ -191,7 +191,7 @@ def test_whatever_the_table_has_is_read_or_refused_by_the_one_error(value):
         ({"jitter": 100, "deadline": 60}, "deadline", "jitter"),
     ],
 )
-def test_what_is_wrong_is_told_by_its_word_with_what_to_write(changes, field, said):
+def test_invalid_option_error_names_field_and_gives_hint(changes, field, said):
     with pytest.raises(InvalidSchedule) as caught:
         read_schedule(BASE | changes)
     assert caught.value.field == field
@@ -227,19 +227,19 @@ def group(**changes):
         ({"on_completed": "x"}, "on_completed"),
     ],
 )
-def test_what_is_wrong_with_a_template_is_told(template, said):
+def test_invalid_template_error_names_the_problem(template, said):
     with pytest.raises(InvalidSchedule) as caught:
         read_schedule(group(**template))
     assert caught.value.field == "run_group"
     caught.match(said)
 
 
-def test_members_that_start_too_late_for_their_own_limit_are_refused_too():
+def test_member_that_could_expire_during_jitter_is_rejected():
     with pytest.raises(InvalidSchedule, match="jitter"):
         read_schedule(group(jobs={"a": {"job": "x", "expires": 60}}) | {"jitter": 60})
 
 
-def test_a_template_puts_each_job_behind_those_it_waits_for():
+def test_template_orders_jobs_after_their_dependencies():
     jobs = {"c": {"job": "x", "depends_on": ["b", "b"]}, "b": {"job": "x", "depends_on": "a"}, "a": {"job": "x"}}
     target = read_schedule(group(jobs=jobs)).target
     assert isinstance(target, GroupTemplate)
@@ -254,7 +254,7 @@ def test_defaults_are_written_out_so_that_a_later_release_changes_no_schedule():
     }  # fmt: skip
 
 
-def test_an_option_that_is_left_out_is_left_to_the_job_type():
+def test_omitted_option_defers_to_job_type():
     target = read_schedule(BASE).target
     assert isinstance(target, JobPlan)
     assert target.options(tenant="acme").queue is None
@@ -273,7 +273,7 @@ def test_an_option_that_is_left_out_is_left_to_the_job_type():
         {"job": None, "run_group": {"jobs": {"a": {"job": "a.b", "depends_on": ["\udc00" * 5000]}}}},
     ],
 )
-def test_what_cannot_be_shown_is_told_in_a_line_that_can(words):
+def test_error_for_unprintable_or_huge_key_is_short_and_encodable(words):
     with pytest.raises(InvalidSchedule) as refused:
         read_schedule({"job": "a.b", "cron": "0 7 * * *", "tz": "UTC", **words})
 
@@ -286,6 +286,6 @@ def test_a_zone_may_be_given_as_an_object_and_is_kept_by_its_name(zone, name):
     assert read_schedule({**BASE, "tz": zone}).as_json()["tz"] == name
 
 
-def test_a_time_without_an_offset_is_refused_with_the_one_to_write():
+def test_naive_time_error_suggests_time_with_offset():
     with pytest.raises(InvalidSchedule, match=mentioning("Europe/Berlin", "2026-07-01T18:00:00+02:00")):
         read_schedule({**BASE, "cron": None, "at": "2026-07-01T18:00"})

@@ -1,4 +1,4 @@
-"""Schedules in plain English: when they are due, what they run, by which policies."""
+"""Plain English descriptions of a schedule's timing, target and policies."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -34,7 +34,7 @@ def spec(**words):
         ({"at": "2026-12-24T18:00+01:00", "tz": "Europe/Berlin"}, "Once, at 2026-12-24 17:00:00 UTC"),
     ],
 )
-def test_when_it_is_due_is_one_sentence(words, told):
+def test_timing_is_described_in_one_sentence(words, told):
     assert describe_when(spec(**words).recurrence) == told
 
 
@@ -48,11 +48,11 @@ def test_when_it_is_due_is_one_sentence(words, told):
         (timedelta(days=1, seconds=1), "1 d 1 s"),
     ],
 )
-def test_a_span_is_told_exactly(span, told):
+def test_duration_is_described_exactly(span, told):
     assert describe_span(span) == told
 
 
-def test_what_runs_is_a_job_type_or_a_run_group():
+def test_target_is_described_as_job_type_or_run_group():
     jobs = {"a": {"job": "shop.load"}, "b": {"job": "shop.send", "depends_on": ["a"]}}
     assert describe_target(spec(**CRON)) == "shop.report"
     assert numbers_in(describe_target(spec(**CRON, run_group={"jobs": jobs}))) == [2]
@@ -68,7 +68,7 @@ def test_what_runs_is_a_job_type_or_a_run_group():
         ({"misfire": "catch_up", "catch_up_count": 1, "catch_up_window": 3_600}, ["1 min", "1 h"]),
     ],
 )
-def test_a_misfire_policy_says_when_and_what(options, values):
+def test_misfire_description_includes_its_limits(options, values):
     assert mentions(describe_misfire(spec(**CRON, **options).misfire), *values)
 
 

@@ -1,4 +1,4 @@
-"""docs/reference/schedules.md says what is so: its examples are read from the page and tried."""
+"""Check the examples, defaults and limits in docs/reference/schedules.md against the code."""
 
 import re
 from datetime import datetime, timedelta
@@ -20,7 +20,7 @@ PAGE = (Path(__file__).parents[2] / "docs/reference/schedules.md").read_text(enc
 
 
 def rows(*titles: str) -> list[list[str]]:
-    """The cells of all tables with these titles."""
+    """Return the rows of all tables with these column headings."""
     header = "| " + " | ".join(titles) + " |"
     found = []
     for table in PAGE.split(header)[1:]:
@@ -35,7 +35,7 @@ def code(cell: str) -> list[str]:
 
 
 @pytest.mark.parametrize("row", rows("Expression", "Time zone", "Options", "After", "Next runs"), ids=" ".join)
-def test_an_example_is_due_when_the_page_says(row):
+def test_documented_next_runs_are_correct(row):
     (cron,), (zone,), (asked,), due = code(row[0]), code(row[1]), code(row[3]), code(row[4])
     policies = dict(policy.split("=") for policy in code(row[2]))
     expected = [datetime.fromisoformat(each) for each in due]
@@ -44,19 +44,19 @@ def test_an_example_is_due_when_the_page_says(row):
 
 
 @pytest.mark.parametrize("row", rows("Expression", "Description"), ids=" ".join)
-def test_an_expression_has_the_words_of_the_page(row):
+def test_documented_descriptions_are_correct(row):
     assert describe_cron(parse_cron(*code(row[0]))) == row[1]
 
 
 @pytest.mark.parametrize("row", rows("Expression", "Error"), ids=" ".join)
-def test_an_expression_is_refused_as_the_page_says(row):
+def test_documented_error_messages_are_correct(row):
     with pytest.raises(InvalidSchedule) as refused:
         parse_cron(*code(row[0]))
 
     assert str(refused.value) == row[1]
 
 
-def test_every_word_for_a_policy_is_on_the_page():
+def test_every_policy_value_is_documented():
     for word in (*DayRule, *MissingTime, *RepeatedTime, *MisfirePolicy):
         assert f"`{word.value}`" in PAGE
     defaults = Recurrence(cron="* * * * *", zone="UTC")
@@ -64,13 +64,13 @@ def test_every_word_for_a_policy_is_on_the_page():
     assert MisfireRule().policy == "run_once"
 
 
-def test_the_aliases_are_those_of_the_page():
+def test_every_alias_is_documented():
     text = " ".join(PAGE.split())
     for alias, expression in ALIASES.items():
         assert re.search(rf"`{alias}`[^(]*\(`{re.escape(expression)}`\)", text), alias
 
 
-def test_the_numbers_of_misfires_are_those_of_the_page():
+def test_documented_misfire_defaults_and_limits_are_correct():
     rule = MisfireRule()
     assert (rule.grace, rule.count, rule.window) == (timedelta(minutes=1), 10, timedelta(days=1))
     assert f"{MOST_DUE} occurrences" in PAGE
@@ -91,7 +91,7 @@ OUTAGES = rows("Policy", "Runs", "Recorded as missed", "In `ctx.occurrence.misse
 
 
 @pytest.mark.parametrize("row", OUTAGES, ids=" ".join)
-def test_an_outage_ends_as_the_page_says(row):
+def test_documented_outage_examples_are_correct(row):
     policy, _, count = row[0].partition(", count ")
     hourly = Recurrence(cron="0 * * * *", zone="UTC")
     rule = MisfireRule(MisfirePolicy(*code(policy)), grace=timedelta(minutes=5), count=int(count or 10))
@@ -109,13 +109,13 @@ def test_an_outage_ends_as_the_page_says(row):
 WORD_ROWS = rows("Option", "Default", "Description")
 
 
-def test_the_words_of_a_definition_are_on_the_page_in_their_order():
+def test_every_option_is_documented_in_order():
     told = [code(row[0])[0] for row in WORD_ROWS]
     assert told == [*WORDS, "jobs", "completion", "on_completed", "on_failed", "on_ended"]
     assert set(read_template({"jobs": {"a": {"job": "x"}}, **CALLBACKS}).as_json()) == {"jobs", *CALLBACKS}
 
 
-def test_the_defaults_of_a_definition_are_those_of_the_page():
+def test_documented_option_defaults_are_correct():
     stored = read_schedule({"job": "x", "cron": "* * * * *", "tz": "UTC"}).as_json()
     told = {code(row[0])[0]: code(row[1]) for row in WORD_ROWS[: len(WORDS)]}
     given = {"job", "cron", "tz"}
@@ -137,7 +137,7 @@ def test_the_defaults_of_a_definition_are_those_of_the_page():
         ("deadline", timedelta(days=366), timedelta(days=366, seconds=1)),
     ],
 )
-def test_a_word_may_be_at_the_bounds_of_the_page_and_not_beyond(word, allowed, refused):
+def test_documented_option_bounds_are_enforced(word, allowed, refused):
     words = {"job": "x", "every": 60, "tz": "UTC"}
     read_schedule({**words, word: allowed})
     with pytest.raises(InvalidSchedule):

@@ -1,4 +1,4 @@
-"""The table of legal moves makes sense as a whole: nothing leaves the end, nothing is stuck before it."""
+"""Consistency of the job state machine: its legal transitions, final states and stored values."""
 
 import pytest
 
@@ -25,7 +25,7 @@ def reachable(start: JobState) -> set[JobState]:
     return seen
 
 
-def test_every_state_is_live_or_finished_and_only_completed_leads_nowhere():
+def test_every_state_is_live_or_finished_and_only_completed_is_final():
     assert set(TRANSITIONS) == set(JobState) - {JobState.COMPLETED}
     assert {JobState.COMPLETED, JobState.CANCELLED, JobState.EXPIRED, JobState.DEAD} == FINISHED_STATES
     assert set(JobState) == LIVE_STATES | FINISHED_STATES
@@ -37,7 +37,7 @@ def test_from_every_live_state_a_job_can_still_run_and_complete(state):
 
 
 @pytest.mark.parametrize("state", sorted(FINISHED_STATES))
-def test_every_end_is_reached_from_somewhere(state):
+def test_every_finished_state_is_reachable(state):
     assert any(state in targets for targets in TRANSITIONS.values())
 
 
@@ -58,19 +58,19 @@ def test_every_waiting_job_can_be_cancelled_and_can_expire(state):
     assert is_legal(state, JobState.EXPIRED)
 
 
-def test_a_completed_job_is_final_and_the_other_ends_lead_back_to_the_queue_or_to_what_they_wait_for():
+def test_finished_states_other_than_completed_can_be_redriven():
     assert not any(is_legal(JobState.COMPLETED, target) for target in JobState)
     for end in FINISHED_STATES - {JobState.COMPLETED}:
         back = {JobState.PENDING, JobState.SCHEDULED, JobState.BLOCKED}
         assert {target for target in LIVE_STATES if is_legal(end, target)} == back
 
 
-def test_a_dead_letter_can_be_discarded_and_no_other_end_becomes_another_one():
+def test_only_transition_between_finished_states_is_dead_to_cancelled():
     moves = {(end, target) for end in FINISHED_STATES for target in FINISHED_STATES if is_legal(end, target)}
     assert moves == {(JobState.DEAD, JobState.CANCELLED)}
 
 
-def test_a_job_that_failed_lost_its_worker_or_ran_out_of_time_spends_an_attempt_and_others_do_not():
+def test_outcomes_that_count_as_an_attempt():
     assert set(Outcome) - UNCOUNTED_OUTCOMES == {
         Outcome.COMPLETED, Outcome.FAILED, Outcome.TIMED_OUT, Outcome.CANCELLED, Outcome.LOST,
     }  # fmt: skip
@@ -81,8 +81,8 @@ def test_labels_are_plain_words():
     assert (Outcome.TIMED_OUT.label, ParkedReason.UNKNOWN_TYPE.label) == ("timed_out", "unknown type")
 
 
-def test_the_numbers_stand_in_tables_and_never_change():
-    """They are in rows of every installation, in the text of the statements and in CHECK constraints."""
+def test_stored_enum_values_never_change():
+    """These values appear in existing rows, SQL statements and CHECK constraints."""
     assert {state.name: int(state) for state in JobState} == {
         "PENDING": 0, "RUNNING": 1, "SCHEDULED": 2, "BLOCKED": 3, "PARKED": 4,
         "COMPLETED": 10, "CANCELLED": 11, "EXPIRED": 12, "DEAD": 13,

@@ -1,4 +1,4 @@
-"""A policy that is kept with a job comes back as it was, and nothing else does."""
+"""Serializing a retry policy into a job's headers, and rejecting invalid stored policies."""
 
 import json
 from contextlib import suppress
@@ -30,12 +30,12 @@ PLAIN = st.one_of(
 
 
 @given(PLAIN)
-def test_a_plain_policy_comes_back_as_it_was(policy):
+def test_plain_policy_round_trips(policy):
     assert from_json(json.loads(json.dumps(as_json(policy)))) == policy
 
 
 @given(PLAIN, PLAIN, PLAIN)
-def test_a_choice_by_error_comes_back_with_the_names_of_its_classes(first, second, default):
+def test_by_error_round_trips_with_dotted_class_names(first, second, default):
     stored = json.loads(json.dumps(as_json(ByError({CardRefused: first, "a.B": second}, default))))
     assert from_json(stored) == ByError({"tests.domain.errors.CardRefused": first, "a.B": second}, default)
     back = wait_after(from_json(stored), 3, lambda: 0.5, CardRefused())
@@ -48,12 +48,12 @@ class Own:
 
 
 @pytest.mark.parametrize("policy", [Own(), lambda attempt: 5, ByError({ValueError: lambda attempt: 5}), 30, None])
-def test_what_cannot_be_kept_is_refused_with_what_can(policy):
+def test_unserializable_policy_error_lists_supported_policies(policy):
     with pytest.raises(InvalidOption, match="Exponential"):
         write_retry(policy)
 
 
-def test_choices_within_choices_are_kept_to_a_depth():
+def test_by_error_nesting_depth_is_limited():
     policy = ByError({"a.B": Constant(1)})
     for _ in range(3):
         policy = ByError({"a.B": policy})
@@ -82,7 +82,7 @@ def test_choices_within_choices_are_kept_to_a_depth():
         {"kind": "by_error", "rules": [["os.system(1)", {"kind": "constant", "seconds": 1}]], "default": {}},
     ],
 )
-def test_what_is_no_policy_is_not_read_as_one(stored):
+def test_invalid_stored_policy_raises_configuration_error(stored):
     with pytest.raises(ConfigurationError):
         find_stored_policy(json.dumps({RETRY_HEADER: stored}))
 
@@ -99,10 +99,10 @@ ANYTHING = st.recursive(
 
 
 @given(ANYTHING)
-def test_whatever_stands_there_is_a_policy_or_one_kind_of_error(value):
+def test_arbitrary_stored_value_raises_only_configuration_error(value):
     with suppress(ConfigurationError):
         assert isinstance(find_stored_policy(json.dumps({RETRY_HEADER: value})), RetryPolicy | None)
 
 
-def test_the_project_sees_its_own_headers_alone():
+def test_internal_headers_are_hidden():
     assert hide_own({"language": "de", RETRY_HEADER: {"kind": "constant"}}) == {"language": "de"}

@@ -1,4 +1,4 @@
-"""Time zones of schedules: places of the IANA database, and nothing that only looks like one."""
+"""Schedules accept UTC and IANA location names as time zones, but not offsets or abbreviations."""
 
 from zoneinfo import available_timezones
 
@@ -10,7 +10,7 @@ from tests.messages import mentions
 
 
 @pytest.mark.parametrize("name", ["UTC", "Europe/Berlin", "America/Argentina/Buenos_Aires", "Africa/Johannesburg"])
-def test_a_place_and_utc_are_zones(name):
+def test_iana_location_and_utc_are_accepted(name):
     assert find_zone(name).key == name
 
 
@@ -38,7 +38,7 @@ def test_a_place_and_utc_are_zones(name):
         (60, "'Europe/Berlin'"),
     ],
 )
-def test_everything_else_is_refused_with_what_to_write(name, hint):
+def test_other_names_are_rejected_with_a_hint(name, hint):
     with pytest.raises(InvalidSchedule) as refused:
         find_zone(name)
 
@@ -47,7 +47,7 @@ def test_everything_else_is_refused_with_what_to_write(name, hint):
     assert ("IANA" in refused.value.reason) is (hint == "IANA"), "the general advice is the last resort"
 
 
-def test_all_places_of_this_machine_are_zones_and_no_offset_is():
+def test_zone_list_has_installed_locations_and_no_offsets():
     assert len(list_zones()) > 400
     assert list_zones() <= available_timezones()
     assert not [name for name in list_zones() if name.startswith("Etc/") or "GMT" in name]

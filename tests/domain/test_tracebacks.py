@@ -1,4 +1,4 @@
-"""Tracebacks are those of Python, also the second time, and whatever led to the error."""
+"""Formatted tracebacks match Python's own output, including cached stacks and chained exceptions."""
 
 import logging
 import sys
@@ -90,7 +90,7 @@ ERRORS = [
 
 
 @pytest.mark.parametrize("call", ERRORS, ids=lambda call: call[0].__name__)
-def test_it_is_what_python_writes_the_first_time_and_later(call):
+def test_output_matches_python_before_and_after_caching(call):
     for _ in range(2):
         error = raised(*call)
         assert format_traceback(error) == "".join(format_exception(error))
@@ -100,7 +100,7 @@ def test_an_error_that_was_never_raised_has_no_stack():
     assert format_traceback(ValueError("made")) == "ValueError: made\n"
 
 
-def test_a_chain_that_is_too_long_is_left_to_python():
+def test_very_long_chain_matches_python():
     error = ValueError(0)
     for number in range(1, 40):
         following = ValueError(number)
@@ -109,7 +109,7 @@ def test_a_chain_that_is_too_long_is_left_to_python():
     assert format_traceback(error) == "".join(format_exception(error))
 
 
-def test_two_ways_to_one_line_and_two_columns_of_one_line_are_told_apart():
+def test_calls_in_different_columns_of_one_line_are_distinguished():
     def either(first, second):
         return fail(first) if first else fail(second)
 
@@ -119,7 +119,7 @@ def test_two_ways_to_one_line_and_two_columns_of_one_line_are_told_apart():
     assert format_traceback(left) != format_traceback(right)
 
 
-def test_only_so_many_stacks_are_remembered_and_one_that_was_forgotten_is_read_anew():
+def test_stack_cache_is_bounded_and_evicted_stack_is_read_again():
     read = []
     memory = StackMemory(lambda traceback: read.append(traceback) or traceback.tb_next.tb_frame.f_code.co_filename)
     failures = []

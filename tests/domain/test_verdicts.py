@@ -1,4 +1,4 @@
-"""How a handler ended becomes a verdict: what is recorded, and where the job goes."""
+"""Turning a handler's return value, exception or interruption into an outcome and the job's next state."""
 
 import math
 from datetime import timedelta
@@ -78,13 +78,13 @@ def test_none_stores_no_result_and_gives_no_reason():
 
 
 @pytest.mark.parametrize("value", [object(), {1}, b"x", "x" * 101, float("nan"), "\x00", {"a": {"b": 1j}}])
-def test_work_whose_result_cannot_be_stored_is_done_all_the_same_and_the_reason_says_why(value):
+def test_unstorable_result_completes_job_with_a_reason(value):
     verdict = judge_result(claim(), value, 500, 100)
     assert (verdict.outcome, verdict.next_state, verdict.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)
     assert mentions(verdict.reason, "result")
 
 
-def test_an_error_with_attempts_left_waits_for_the_policy_and_keeps_the_error():
+def test_error_with_attempts_left_schedules_retry_and_is_recorded():
     verdict = judge(ValueError("no such order"))
     assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 30)
     assert (verdict.error.error_class, verdict.error.message) == ("builtins.ValueError", "no such order")
@@ -100,28 +100,28 @@ def test_an_error_on_the_last_attempt_makes_a_dead_letter(attempt):
 
 
 @pytest.mark.parametrize("error", [SystemExit(0), KeyboardInterrupt(), GeneratorExit(), BaseException()])
-def test_whatever_is_raised_is_a_failure_of_the_job(error):
+def test_any_base_exception_fails_the_job(error):
     assert judge(error).outcome is Outcome.FAILED
 
 
-def test_a_snooze_waits_and_is_no_failure_even_on_the_last_attempt():
+def test_snooze_is_not_a_failure_even_on_last_attempt():
     verdict = judge(Snooze(90, "not yet"), attempt=3)
     assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.SNOOZED, JobState.SCHEDULED, 90)
     assert (verdict.error, verdict.reason) == (None, "not yet")
 
 
-def test_a_cancel_ends_the_job_and_is_no_failure():
+def test_cancel_finishes_job_without_error():
     verdict = judge(Cancel("order was withdrawn"))
     assert (verdict.outcome, verdict.next_state) == (Outcome.CANCELLED, JobState.CANCELLED)
     assert (verdict.error, verdict.reason) == (None, "order was withdrawn")
 
 
-def test_a_reason_may_be_anything_such_as_the_error_that_was_caught():
+def test_non_string_reason_is_converted_to_text():
     verdict = judge(Cancel(LookupError("no such order")))
     assert (verdict.outcome, verdict.reason) == (Outcome.CANCELLED, "no such order")
 
 
-def test_a_retry_chooses_its_delay_or_leaves_it_to_the_policy():
+def test_retry_uses_its_own_delay_or_the_policy():
     assert judge(Retry(after=5)).delay_seconds == 5
     assert judge(Retry()).delay_seconds == 30
     assert judge(Retry(after=0)).next_state is JobState.PENDING
@@ -143,32 +143,32 @@ def test_a_retry_on_the_last_attempt_is_a_dead_letter_with_its_reason():
     ],
     ids=lambda value: str(value)[:20],
 )
-def test_a_delay_that_no_date_can_take_is_bounded(given_delay, seconds):
+def test_snooze_delay_is_capped_at_one_year(given_delay, seconds):
     verdict = judge(Snooze(given_delay))
     assert (verdict.delay_seconds, verdict.next_state) == (seconds, JobState.SCHEDULED)
 
 
 @pytest.mark.parametrize("given_delay", [-5, 0, 0.5, float("nan"), "soon", None, True, timedelta(0)], ids=str)
-def test_a_snooze_is_a_second_at_least_or_an_error_in_the_handler(given_delay):
+def test_snooze_rejects_invalid_or_subsecond_delay(given_delay):
     with pytest.raises(ValueError, match=mentioning("Snooze", repr(given_delay))):
         Snooze(given_delay)
 
 
 @pytest.mark.parametrize("given_delay", [-5, float("nan"), "soon", False, timedelta(-1)], ids=str)
-def test_a_retry_waits_a_number_of_seconds_or_is_an_error_in_the_handler(given_delay):
+def test_retry_rejects_invalid_delay(given_delay):
     with pytest.raises(ValueError, match=mentioning("Retry", repr(given_delay))):
         Retry(given_delay)
 
 
 @pytest.mark.parametrize("answer", [-5, float("nan"), "soon", None], ids=str)
-def test_a_retry_policy_that_answers_nonsense_is_replaced_by_exponential_back_off_and_the_reason_says_so(answer):
+def test_invalid_policy_delay_falls_back_to_exponential_with_a_reason(answer):
     policy = SimpleNamespace(delay_seconds=lambda attempt, random: answer)
     verdict = judge_error(claim(), ValueError(), 500, policy, choose=lambda: 0.5)
     assert (verdict.delay_seconds, verdict.next_state) == (0.5, JobState.SCHEDULED)
     assert mentions(verdict.reason, "seconds", "Exponential()")
 
 
-def test_a_loss_spends_an_attempt_and_the_last_one_makes_a_dead_letter():
+def test_lost_job_is_retried_or_dead_on_last_attempt():
     back = judge_loss(lapsed(attempt=1), 12.5)
     assert back[:5] == (7, 70, Outcome.LOST, JobState.SCHEDULED, 12.5)
     dead = judge_loss(lapsed(attempt=3), 12.5)
@@ -177,7 +177,7 @@ def test_a_loss_spends_an_attempt_and_the_last_one_makes_a_dead_letter():
     assert dead.error[:3] == ("django_pgbroker.WorkerLost", dead.reason, None)
 
 
-def test_a_job_whose_child_process_died_has_spent_an_attempt_and_says_how_the_child_ended():
+def test_child_process_death_uses_an_attempt_and_records_exit_status():
     back = judge_child_death(claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30, jitter=0))
     assert back[:6] == (7, 70, Outcome.LOST, JobState.SCHEDULED, 30, 500)
     assert "by signal 9 (SIGKILL)" in back.reason
@@ -187,7 +187,7 @@ def test_a_job_whose_child_process_died_has_spent_an_attempt_and_says_how_the_ch
     assert dead.error[:3] == ("django_pgbroker.WorkerLost", dead.reason, None)
 
 
-def test_failures_without_an_error_are_one_fault_a_job_type_however_they_are_found():
+def test_lost_and_timed_out_jobs_have_fingerprints_per_job_type():
     sweep = judge_loss(lapsed(attempt=1), 1).error
     same, other = (
         judge_child_death(claim(), "with status 0", 5, Constant(1), job_type=name).error
@@ -200,16 +200,16 @@ def test_failures_without_an_error_are_one_fault_a_job_type_however_they_are_fou
 
 
 @pytest.mark.parametrize("kind", [StopKind.CANCELLED, StopKind.DRAINING, StopKind.LOST])
-def test_what_was_asked_to_end_is_no_error(kind):
+def test_requested_stop_records_no_error(kind):
     assert judge_stop(claim(), Stop(kind, "as asked"), 5, Constant(1), job_type="a.a").error is None
 
 
-def test_an_error_that_a_time_out_made_is_kept():
+def test_exception_caused_by_timeout_is_recorded():
     stop = Stop(StopKind.TIMED_OUT, "too long")
     assert judge_stop(claim(), stop, 5, Constant(1), error=ValueError("x")).error.error_class == "builtins.ValueError"
 
 
-def test_a_loss_leaves_an_error_of_one_kind_for_each_job_type():
+def test_expired_lease_and_child_death_share_a_fingerprint():
     first, second = (
         judge_loss(lapsed(attempt=1), 12.5),
         judge_child_death(claim(attempt=1), "by signal 9 (SIGKILL)", 500, Constant(30), job_type=lapsed(1).job_type),
@@ -219,7 +219,7 @@ def test_a_loss_leaves_an_error_of_one_kind_for_each_job_type():
     assert first.error.fingerprint != judge_loss(lapsed(1)._replace(job_type="other"), 0).error.fingerprint
 
 
-def test_a_job_that_killed_its_workers_often_enough_waits_in_quarantine_while_attempts_are_left():
+def test_job_that_repeatedly_kills_workers_is_quarantined_if_attempts_remain():
     job = lapsed(attempt=2)._replace(deaths=1)
     assert judge_loss(job, 12.5, 3).next_state is JobState.SCHEDULED
     parked = judge_loss(job, 12.5, 2)
@@ -236,14 +236,14 @@ def test_a_job_that_killed_its_workers_often_enough_waits_in_quarantine_while_at
 
 
 @pytest.mark.parametrize("attempt", [1, 3])
-def test_a_loss_before_the_job_began_sends_it_back_at_once_and_never_to_the_dead_letters(attempt):
+def test_job_lost_before_starting_is_pending_again_and_never_dead(attempt):
     back = judge_loss(lapsed(attempt, has_begun=False), 12.5)
     assert back[:5] == (7, 70, Outcome.LOST, JobState.PENDING, 0)
     assert back.reason not in (None, judge_loss(lapsed(attempt), 12.5).reason)
     assert back.error is None
 
 
-def test_what_never_began_or_was_interrupted_is_pending_again():
+def test_released_or_interrupted_job_is_pending_again():
     assert release(claim())[:4] == (7, 70, Outcome.RELEASED, JobState.PENDING)
     interrupted = interrupt(claim(), "deploy")
     assert (interrupted.outcome, interrupted.next_state, interrupted.reason) == (
@@ -252,7 +252,7 @@ def test_what_never_began_or_was_interrupted_is_pending_again():
 
 
 @pytest.mark.parametrize(("times", "most", "next_state"), [(2, None, "PENDING"), (1, 2, "PENDING"), (2, 2, "DEAD")])
-def test_what_was_interrupted_as_often_as_allowed_is_dead_the_next_time(times, most, next_state):
+def test_exceeding_interruption_limit_makes_dead_letter(times, most, next_state):
     verdict = interrupt(claim(interruptions=times), "deploy", most)
     assert (verdict.outcome, verdict.next_state) == (Outcome.INTERRUPTED, JobState[next_state])
     assert "deploy" in verdict.reason
@@ -270,7 +270,7 @@ class Hostile(Exception):
 
 
 @pytest.mark.parametrize("text", ["\x00", "\ud800", "x" * 1_000_000, None, 42])
-def test_an_error_is_recorded_whatever_its_text_does(text):
+def test_error_with_unstorable_message_is_recorded(text):
     record = record_error(Hostile(text))
     for kept, limit in ((record.message, MESSAGE_LIMIT), (record.traceback, TRACEBACK_LIMIT)):
         assert 0 < len(kept) <= limit
@@ -301,7 +301,7 @@ def test_a_reason_of_any_length_is_kept_within_its_limit():
     attempt=st.integers(1, 32_767),
     max_attempts=st.integers(1, 1000),
 )
-def test_every_verdict_is_a_legal_move_with_a_bounded_delay_and_storable_texts(error, attempt, max_attempts):
+def test_every_outcome_has_legal_state_bounded_delay_and_storable_text(error, attempt, max_attempts):
     verdict = judge(error, attempt=attempt, max_attempts=max_attempts)
     assert is_legal(JobState.RUNNING, verdict.next_state)
     assert 0 <= verdict.delay_seconds <= YEAR

@@ -1,4 +1,4 @@
-"""Wall times and instants: where clocks change, and what a wall time means that is missing or comes twice."""
+"""Finding a time zone's clock changes, and resolving missing and repeated local times."""
 
 from datetime import UTC, datetime, timedelta
 from itertools import islice
@@ -42,16 +42,14 @@ def hours(number: float) -> timedelta:
         ("Africa/Johannesburg", 2026, [("2026-07-01T00:00Z", 2, 2)]),
     ],
 )  # fmt: skip
-def test_the_changes_of_a_year_are_found_to_the_second_and_a_quiet_year_has_one_that_changes_nothing(
-    zone, year, expected
-):
+def test_clock_changes_are_exact_and_year_without_any_has_placeholder(zone, year, expected):
     assert list(list_changes(zone, year)) == [
         (at(when), hours(before), hours(after)) for when, before, after in expected
     ]
 
 
 def test_a_change_at_the_turn_of_a_year_is_found_once():
-    # Bangladesh left its only summer time as the year 2009 ended
+    # Bangladesh ended its only period of daylight saving time at the end of 2009.
     changes = [change for year in (2008, 2009, 2010) for change in list_changes("Asia/Dhaka", year)]
 
     assert [change.at for change in changes if change.before != change.after] == [
@@ -61,7 +59,7 @@ def test_a_change_at_the_turn_of_a_year_is_found_once():
 
 @settings(max_examples=80, deadline=None)
 @given(zone=st.sampled_from(sorted(list_zones())), year=st.integers(1975, 2060), share=st.floats(0, 1))
-def test_in_every_zone_a_stretch_has_the_offset_that_zoneinfo_says(zone, year, share):
+def test_stretch_offsets_match_zoneinfo_in_every_zone(zone, year, share):
     stretches = list(islice(stretches_from(zone, datetime(year, 1, 1, tzinfo=UTC)), 4))
 
     for stretch in stretches:
@@ -74,7 +72,7 @@ def test_in_every_zone_a_stretch_has_the_offset_that_zoneinfo_says(zone, year, s
 
 @settings(max_examples=80, deadline=None)
 @given(place=zones_and_instants())
-def test_an_instant_lies_in_its_stretch(place):
+def test_find_stretch_returns_stretch_containing_the_time(place):
     zone, instant = place
     stretch = find_stretch(zone, instant)
 
@@ -98,7 +96,7 @@ def test_an_instant_lies_in_its_stretch(place):
         ("2026-04-05T01:45", "Australia/Lord_Howe", "skip", "both", ["2026-04-04T14:45Z", "2026-04-04T15:15Z"]),
     ],
 )
-def test_a_wall_time_means_what_the_policies_say(wall, zone, missing, repeated, expected):
+def test_local_time_is_resolved_according_to_policies(wall, zone, missing, repeated, expected):
     found = resolve(datetime.fromisoformat(wall), zone, MissingTime(missing), RepeatedTime(repeated))
 
     assert list(found) == [at(each) for each in expected]
@@ -108,7 +106,7 @@ def test_a_wall_time_means_what_the_policies_say(wall, zone, missing, repeated, 
 @given(
     place=zones_and_instants(), missing=st.sampled_from(MissingTime), repeated=st.sampled_from(RepeatedTime),
 )  # fmt: skip
-def test_a_wall_time_means_what_the_walker_says(place, missing, repeated):
+def test_resolved_local_time_matches_reference_implementation(place, missing, repeated):
     zone, instant = place
     wall = instant.replace(tzinfo=None, microsecond=0)
     walker = Walker("0 0 1 1 *", zone, missing.value, repeated.value)

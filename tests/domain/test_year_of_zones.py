@@ -1,4 +1,4 @@
-"""A year in each of twelve zones: every occurrence is there, once, in order, as the independent walker counts them."""
+"""A full year of occurrences in twelve time zones, compared with the reference implementation."""
 
 from datetime import UTC, datetime, timedelta
 from itertools import takewhile
@@ -29,7 +29,7 @@ POLICIES = [("skip", "first"), ("next_valid", "second"), ("next_valid", "both")]
 
 
 def simulate(recurrence: Recurrence, year: int) -> list[datetime]:
-    """What a scheduler runs that stores the next instant and asks for one at a time."""
+    """Return the occurrences that a scheduler would run in a year, advancing one at a time."""
     end = datetime(year + 1, 1, 1, tzinfo=UTC)
     start = datetime(year, 1, 1, tzinfo=UTC) - timedelta(microseconds=1)
     return list(takewhile(lambda each: each < end, recurrence.walk_from(start)))
@@ -47,14 +47,14 @@ def test_an_hourly_schedule_runs_every_hour_of_real_time(zone):
     runs = simulate(Recurrence(cron="0 * * * *", zone=zone), year)
 
     assert runs == walked(Walker("0 * * * *", zone), year)
-    # on Lord Howe two runs are an hour and a half apart in April and in October, and one run of the year is lost by it
+    # On Lord Howe, two runs are 90 minutes apart in April and again in October, so the year has one fewer.
     assert len(runs) == (8759 if zone == "Australia/Lord_Howe" else 8760)
 
 
 @pytest.mark.extended(except_ids=["skip-first-America/Santiago", "skip-first-Pacific/Apia"])
 @pytest.mark.parametrize("zone", YEARS)
 @pytest.mark.parametrize(("missing", "repeated"), POLICIES)
-def test_a_night_schedule_runs_as_often_as_its_policies_say(zone, missing, repeated):
+def test_nightly_schedule_matches_reference_under_each_policy(zone, missing, repeated):
     year = YEARS[zone]
     options = {"missing": missing, "repeated": repeated}
 
@@ -82,7 +82,7 @@ def test_a_night_schedule_runs_as_often_as_its_policies_say(zone, missing, repea
         ("UTC", "30 2 * * *", "skip", "both", 365),
     ],
 )
-def test_a_daily_schedule_has_as_many_runs_as_its_year_has_such_times(zone, expression, missing, repeated, runs):
+def test_daily_schedule_has_expected_number_of_runs_per_year(zone, expression, missing, repeated, runs):
     year = YEARS[zone]
     recurrence = Recurrence(cron=expression, zone=zone, missing=missing, repeated=repeated)
 

@@ -1,1 +1,1 @@
-"""Random histories: hypothesis drives the statements of the broker beside a plain model, and both must always agree."""
+"""Stateful tests that run random sequences of operations (histories) and check the database against a model."""

@@ -1,4 +1,4 @@
-"""The broker of the histories, on the test database."""
+"""The database fixture for the stateful tests."""
 
 from collections.abc import Iterator
 

@@ -1,4 +1,4 @@
-"""The broker of a random history: real statements, real connections, and a clock that stands still until it is set."""
+"""The database side of a history: real statements, real connections and a clock that only moves when set."""
 
 from dataclasses import replace
 from typing import Any
@@ -57,11 +57,11 @@ _COUNTED = "select outcome, sum(jobs)::bigint from pgbroker.stat_minute group by
 
 
 def pack(**arguments: object) -> None:
-    """The handler behind the jobs; nothing here runs it."""
+    """A placeholder handler that is never run."""
 
 
 class Snapshot:
-    """All rows that the model also knows, in its words."""
+    """The database rows that the model tracks, as the model's row types."""
 
     def __init__(self, gateway: Gateway) -> None:
         raw = gateway.connection
@@ -76,10 +76,10 @@ class Snapshot:
 
 
 class BrokerOfHistories:
-    """Queues, job types and workers that outlive all histories of one test; the jobs are emptied for each."""
+    """Queues, job types and workers shared by all histories in a test. Jobs are deleted before each history."""
 
     def __init__(self) -> None:
-        # A history is no test of what survives a power cut: its commits need not wait for the disk.
+        # These tests don't check durability, so commits needn't wait for the disk.
         with connection.cursor() as cursor:
             cursor.execute("set synchronous_commit = off")
             cursor.execute(_CLOCK)
@@ -114,7 +114,7 @@ class BrokerOfHistories:
         return Snapshot(self.gateway)
 
     def read_start(self, job_id: int) -> Any:
-        """When a live job is available."""
+        """Return a live job's ``available_at`` in microseconds."""
         return self.rows.one(
             "select (extract(epoch from available_at) * 1000000)::bigint from pgbroker.job where id = %s", job_id
         )

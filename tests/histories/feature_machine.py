@@ -1,4 +1,4 @@
-"""Histories in which all features meet: enqueues, failures, time, operator actions, edits and deploys.
+"""A state machine that combines all features: enqueues, failures, time, operator actions, edits and deploys.
 
 The machine doesn't predict what happens. It uses the public API and real handlers, and checks three rules:
 
@@ -230,7 +230,7 @@ class FeatureHistories(RuleBasedStateMachine):
             self.running[claim.id] = self.worker, claim
 
     def _find_refusal(self, claim):
-        """A worker gives a job of an older version back if the job needs other limit keys."""
+        """Return the result with which a worker releases an older-version job that needs other limit keys."""
         try:
             self.worker._executor._arguments.load(self.jobs[self.work[claim.id].number], claim)
         except NotStarted as refusal:
@@ -253,7 +253,7 @@ class FeatureHistories(RuleBasedStateMachine):
             assert (min(sequence), self.running.keys() & sequence) == (claim.id, set()), "a sequence is out of order"
         if kind.duplicates in ("ignore", "replace", "raise"):
             for twin in (each for each in others if self._is_twin(each, work)):
-                # Such a job has given up its key. Only the next job with that key waits for it.
+                # Such a job has released its key. Only the next job with that key waits for it.
                 has_no_key = kind.duplicates != "replace" and (twin.cancelled or twin.has_enqueued_itself)
                 assert has_no_key or work.has_enqueued_itself, "two jobs with one unique key ran at once"
 

@@ -1,7 +1,8 @@
-"""Histories with limits, sequences, unique keys and fair queues.
+"""A state machine for limits, sequences, unique keys and fair queues.
 
-The model knows nothing of parking: a parked job must equal a pending one, so parking can't cost an attempt or a place.
-Claims are not predicted. Each must be allowed, and once the workers and the sweeper rest, no job that fits may be left.
+The model doesn't represent parking. A parked job must equal a pending one, so parking can't use an attempt or change
+the claim order. Claims aren't predicted: each one must be allowed, and once the workers and the sweeper are idle, no
+job that fits within the limits may be left.
 """
 
 import sys
@@ -48,7 +49,7 @@ _EMPTY = ("job_limit", "limit_job_type", "limit_key", "job_key")
 
 
 class Subject(NamedTuple):
-    """What a job's keys are made of."""
+    """The values that a job's keys are built from."""
 
     job_type: str
     tenant: str
@@ -203,7 +204,7 @@ class LimitHistories(Histories):
                 yield row
 
     def teardown(self) -> None:
-        """Whatever happened, every job finishes once nothing is paused."""
+        """Check that every job finishes once nothing is paused."""
         if sys.exception():
             return
         for name in [name for name, maximum in self.maximums.items() if maximum == 0]:
@@ -234,7 +235,7 @@ class LimitHistories(Histories):
 
     @rule(tenant=st.sampled_from(TENANTS))
     def redrive_behind_the_next_job(self, tenant: str) -> None:
-        """Cancel the oldest waiting job of a sequence, let the next one start, and bring the first one back."""
+        """Cancel the oldest waiting job in a sequence, let the next one start, and then redrive the first."""
         subject, maximum = Subject(SEND, tenant, 3), self.maximums["warehouse"]
         self.change_limit("warehouse", 100)
         self.enqueue(Order(2, "fast", SEND, 0, 0, None, 1), subject)

@@ -1,4 +1,4 @@
-"""The rules by which hypothesis writes a history. After every step the tables must equal the model."""
+"""The Hypothesis rules for the core job lifecycle. After every step, the tables must equal the model."""
 
 from collections.abc import Callable
 from typing import Any, NamedTuple
@@ -39,7 +39,7 @@ from tests.factories import insert_job
 from tests.histories.database import JOB_TYPES, LEASE_SECONDS, NOON, QUEUES, WORKERS, BrokerOfHistories, Snapshot
 from tests.histories.model import SECOND, Model
 
-#: What a handler may come to, given its claim.
+#: The possible handler outcomes, as functions of the claim.
 VERDICTS: dict[str, Callable[[ClaimedJob], Verdict]] = {
     "completes": lambda claim: judge_result(claim, None, 5, 1000),
     "returns a value": lambda claim: judge_result(claim, claim.id, 5, 1000),
@@ -54,7 +54,7 @@ VERDICTS: dict[str, Callable[[ClaimedJob], Verdict]] = {
 
 
 class Order(NamedTuple):
-    """Jobs that a producer stores one by one."""
+    """A number of identical jobs that a producer enqueues one at a time."""
 
     count: int
     queue: str
@@ -65,7 +65,7 @@ class Order(NamedTuple):
     max_attempts: int
 
 
-#: What an operator may do to jobs, given ids and a queue; and the number that the model is told.
+#: Operator actions: a function that takes job IDs and a queue, and the value to pass to the model.
 VERBS: dict[str, tuple[Callable[[list[int], str], VerbReport], int]] = {
     "cancel": (lambda ids, _: job_verbs.cancel_jobs(ids, actor="alice"), 0),
     "run now": (lambda ids, _: job_verbs.run_jobs_now(ids, actor="alice"), 0),
@@ -82,7 +82,7 @@ queues = st.sampled_from(list(QUEUES))
 workers = st.integers(0, WORKERS - 1)
 batches = st.integers(1, 6)
 
-#: What a producer asks for; times are seconds.
+#: Enqueue requests. Times are in seconds.
 orders = st.builds(
     Order,
     count=st.integers(1, 3),
@@ -94,10 +94,10 @@ orders = st.builds(
     max_attempts=st.integers(1, 3),
 )
 
-#: Which claims end, counted from the newest of the worker, and how.
+#: The claims to finish, counted from the worker's newest, and their outcomes.
 endings = st.lists(st.tuples(st.integers(0, 12), st.sampled_from(list(VERDICTS))), min_size=1, max_size=6)
 
-#: Where a worker looks: queue, batch, how many begin, whether it promotes first.
+#: A worker's polls: the queue, the batch size, how many jobs start and whether to promote first.
 looks = st.lists(
     st.tuples(queues, batches, batches, st.booleans()), min_size=1, max_size=2, unique_by=lambda look: look[0]
 )
@@ -106,7 +106,7 @@ known_types = st.sampled_from([JOB_TYPES, JOB_TYPES, JOB_TYPES[:1]])
 type Endings = list[tuple[int, str]]
 type Looks = list[tuple[str, int, int, bool]]
 
-#: A reclaimed job waits by full jitter; the bound of its first attempts.
+#: A reclaimed job is delayed with full jitter. This is the upper bound for its first attempts.
 _LONGEST_BACKOFF = 256 * SECOND
 
 
@@ -114,10 +114,10 @@ class Histories(RuleBasedStateMachine):
     """One history.
 
     Args:
-        broker: its jobs are emptied first.
+        broker: The database to run against. Its jobs are deleted first.
     """
 
-    #: Over all histories of this process.
+    #: The total number of steps in this process.
     steps = 0
 
     def __init__(self, broker: BrokerOfHistories) -> None:
@@ -127,7 +127,7 @@ class Histories(RuleBasedStateMachine):
         ageing = {broker.queues[name]: seconds for name, seconds in QUEUES.items()}
         self.model = Model(ageing, round(LEASE_SECONDS * SECOND), NOON)
         broker.set_clock(NOON)
-        #: Claims of each worker, also those it does not know to have lost or has already given back.
+        #: Each worker's claims, including ones that it has lost without knowing or has already released.
         self.claims: list[list[ClaimedJob]] = [[] for _ in range(WORKERS)]
         self.last_token = 0
         self.caller = CallerGateway("default")
@@ -163,7 +163,7 @@ class Histories(RuleBasedStateMachine):
 
     @rule(worker=workers, endings=endings, looks=looks, types=known_types)
     def turn(self, worker: int, endings: Endings, looks: Looks, types: tuple[str, ...]) -> None:
-        """Acknowledge and claim in one transaction, as a worker does; some claims may be long lost or ended."""
+        """Acknowledge and claim in one transaction, as a worker does. Some claims may be lost or finished."""
         self._take_turn(worker, endings, looks, types)
 
     @rule(worker=workers, looks=looks, types=known_types)
@@ -213,7 +213,7 @@ class Histories(RuleBasedStateMachine):
         claims = self.claims[worker]
         chosen = {-1 - number % len(claims): ending for number, ending in endings} if claims else {}
         verdicts = [VERDICTS[ending](claims[position]) for position, ending in chosen.items()]
-        # One verdict a job: a worker holds only one claim of it.
+        # Keep one result per job, because a worker holds only one claim on it.
         return list({verdict.job_id: verdict for verdict in verdicts}.values())
 
     def _take_in(self, worker: int, claims: list[ClaimedJob]) -> None:
@@ -229,7 +229,7 @@ class Histories(RuleBasedStateMachine):
 
     @rule(worker=workers, waiting=st.integers(0, 3))
     def renew(self, worker: int, waiting: int) -> None:
-        """A heartbeat, also for claims that are lost; the last of them wait for a slot."""
+        """Renew all of a worker's leases, including lost ones. The last ``waiting`` jobs haven't started."""
         newest = {claim.id: claim for claim in self.claims[worker]}
         if newest:
             begun = sorted(newest)[: len(newest) - waiting]
@@ -239,7 +239,7 @@ class Histories(RuleBasedStateMachine):
 
     @rule(worker=workers)
     def die(self, worker: int) -> None:
-        """The worker is killed: what it held is known to the database alone."""
+        """Kill the worker, so that only the database knows about its claims."""
         self.claims[worker].clear()
 
     @rule(worker=workers)
@@ -253,7 +253,7 @@ class Histories(RuleBasedStateMachine):
         worker_id = self.broker.sessions[worker].worker_id
         assert find_claims_of_worker(self.broker.gateway, worker_id) == self.model.held_by(worker_id)
 
-    # ------------------------------------------------------------------------------------------------ time and duties
+    # ------------------------------------------------------------------------------------------------ maintenance
 
     @rule(seconds=st.sampled_from([1, 5, 10, 20, 31, 50, 100, 86_400 * 40]))
     def pass_time(self, seconds: float) -> None:
@@ -310,7 +310,7 @@ class Histories(RuleBasedStateMachine):
 
     @rule(verb=st.sampled_from(list(VERBS)), numbers=st.lists(st.integers(0, 40), min_size=1, max_size=4), queue=queues)
     def operate(self, verb: str, numbers: list[int], queue: str) -> None:
-        """A verb on some jobs, live or finished; of running ones none, for a cancel is their worker's business too."""
+        """Apply an action to some jobs. Running jobs are excluded, because cancelling them involves their worker."""
         running = {job_id for job_id, job in self.model.live.items() if job.row.state == JobState.RUNNING}
         known = sorted((self.model.live.keys() | self.model.archive.keys()) - running)
         if not known:

@@ -1,4 +1,4 @@
-"""What the broker ought to do, as plain Python: no SQL, no locks, one list of jobs. Times are microseconds."""
+"""A plain Python model of the job lifecycle, without SQL or locks. Times are in microseconds."""
 
 from collections.abc import Collection, Iterable
 from dataclasses import dataclass, field
@@ -9,10 +9,10 @@ from django_pgbroker.domain.states import JobState, Outcome
 
 SECOND = 1_000_000
 
-#: Outcomes that give the attempt back, by the promise of the documentation.
+#: Outcomes that don't use an attempt, as documented.
 _UNCOUNTED = {Outcome.RELEASED, Outcome.SNOOZED, Outcome.INTERRUPTED}
 
-#: After these a job stands where it stood in its queue.
+#: Outcomes after which a job keeps its position in the queue.
 _KEEPS_ITS_PLACE = {Outcome.RELEASED, Outcome.INTERRUPTED}
 
 
@@ -54,7 +54,7 @@ class ArchivedRow(NamedTuple):
 
 
 class ExecutionRow(NamedTuple):
-    """One ended claim."""
+    """A finished claim."""
 
     job: int
     token: int
@@ -66,7 +66,7 @@ class ExecutionRow(NamedTuple):
 
 
 class Claimable(NamedTuple):
-    """What a claim must get, as ids in its order: those that begin, those that wait, and how many it must leave."""
+    """The expected result of a claim: the IDs that start and that wait, in order, and how many are left behind."""
 
     begun: list[int]
     waiting: list[int]
@@ -75,7 +75,7 @@ class Claimable(NamedTuple):
 
 @dataclass
 class Job:
-    """One job, wherever it is; ``leased_at`` belongs to its last claim."""
+    """A job. ``leased_at`` is the time of its last claim."""
 
     row: LiveRow
     leased_at: int = 0
@@ -89,11 +89,11 @@ class Job:
 
 @dataclass
 class Model:
-    """The whole broker.
+    """The state of all queues and jobs.
 
     Args:
-        ageing: seconds of ageing, by queue.
-        lease: how long a claim or a renewal lasts.
+        ageing: The ageing in seconds, by queue.
+        lease: The duration of a claim or renewal.
     """
 
     ageing: dict[int, int]
@@ -101,14 +101,14 @@ class Model:
     now: int = 0
     live: dict[int, Job] = field(default_factory=dict)
     archive: dict[int, ArchivedRow] = field(default_factory=dict)
-    #: What the rows of archived jobs were when they were live.
+    #: The last live row of each archived job.
     former: dict[int, LiveRow] = field(default_factory=dict)
     executions: list[ExecutionRow] = field(default_factory=list)
     paused: set[int] = field(default_factory=set)
     #: When jobs that were lost together were last reclaimed, by worker.
     reclaimed_at: dict[int, int] = field(default_factory=dict)
 
-    # ------------------------------------------------------------------------------------------------ verbs
+    # ------------------------------------------------------------------------------------------------ lifecycle
 
     def enqueue(
         self,
@@ -131,7 +131,7 @@ class Model:
         self.live[job_id] = Job(row)
 
     def promote(self, queue: int, batch: int) -> tuple[int, int | None]:
-        """How many moved, and how long until the next one is due."""
+        """Return how many jobs were promoted, and the time until the next one is due."""
         waiting = sorted(
             (job for job in self._in_state(JobState.SCHEDULED) if job.row.queue == queue),
             key=lambda job: (job.row.available_at, job.row.id),
@@ -143,7 +143,7 @@ class Model:
         return len(due), min(later, default=None)
 
     def claimable(self, queue: int, types: Collection[int], batch: int, begin: int) -> Claimable:
-        """What a claim must get: jobs that lapsed before are the first to begin, and never wait in a worker."""
+        """Return the expected claim. Jobs whose lease expired before start first and are never prefetched."""
         if queue in self.paused:
             return Claimable([], [], 0)
         found = [
@@ -155,7 +155,7 @@ class Model:
         ranked = sorted(seen, key=lambda row: (-row.suspicion, not row.lapses))
         first, rest = ranked[:begin], ranked[begin:]
         unlapsed = [row for row in rest if not row.lapses]
-        # One suspect is taken, and its start is recorded later.
+        # At most one suspect job is claimed, and its start is recorded later.
         waiting = [*unlapsed, *(row for row in first[:1] if row.suspicion)]
         begun = [row for row in first if not row.suspicion]
         begun_ids, waiting_ids = ([row.id for row in seen if row in rows] for rows in (begun, waiting))
@@ -170,7 +170,7 @@ class Model:
         )  # fmt: skip
 
     def renew(self, claims: Iterable[tuple[int, int]], begun: Collection[int]) -> set[int]:
-        """The ids that are no longer theirs."""
+        """Renew the leases, and return the IDs of stale claims."""
         stale = set()
         for job_id, token in claims:
             job = self.live.get(job_id)
@@ -181,7 +181,7 @@ class Model:
         return stale
 
     def acknowledge(self, verdict: Verdict, *, is_reclaim: bool = False, is_spared: bool = False) -> bool:
-        """Take a verdict in; False when the claim is no longer the one that runs."""
+        """Apply a result. Return ``False`` if the claim is stale."""
         job = self.live.get(verdict.job_id)
         if job is None or not job.is_held(verdict.lease_token):
             return False
@@ -215,14 +215,14 @@ class Model:
         return True
 
     def lapsed(self, batch: int) -> list[LiveRow]:
-        """Running jobs whose lease is over."""
+        """Return the running jobs whose lease has expired."""
         rows = [job.row for job in self._in_state(JobState.RUNNING)]
         return sorted(row for row in rows if row.lease_expires_at is not None and row.lease_expires_at < self.now)[
             :batch
         ]
 
     def is_shared(self, row: LiveRow) -> bool:
-        """Whether the worker of a lapsed job lost others too. These workers always appear to be silent."""
+        """Return whether the job's worker also lost other jobs. These workers never appear to send heartbeats."""
         held = [job for job in self._in_state(JobState.RUNNING) if job.row.worker == row.worker]
         return len(held) > 1 or self.reclaimed_at.get(row.worker, -1) >= self.live[row.id].leased_at
 
@@ -241,7 +241,7 @@ class Model:
     # ------------------------------------------------------------------------------------------------ operators
 
     def operate(self, verb: str, ids: Collection[int], value: int = 0) -> set[int]:
-        """Do what an operator asks, to those jobs that it can be done to; answers which."""
+        """Apply an operator action to the jobs that allow it, and return their IDs."""
         return {job_id for job_id in ids if self._operate(verb, job_id, value)}
 
     def _operate(self, verb: str, job_id: int, value: int) -> bool:
@@ -295,7 +295,7 @@ class Model:
         return True
 
     def held_by(self, worker: int) -> set[tuple[int, int]]:
-        """Job ids and tokens that a worker holds."""
+        """Return the job IDs and fencing tokens of a worker's claims."""
         rows = [job.row for job in self._in_state(JobState.RUNNING)]
         return {(row.id, row.token) for row in rows if row.worker == worker and row.token is not None}
 
@@ -310,7 +310,7 @@ class Model:
     def execution_rows(self) -> list[ExecutionRow]:
         return sorted(self.executions)
 
-    # ------------------------------------------------------------------------------------------------ parts
+    # ------------------------------------------------------------------------------------------------ helpers
 
     def _in_state(self, state: JobState) -> list[Job]:
         return [job for job in self.live.values() if job.row.state == state]

@@ -1,4 +1,4 @@
-"""Random histories of job types that combine features, and faults that they must find."""
+"""Random histories of job types that combine features, and mutations that they must detect."""
 
 import time
 from dataclasses import replace
@@ -35,7 +35,7 @@ def test_no_call_is_lost_and_no_limit_is_broken(run, with_seed):
 
 
 @pytest.mark.drill
-def test_the_same_in_longer_histories(run):
+def test_no_call_is_lost_and_no_limit_is_broken_in_longer_histories(run):
     FeatureHistories.seen.clear()
     until = time.monotonic() + 2 * DRILL_SECONDS
     run(with_seed=0, max_examples=30)
@@ -55,13 +55,13 @@ MUTANTS = [
 ]
 
 
-def test_each_fault_still_applies_to_its_statement():
+def test_each_mutation_still_applies_to_its_statement():
     assert [(name, cut) for name, cut, _, _ in MUTANTS if cut not in statement(name).text] == []
 
 
 @pytest.mark.drill
 @pytest.mark.parametrize("mutant", MUTANTS, ids=[name for name, *_ in MUTANTS])
-def test_a_broken_statement_is_found(run, monkeypatch, mutant):
+def test_mutated_statement_is_detected(run, monkeypatch, mutant):
     name, cut, instead, rule = mutant
     broken = replace(statement(name), text=statement(name).text.replace(cut, instead))
     monkeypatch.setattr(gateway_module, "statement", lambda asked: broken if asked == name else statement(asked))
@@ -71,7 +71,7 @@ def test_a_broken_statement_is_found(run, monkeypatch, mutant):
 
 
 @pytest.mark.drill
-def test_a_key_without_the_class_of_an_argument_is_found(run, monkeypatch):
+def test_key_that_ignores_argument_class_is_detected(run, monkeypatch):
     monkeypatch.setattr(deduplication, "identify", lambda value, *_: identify(value))
 
     with pytest.raises(AssertionError, match=r"taken for a duplicate|passed for a repeat"):

@@ -1,4 +1,4 @@
-"""Hundreds of random steps in every run, any number in a drill; and broken statements that must not get through."""
+"""Random histories of the job lifecycle, and mutated statements that they must detect."""
 
 import os
 import time
@@ -16,7 +16,7 @@ from tests.histories.machine import Histories
 
 pytestmark = pytest.mark.slow
 
-#: Of a drill; DRILL_SECONDS makes it longer.
+#: How long a drill runs. Set the DRILL_SECONDS environment variable to change it.
 DRILL_SECONDS = float(os.environ.get("DRILL_SECONDS", "120"))
 
 HISTORIES = settings(
@@ -30,7 +30,7 @@ HISTORIES = settings(
 
 
 def run(broker: BrokerOfHistories, with_settings: settings, with_seed: int | None = None) -> int:
-    """Write histories; answers how many steps they took."""
+    """Run histories, and return how many steps they took."""
     before = Histories.steps
     run_state_machine_as_test(seed(with_seed)(lambda: Histories(broker)), settings=with_settings)
     return Histories.steps - before
@@ -43,14 +43,14 @@ def test_the_tables_equal_the_model_after_each_random_step(broker):
 
 
 @pytest.mark.drill
-def test_the_tables_equal_the_model_for_as_long_as_one_likes(broker):
+def test_tables_equal_model_in_long_histories(broker):
     until = time.monotonic() + DRILL_SECONDS
     long = settings(HISTORIES, stateful_step_count=300, max_examples=20, derandomize=False)
     while time.monotonic() < until:
         run(broker, long)
 
 
-#: Statements with one fault each: its name, what is cut out, and what stands there instead.
+#: Statements with one fault each: the name, the text to cut out, and its replacement.
 MUTANTS = [
     ("acknowledge_jobs", "and lease_token = (%(tokens)s::bigint[])[width_bucket(id, %(ids)s::bigint[])]", ""),
     ("claim_jobs", "and (select paused_at is null from pgbroker.queue where id = %(queue_id)s::bigint)", ""),
@@ -69,19 +69,19 @@ MUTANTS = [
 ]
 
 
-def test_each_fault_still_applies_to_its_statement():
+def test_each_mutation_still_applies_to_its_statement():
     """The drill below does not run in CI, so this test reports SQL changes that would break it."""
     assert [(name, cut) for name, cut, _ in MUTANTS if cut not in statement(name).text] == []
 
 
 @pytest.mark.drill
 @pytest.mark.parametrize(("name", "cut", "instead"), MUTANTS, ids=[f"{name}: {cut[:40]}" for name, cut, _ in MUTANTS])
-def test_a_broken_statement_is_found(broker, monkeypatch, name, cut, instead):
+def test_mutated_statement_is_detected(broker, monkeypatch, name, cut, instead):
     sound = statement(name)
     broken = replace(sound, text=sound.text.replace(cut, instead))
     monkeypatch.setattr(gateway_module, "statement", lambda asked: broken if asked == name else statement(asked))
 
-    # one found difference shows as AssertionError, several as a group of them
+    # Hypothesis raises an AssertionError for one failure and an ExceptionGroup for several.
     with pytest.raises((AssertionError, ExceptionGroup, psycopg.Error)):
         run(
             broker, settings(HISTORIES, max_examples=2_000, phases=[Phase.generate], print_blob=False, derandomize=True)

@@ -1,4 +1,4 @@
-"""Random histories with limits, and broken statements that they must find."""
+"""Random histories with limits, and mutated statements that they must detect."""
 
 import time
 from dataclasses import replace
@@ -41,7 +41,7 @@ def test_limits_sequences_and_unique_keys_hold_in_random_histories(run):
 
 
 @pytest.mark.drill
-def test_they_hold_for_as_long_as_one_likes(run):
+def test_limits_sequences_and_unique_keys_hold_in_long_histories(run):
     until = time.monotonic() + DRILL_SECONDS / 2
     while time.monotonic() < until:
         run(max_examples=10, stateful_step_count=200, derandomize=False, phases=[Phase.generate])
@@ -70,13 +70,13 @@ MUTANTS = [
 ]
 
 
-def test_each_fault_still_applies_to_its_statement():
+def test_each_mutation_still_applies_to_its_statement():
     assert [(name, cut) for name, cut, _ in MUTANTS if cut not in statement(name).text] == []
 
 
 @pytest.mark.drill
 @pytest.mark.parametrize(("name", "cut", "instead"), MUTANTS, ids=[f"{name}: {cut[:40]}" for name, cut, _ in MUTANTS])
-def test_a_broken_statement_is_found(run, monkeypatch, name, cut, instead):
+def test_mutated_statement_is_detected(run, monkeypatch, name, cut, instead):
     sound = statement(name)
     broken = replace(sound, text=sound.text.replace(cut, instead))
     monkeypatch.setattr(gateway_module, "statement", lambda asked: broken if asked == name else statement(asked))

@@ -1,6 +1,7 @@
-"""Random histories of schedules: time passes, schedulers tick and die, people edit, disable and run by hand.
+"""Random histories of schedules: time passes, schedulers tick and die, and operators edit, disable and run them.
 
-The model keeps, for each schedule, since when its definition counts; what is owed comes from the walker of the tests.
+The model tracks when each schedule's definition took effect. The expected occurrences come from the reference cron
+implementation.
 """
 
 from dataclasses import dataclass, field
@@ -26,7 +27,7 @@ pytestmark = [
 MINUTE = timedelta(minutes=1)
 MICROSECOND = timedelta(microseconds=1)
 ZONE = "America/New_York"
-#: An hour before New York goes back from two to one.
+#: Shortly before New York's clocks go back from 02:00 to 01:00.
 BEGIN = datetime.fromisoformat("2026-11-01T04:30:00+00:00")
 
 CRONS = ["*/20 * * * *", "30 1-3 * * *", "0 * * * *", "*/5 * * * *", "45 0-23 * * *"]
@@ -38,19 +39,18 @@ OVERLAPS = ["allow", "skip", "queue_behind"]
 
 @dataclass
 class Modelled:
-    """What a person knows of one schedule.
+    """The model of one schedule.
 
     Args:
-        since: from when on its definition counts.
-        dues: of each look at it, the occurrences that it owed then.
+        since: The time from which occurrences haven't been accounted for yet.
     """
 
     words: dict
     since: datetime
     is_enabled: bool = True
-    #: Occurrences that somebody looked at while they were on time: they are made whatever the policy says.
+    #: Occurrences that a tick saw within their grace period, to which the misfire policy doesn't apply.
     on_time: set = field(default_factory=set)
-    #: All that were owed at some look, on time or missed.
+    #: All occurrences that were due at some tick, whether on time or missed.
     owed: set = field(default_factory=set)
     by_hand: set = field(default_factory=set)
 
@@ -59,7 +59,7 @@ class Modelled:
         return Walker(self.words["cron"], ZONE)
 
     def look(self, now):
-        """A tick has come to it: it owes all since the last one."""
+        """Record a tick: all occurrences since the previous tick are now due."""
         found = self.walker.between(self.since, now + MICROSECOND)
         grace = timedelta(seconds=self.words["grace"])
         self.owed |= set(found)
@@ -68,7 +68,7 @@ class Modelled:
 
 
 class Histories(RuleBasedStateMachine):
-    """See the module; ``schedules`` is set by the test."""
+    """The state machine. The test sets ``schedules``."""
 
     schedules: Schedules
 
@@ -108,7 +108,7 @@ class Histories(RuleBasedStateMachine):
     @precondition(lambda self: self.known)
     @rule(last=st.integers(1, 60))
     def tick_and_die(self, last):
-        """Whatever the dead one has left undone is done at the same moment by the next."""
+        """Kill a scheduler during a tick, and let the next tick finish its work at the same clock time."""
         tick_and_die(last)
         wait_until_buried(self.schedules.rows)
         self.tick()
@@ -140,7 +140,7 @@ class Histories(RuleBasedStateMachine):
     @precondition(lambda self: self.known)
     @rule(data=st.data())
     def run_by_hand(self, data):
-        """A job beside the rhythm, at a moment that is no occurrence."""
+        """Record a manual run at a time that isn't a regular occurrence."""
         schedule = data.draw(st.sampled_from(list(self.known)))
         at = self.now + timedelta(microseconds=7)
         self.schedules.rows.run(
@@ -159,11 +159,11 @@ class Histories(RuleBasedStateMachine):
             made = {run.scheduled_for for run in runs if run.state == OccurrenceState.MADE}
             skipped = {run.scheduled_for for run in runs if run.state == OccurrenceState.SKIPPED}
             told = [run.details["missed"] for run in runs if run.details]
-            # nothing is made, skipped or told that was not owed: nothing of before the creation, the edit, the enabling
+            # Only due occurrences are created or skipped: none from before the schedule was created, edited or enabled.
             assert made | skipped <= modelled.owed
-            # what somebody looked at in time ran, or was skipped because another one had not ended
+            # An on-time occurrence ran, or was skipped because another was unfinished.
             assert modelled.on_time <= made | skipped
-            # the others ran, were skipped, or are told of
+            # Every other occurrence ran, was skipped or was recorded as missed.
             spans = [[datetime.fromisoformat(each[name]) for name in ("first", "last")] for each in told]
             for each in modelled.owed - made - skipped:
                 assert any(first <= each <= last for first, last in spans), each
@@ -178,7 +178,7 @@ class Histories(RuleBasedStateMachine):
 @pytest.mark.parametrize(
     ("examples", "length"), [(12, 40), pytest.param(150, 60, marks=pytest.mark.drill)], ids=["some", "many"]
 )
-def test_in_random_histories_nothing_is_made_twice_and_nothing_that_is_owed_is_lost(schedules, examples, length):
+def test_no_occurrence_is_duplicated_or_lost_in_random_histories(schedules, examples, length):
     schedules.set_clock(NOON)
     Histories.schedules = schedules
     run_state_machine_as_test(

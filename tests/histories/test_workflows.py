@@ -1,4 +1,4 @@
-"""Random workflows against the model: ended well and badly, cancelled, redriven, released, sealed late."""
+"""Random workflows checked against a model. Jobs complete, fail, and are cancelled, redriven or released."""
 
 import random
 import time
@@ -47,7 +47,7 @@ ERROR = ErrorRecord("builtins.ValueError", "no", "Traceback", 4711)
 
 
 class Workflows:
-    """The broker beside the model; every step is done to both."""
+    """Applies every step to both the database and the model."""
 
     def __init__(self, choose: random.Random, gateway, job_type, names) -> None:
         self.choose, self.gateway, self.job_type = choose, gateway, job_type
@@ -66,7 +66,7 @@ class Workflows:
             self.settle()
             self.compare()
 
-    # ---------------------------------------------------------------------------------------- acts
+    # ---------------------------------------------------------------------------------------- steps
 
     def enqueue(self) -> None:
         edges = [self._draw_edge() for _ in range(self.choose.choice([0, 1, 1, 2, 3]))]
@@ -144,7 +144,7 @@ class Workflows:
             self.model.settle()
 
     def run(self) -> None:
-        """Claim some of what may run, and record how it ended, as a worker's turn does."""
+        """Claim some pending jobs and record their outcomes, as a worker's poll cycle does."""
         self.settle()
         with self.gateway.transaction():
             claims = claim_jobs(
@@ -209,10 +209,10 @@ class Workflows:
         carry_out(chosen)
         self.model.settle()
 
-    # ---------------------------------------------------------------------------------------- both sides
+    # ---------------------------------------------------------------------------------------- comparison
 
     def settle(self) -> None:
-        """As the duties do, until nothing is left."""
+        """Aggregate run groups and update dependents, as maintenance does, until no work is left."""
         for _ in range(200):
             with self.gateway.transaction():
                 groups = find_uncounted_groups(self.gateway, 100)
@@ -265,13 +265,13 @@ def broker(broker_database):
 
 @pytest.mark.extended(except_ids=["0", "1", "2", "3"])
 @pytest.mark.parametrize("seed", range(12))
-def test_random_workflows_come_to_what_the_model_says(broker, seed):
+def test_random_workflows_match_model(broker, seed):
     gateway, declared = broker
     check_history(gateway, declared, seed, STEPS)
 
 
 @pytest.mark.drill
-def test_random_workflows_come_to_what_the_model_says_for_as_long_as_one_likes(broker):
+def test_random_workflows_match_model_in_long_histories(broker):
     gateway, declared = broker
     until = time.monotonic() + DRILL_SECONDS
     for seed in count(1_000):
@@ -281,7 +281,7 @@ def test_random_workflows_come_to_what_the_model_says_for_as_long_as_one_likes(b
             break
 
 
-#: Statements with one fault each: its name, what is cut out, and what stands there instead.
+#: Statements with one fault each: the name, the text to cut out, and its replacement.
 MUTANTS = [
     ("acknowledge_jobs", "select id from unusual where next_state > 10\n)", "select id from locked where false\n)"),
     ("cancel_jobs", "job_id)\n    select id from target", "job_id)\n    select id from target where false"),
@@ -292,14 +292,14 @@ MUTANTS = [
 ]
 
 
-def test_each_fault_still_applies_to_its_statement():
+def test_each_mutation_still_applies_to_its_statement():
     """The drill below does not run in CI, so this test reports SQL changes that would break it."""
     assert [(name, cut) for name, cut, _ in MUTANTS if cut not in statement(name).text] == []
 
 
 @pytest.mark.drill
 @pytest.mark.parametrize(("name", "cut", "instead"), MUTANTS, ids=[f"{name}: {cut[:30]}" for name, cut, _ in MUTANTS])
-def test_a_broken_statement_is_found(broker, monkeypatch, name, cut, instead):
+def test_mutated_statement_is_detected(broker, monkeypatch, name, cut, instead):
     gateway, declared = broker
     sound = statement(name)
     broken = replace(sound, text=sound.text.replace(cut, instead))

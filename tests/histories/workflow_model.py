@@ -1,4 +1,4 @@
-"""What workflows come to, in plain Python: jobs, edges and groups, evaluated until nothing changes any more."""
+"""A plain Python model of workflows. Jobs, edges and groups are evaluated until nothing changes."""
 
 from dataclasses import dataclass, field
 
@@ -10,7 +10,7 @@ type Node = tuple[str, int]
 
 @dataclass
 class ModelEdge:
-    """One thing that a job waits for."""
+    """One dependency of a job."""
 
     parent: Node
     on_failure: OnFailure = OnFailure.CANCEL
@@ -25,7 +25,7 @@ class ModelEdge:
 
 @dataclass
 class ModelJob:
-    """One job. ``fell`` says that it was cancelled because of an edge, and by nobody."""
+    """A job. The flag is set if it was cancelled by a failed dependency rather than by an operator."""
 
     id: int
     edges: list[ModelEdge]
@@ -51,18 +51,18 @@ class ModelGroup:
 
 @dataclass
 class Model:
-    """All of them, by their ids in the database."""
+    """All jobs and groups, by their database IDs."""
 
     jobs: dict[int, ModelJob] = field(default_factory=dict)
     groups: dict[int, ModelGroup] = field(default_factory=dict)
 
     def settle(self) -> None:
-        """Carry every ending through to the last dependant."""
+        """Propagate every finished job and group to all its dependents."""
         while self._decide_groups() | self._decide_jobs():
             pass
 
     def counts(self, group_id: int) -> dict[str, int]:
-        """Members by how they ended; a nested group counts as one."""
+        """Count the members by outcome. A nested group counts as one member."""
         states = [job.state for job in self.jobs.values() if job.group == group_id]
         nested = [group.state for group in self.groups.values() if group.parent == group_id]
         return {
@@ -74,7 +74,7 @@ class Model:
         }
 
     def waits_for(self, node: Node) -> set[Node]:
-        """Everything that has to end before this one, itself included; what has failed may come back."""
+        """Return the node and everything that must finish before it, including failed jobs, which can be redriven."""
         seen, left = set[Node](), [node]
         while left:
             kind, each = current = left.pop()
@@ -93,7 +93,7 @@ class Model:
         return seen
 
     def ancestors(self, group_id: int | None) -> set[Node]:
-        """A group and those that it is nested in."""
+        """Return the group and its ancestors."""
         found = set[Node]()
         while group_id is not None:
             found.add(("group", group_id))
@@ -101,11 +101,11 @@ class Model:
         return found
 
     def hopeless(self, job_id: int) -> bool:
-        """Whether a finished job would wait in vain if it came back alone."""
+        """Return whether a finished job would have an unsatisfiable dependency if it were redriven alone."""
         return any(not edge.satisfied and not self._may_be_met(edge) for edge in self.jobs[job_id].edges)
 
     def redrive(self, job_id: int) -> None:
-        """A finished job comes back as the same job."""
+        """Restore a finished job under the same ID."""
         job = self.jobs[job_id]
         job.fell = False
         for edge in job.edges:
@@ -113,7 +113,7 @@ class Model:
         job.state = JobState.PENDING if all(edge.satisfied for edge in job.edges) else JobState.BLOCKED
 
     def release(self, job_id: int) -> None:
-        """A blocked job waits for nothing any more."""
+        """Mark all dependencies of a blocked job as satisfied."""
         job = self.jobs[job_id]
         for edge in job.edges:
             edge.satisfied = True
