@@ -17,7 +17,7 @@ pytest_plugins = [
     "tests.fixtures.hidden_work",
 ]
 
-# No limits of time and no luck; `--hypothesis-profile default` looks for new examples.
+# No deadlines and no randomness. Use `--hypothesis-profile default` to search for new examples.
 hypothesis.settings.register_profile(
     "steady", deadline=None, derandomize=True, database=None, suppress_health_check=[hypothesis.HealthCheck.too_slow]
 )

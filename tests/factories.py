@@ -1,4 +1,4 @@
-"""Rows of the broker for tests that do not care how they came to be, made by the ORM and past every statement."""
+"""Factories that create rows directly through the ORM, bypassing the package's SQL statements."""
 
 from datetime import timedelta
 from typing import Any
@@ -99,7 +99,7 @@ class JobPayloadFactory(DjangoModelFactory):
 
 
 class JobFactory(DjangoModelFactory):
-    """A pending job with its payload; ``running=True`` and the other traits put it elsewhere."""
+    """A pending job with its payload. Traits such as ``running=True`` select other states."""
 
     tenant = factory.SubFactory(TenantFactory)
     queue = factory.SubFactory(QueueFactory)
@@ -133,7 +133,7 @@ class JobFactory(DjangoModelFactory):
 
 
 class JobProgressFactory(DjangoModelFactory):
-    """What the handler of a running job told a few seconds ago."""
+    """Progress that a running job reported a few seconds ago."""
 
     job = factory.SubFactory(JobFactory, running=True, is_tracked=True)
     lease_token = factory.SelfAttribute("job.lease_token")
@@ -147,7 +147,7 @@ class JobProgressFactory(DjangoModelFactory):
 
 
 class JobStepFactory(DjangoModelFactory):
-    """A step that some attempt of a job has finished; the empty name is its cursor."""
+    """A finished step of a job. The step with the empty name stores the job's cursor."""
 
     name = factory.Sequence("step {}".format)
     lease_token = 1
@@ -191,7 +191,7 @@ class ArchivedJobFactory(DjangoModelFactory):
 
 
 class AuditEntryFactory(DjangoModelFactory):
-    """What somebody did to a job a minute ago."""
+    """An operator's action on a job a minute ago."""
 
     occurred_at = _ago(minutes=1)
     actor = "ada"
@@ -235,7 +235,7 @@ class ExecutionFactory(DjangoModelFactory):
 
 
 class ErrorGroupFactory(DjangoModelFactory):
-    """A kind of error, seen three times until a minute ago."""
+    """An error group that was seen three times, most recently a minute ago."""
 
     fingerprint = factory.Sequence(lambda number: 5_000_000 + number)
     error_class = "shop.payments.CardRefused"
@@ -253,7 +253,7 @@ class ErrorGroupFactory(DjangoModelFactory):
 
 
 class ErrorGroupMemberFactory(DjangoModelFactory):
-    """The share of one tenant, queue and job type."""
+    """An error group's counts for one tenant, queue and job type."""
 
     fingerprint = factory.Sequence(lambda number: 5_000_000 + number)
     tenant = factory.SubFactory(TenantFactory)
@@ -267,7 +267,7 @@ class ErrorGroupMemberFactory(DjangoModelFactory):
 
 
 class RunGroupFactory(DjangoModelFactory):
-    """A sealed group that is open; ``unsealed=True`` leaves it so."""
+    """A sealed run group in the open state. Pass ``unsealed=True`` to leave it unsealed."""
 
     tenant = factory.SubFactory(TenantFactory)
     name = factory.Sequence("nightly {}".format)
@@ -282,7 +282,7 @@ class RunGroupFactory(DjangoModelFactory):
 
 
 class JobDependencyFactory(DjangoModelFactory):
-    """An edge from the job ``job_id`` to whatever is given."""
+    """A dependency. Pass ``job_id`` and the target."""
 
     tenant = factory.SubFactory(TenantFactory)
 
@@ -291,7 +291,7 @@ class JobDependencyFactory(DjangoModelFactory):
 
 
 class JobNameFactory(DjangoModelFactory):
-    """What a job is called within its group, or, without one, its key."""
+    """A job's name within its run group, or its key if no group is given."""
 
     tenant = factory.SubFactory(TenantFactory)
     name = factory.Sequence("step {}".format)
@@ -301,7 +301,7 @@ class JobNameFactory(DjangoModelFactory):
 
 
 class ScheduleFactory(DjangoModelFactory):
-    """A schedule that people have made: a receipt every day at seven in Berlin."""
+    """A manually created schedule that sends a receipt every day at 07:00 in Berlin."""
 
     tenant = factory.SubFactory(TenantFactory)
     name = factory.Sequence("schedule {}".format)
@@ -321,7 +321,7 @@ class ScheduleFactory(DjangoModelFactory):
 
 
 class ScheduleRunFactory(DjangoModelFactory):
-    """An occurrence whose job is known no more."""
+    """An occurrence whose job no longer exists."""
 
     schedule = factory.SubFactory(ScheduleFactory)
     scheduled_for = _ago(hours=2)

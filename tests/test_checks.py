@@ -1,4 +1,4 @@
-"""What ``manage.py check`` says about the broker's settings, without connecting to anything."""
+"""The system checks for django_pgbroker's settings, which don't connect to the database."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -20,14 +20,14 @@ def test_the_settings_of_the_example_project_pass() -> None:
     assert check_settings(None) == []
 
 
-def test_a_wrong_setting_is_an_error_that_names_it(settings: Settings) -> None:
+def test_invalid_setting_is_an_error_that_names_it(settings: Settings) -> None:
     settings.PGBROKER = {"LEASE_SECOND": 60}
 
     with pytest.raises(SystemCheckError, match=r"E001.*LEASE_SECOND"):
         call_command("check")
 
 
-def test_a_database_that_is_not_postgresql_is_an_error_that_names_it(settings: Settings) -> None:
+def test_non_postgresql_database_is_an_error(settings: Settings) -> None:
     with as_alias(SQLITE) as alias:
         settings.PGBROKER = {"DATABASE": alias}
 
@@ -38,7 +38,7 @@ def test_a_database_that_is_not_postgresql_is_an_error_that_names_it(settings: S
     assert "sqlite" in error.msg
 
 
-def test_a_database_to_listen_on_that_is_not_postgresql_is_an_error_that_names_it(settings: Settings) -> None:
+def test_non_postgresql_listen_database_is_an_error(settings: Settings) -> None:
     with as_alias(SQLITE) as alias:
         settings.PGBROKER = {"LISTEN_DATABASE": alias}
 
@@ -61,7 +61,7 @@ POOLED = {"ENGINE": "django.db.backends.postgresql", "NAME": "x", "DISABLE_SERVE
         ({"DISABLE_SERVER_SIDE_CURSORS": False}, ["W002"]),
     ],
 )
-def test_what_django_must_not_do_behind_a_pooler_is_a_warning(
+def test_options_that_are_unsafe_behind_a_pooler_are_warnings(
     changes: dict[str, Any], ids: list[str], settings: Settings
 ) -> None:
     with as_alias({**POOLED, **changes}) as alias:
@@ -80,7 +80,7 @@ def test_the_check_connects_to_nothing(settings: Settings) -> None:
         assert check_settings(None) == []
 
 
-def test_screens_without_the_app_of_their_buttons_are_an_error(settings: Settings) -> None:
+def test_admin_without_admin_extra_buttons_is_an_error(settings: Settings) -> None:
     settings.INSTALLED_APPS = [app for app in settings.INSTALLED_APPS if app != "admin_extra_buttons"]
 
     [error] = check_admin(None)
@@ -96,21 +96,19 @@ HOURLY = {"job": "tests.checks.known", "cron": "0 * * * *", "tz": "UTC"}
 
 @pytest.fixture
 def known() -> Iterator[None]:
-    """A job type with a schedule of its own name."""
+    """Register a job type with a schedule that is named after it."""
     job("tests.checks.known", schedule=every(3600))(lambda text="": text)
     yield
     registry.forget("tests.checks.known")
 
 
-def test_schedules_that_can_be_made_pass(known: None, settings: Settings) -> None:
+def test_valid_schedules_pass(known: None, settings: Settings) -> None:
     settings.PGBROKER = {"SCHEDULES": {"a": HOURLY, "b": {**HOURLY, "arguments": {"text": "x"}}}}
 
     assert check_settings(None) == []
 
 
-def test_a_name_of_a_schedule_that_is_given_twice_is_an_error_that_names_both_places(
-    known: None, settings: Settings
-) -> None:
+def test_duplicate_schedule_name_is_an_error_that_names_both_declarations(known: None, settings: Settings) -> None:
     settings.PGBROKER = {"SCHEDULES": {"tests.checks.known": HOURLY}}
 
     with pytest.raises(SystemCheckError, match=r"E005.*@job\('tests.checks.known'.*SCHEDULES"):
@@ -127,10 +125,10 @@ def test_a_name_of_a_schedule_that_is_given_twice_is_an_error_that_names_both_pl
         ({"priority": "no level"}, "no level"),
     ],
 )
-def test_a_schedule_whose_jobs_could_not_be_enqueued_is_a_warning_that_names_it(
+def test_schedule_with_invalid_job_is_a_warning(
     words: dict[str, Any], told: str, known: None, settings: Settings
 ) -> None:
-    """No error, for that would stop migrate."""
+    """An error would stop ``migrate``."""
     settings.PGBROKER = {"QUEUES": ["default"], "SCHEDULES": {"good": HOURLY, "odd": {**HOURLY, **words}}}
 
     [concern] = check_settings(None)
@@ -141,7 +139,7 @@ def test_a_schedule_whose_jobs_could_not_be_enqueued_is_a_warning_that_names_it(
 
 
 @pytest.mark.parametrize("name", ["smtplib.SMTPExeption", "smtplip.SMTPException", "smtplib.SMTP"])
-def test_a_name_that_is_no_class_of_errors_is_a_warning_wherever_it_stands(name: str, settings: Settings) -> None:
+def test_invalid_exception_name_is_a_warning_in_every_option(name: str, settings: Settings) -> None:
     settings.PGBROKER = {"NO_RETRY_ON": [name, "smtplib.SMTPException", "django_pgbroker.models.Job.DoesNotExist"]}
     policy = ByError({OSError: ByError({name: Constant(1)})})
     job("tests.checks.typo", retry_on=(name, OSError), retry=policy)(lambda: None)

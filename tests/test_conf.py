@@ -1,4 +1,4 @@
-"""The settings: every key bounded, unknown and contradictory ones refused, the reference page true."""
+"""Validating the ``PGBROKER`` setting, and keeping docs/reference/settings.md in sync with it."""
 
 import re
 from dataclasses import FrozenInstanceError
@@ -19,7 +19,7 @@ def read(**given):
     return read_settings(given, DATABASES)
 
 
-def test_without_settings_the_documented_defaults_hold():
+def test_defaults_match_documentation():
     defaults = read()
 
     assert defaults == Settings()
@@ -38,7 +38,7 @@ def test_the_default_lease_grows_with_a_long_heartbeat_interval():
     assert read_settings({"HEARTBEAT_SECONDS": 30}, ["default"]).lease_seconds == 60
 
 
-def test_the_reference_page_is_the_table_of_the_code():
+def test_reference_page_matches_settings_in_code():
     rows = [line for line in PAGE.read_text().splitlines() if re.match(r"\| `[A-Z]", line)]
 
     assert rows == [
@@ -94,12 +94,12 @@ def test_a_number_beyond_its_documented_bounds_is_refused(key, bounds):
         ({"PRIORITY_LEVELS": {1: 1}}, ["PRIORITY_LEVELS"]),
     ],
 )
-def test_a_wrong_setting_is_refused_with_the_way_out(given, message):
+def test_invalid_setting_is_rejected_with_a_hint(given, message):
     with pytest.raises(ConfigurationError, match=mentioning(*message)):
         read(**given)
 
 
-def test_none_keeps_the_history_for_ever_and_a_fraction_of_a_day_is_refused():
+def test_retention_days_accepts_none_and_rejects_fractions():
     assert read().retention_days == 90
     assert read(RETENTION_DAYS=None).retention_days is None
     with pytest.raises(ConfigurationError, match=mentioning("RETENTION_DAYS", "3,650", None)):
@@ -116,23 +116,23 @@ def test_none_keeps_the_history_for_ever_and_a_fraction_of_a_day_is_refused():
         ({"DATABASE": "jobs", "TRANSACTION_POOLER": True}, {"default": "default", "jobs": None}),
     ],
 )
-def test_workers_listen_where_a_connection_is_direct(given, expected):
+def test_listening_alias_avoids_pooled_connections(given, expected):
     settings = read(**given)
     assert {alias: settings.listening_alias(alias) for alias in expected} == expected
 
 
-def test_settings_that_are_no_dict_are_refused():
+def test_non_dict_settings_are_rejected():
     with pytest.raises(ConfigurationError, match=mentioning("PGBROKER", "dict", "list")):
         read_settings([], DATABASES)
 
 
-def test_queues_may_be_a_list_or_say_their_own_ageing():
+def test_queues_can_be_a_list_or_a_dict_with_ageing():
     assert read(QUEUES=["default"], AGEING_SECONDS=5).queues["default"].ageing_seconds == 5
     queues = read(QUEUES={"default": {}, "slow": {"ageing_seconds": 7}}).queues
     assert [queues["default"].ageing_seconds, queues["slow"].ageing_seconds] == [60, 7]
 
 
-def test_settings_cannot_be_changed_behind_anybodys_back():
+def test_settings_are_immutable():
     settings = read(ROUTES={"a": "b"})
 
     with pytest.raises(FrozenInstanceError):
@@ -141,7 +141,7 @@ def test_settings_cannot_be_changed_behind_anybodys_back():
         settings.routes["c"] = "d"
 
 
-def test_settings_are_read_once_and_again_when_a_test_overrides_them():
+def test_settings_are_cached_until_overridden():
     assert get_settings() is get_settings()
 
     with override_settings(PGBROKER={"DEFAULT_MAX_ATTEMPTS": 9}):

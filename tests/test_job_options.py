@@ -1,4 +1,4 @@
-"""The page of the options of a job says what the code does: every name, default and bound."""
+"""docs/reference/jobs.md matches the code in every option name, default and bound."""
 
 import inspect
 import re
@@ -36,7 +36,7 @@ REFUSED = (ConfigurationError, InvalidName, InvalidOption)
 
 
 def table(section: str) -> dict[str, list[str]]:
-    """Option to its default and its bounds."""
+    """Return a mapping of each option to its default and bounds."""
     rows = (line.strip("| ").split("|") for line in section.splitlines() if re.match(r"\| `\w+` \|", line))
     return {row[0].strip("` "): [row[1].strip(), row[2].strip()] for row in rows}
 
@@ -53,7 +53,7 @@ def bounded(section: str) -> list[tuple[str, str]]:
 
 
 def values(bounds: str) -> tuple[list[Any], list[Any]]:
-    """The values at the bounds, and those just beyond."""
+    """Return the values at the bounds, and the values just beyond them."""
     found = re.fullmatch(r"(-?[\d,]+) to ([\d,]+)( characters)?", bounds)
     assert found, bounds
     low, high = (int(bound.replace(",", "")) for bound in found.groups()[:2])
@@ -76,15 +76,15 @@ _WITHOUT_DEFAULT = (
 )  # fmt: skip
 
 
-def test_the_page_lists_the_options_of_a_job_type_in_their_order():
+def test_page_lists_job_type_options_in_order():
     assert list(table(DECLARED)) == keywords(job)
 
 
-def test_the_page_lists_the_options_of_a_job_in_their_order_which_are_the_same_everywhere():
+def test_page_lists_options_of_using_enqueue_and_aenqueue_in_order():
     assert list(table(GIVEN)) == keywords(DeclaredJob.using) == keywords(enqueue) == keywords(aenqueue)
 
 
-def test_the_defaults_of_a_job_type_are_those_of_the_page():
+def test_documented_job_type_defaults_are_correct():
     for name, (default, _) in table(DECLARED).items():
         in_code = inspect.signature(job).parameters[name].default
         if default == "none":
@@ -112,7 +112,7 @@ def setting_for(name: str) -> str:
         ("default_timeout_seconds", 7, "timeout_seconds"),
     ],
 )
-def test_what_neither_the_call_nor_the_job_type_says_is_the_setting_that_the_page_names(setting, value, attribute):
+def test_unset_option_falls_back_to_documented_setting(setting, value, attribute):
     assert f"`{setting.upper()}`" in DECLARED
 
     spec = decide(declare(), JobOptions(), replace(Settings(), **{setting: value}))
@@ -120,7 +120,7 @@ def test_what_neither_the_call_nor_the_job_type_says_is_the_setting_that_the_pag
     assert getattr(spec, attribute) == value
 
 
-def test_what_the_call_does_not_say_is_the_job_types_where_the_page_says_so_and_else_nothing():
+def test_unset_enqueue_options_have_documented_defaults():
     said = {"queue": "q", "priority": 3, "max_attempts": 4, "timeout": 5}
     spec = decide(declare(**said), JobOptions(), Settings())
 
@@ -133,7 +133,7 @@ def test_what_the_call_does_not_say_is_the_job_types_where_the_page_says_so_and_
 
 
 @pytest.mark.parametrize(("name", "bounds"), bounded(DECLARED))
-def test_a_default_of_a_job_type_may_be_at_its_bounds_and_not_beyond(name, bounds):
+def test_documented_job_type_option_bounds_are_enforced(name, bounds):
     allowed, refused = values(bounds)
     for value in allowed:
         declare(**{name: value})
@@ -143,7 +143,7 @@ def test_a_default_of_a_job_type_may_be_at_its_bounds_and_not_beyond(name, bound
 
 
 @pytest.mark.parametrize(("name", "bounds"), bounded(GIVEN))
-def test_an_option_of_a_job_may_be_at_its_bounds_and_not_beyond(name, bounds):
+def test_documented_enqueue_option_bounds_are_enforced(name, bounds):
     allowed, refused = values(bounds)
     for value in allowed:
         decide(declare(), JobOptions(**{name: value}), Settings())
@@ -152,7 +152,7 @@ def test_an_option_of_a_job_may_be_at_its_bounds_and_not_beyond(name, bounds):
             decide(declare(), JobOptions(**{name: value}), Settings())
 
 
-def test_the_page_lists_all_that_a_context_has():
+def test_page_lists_every_job_context_attribute():
     made = {*vars(JobContext), *vars(make_loose_context(make_claim()))}
     own = {name for name in made if not name.startswith("_")}
     named = set(re.findall(r"`(\w+)(?:\(\))?`", " ".join(re.findall(r"^\| (`.*?) \|", CONTEXT, re.MULTILINE))))
@@ -160,7 +160,7 @@ def test_the_page_lists_all_that_a_context_has():
 
 
 @pytest.mark.parametrize("directive", [Retry, Snooze, Cancel, Discard])
-def test_the_page_shows_how_a_directive_is_written(directive):
+def test_page_shows_signature_of_each_directive(directive):
     bare = inspect.signature(directive).replace(return_annotation=inspect.Signature.empty)
     parameters = [each.replace(annotation=each.empty) for each in bare.parameters.values()]
     shown = str(bare.replace(parameters=parameters)).replace("'", '"')

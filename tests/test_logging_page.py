@@ -1,4 +1,4 @@
-"""The table of events in the page on logging is what the code emits, with its levels."""
+"""The table of events in docs/how-to/logging.md matches the events and levels that the code logs."""
 
 import ast
 import logging
@@ -17,7 +17,7 @@ LEVELS = {"debug", "info", "warning", "error"}
 
 
 def emitted() -> tuple[dict[str, set[str]], list[re.Pattern[str]]]:
-    """Every event that the code names with the levels that it names directly, and the patterns of those it composes."""
+    """Return each literal event name in the code with its levels, and patterns for names built by f-strings."""
     events: dict[str, set[str]] = defaultdict(set)
     patterns = []
     for path in (ROOT / "django_pgbroker").rglob("*.py"):
@@ -40,7 +40,7 @@ def _is_telemetry(part: ast.expr) -> bool:
     return isinstance(part, ast.Attribute) and isinstance(part.value, ast.Name) and part.value.id == "telemetry"
 
 
-def test_every_event_of_the_code_is_in_the_table_with_its_level():
+def test_every_logged_event_is_documented_with_its_level():
     events, _ = emitted()
 
     assert len(events) > 20
@@ -49,7 +49,7 @@ def test_every_event_of_the_code_is_in_the_table_with_its_level():
         assert levels <= set(re.findall(r"\w+", ROWS[event])), event
 
 
-def test_every_event_of_the_table_is_in_the_code():
+def test_every_documented_event_is_logged_by_the_code():
     events, patterns = emitted()
 
     assert list(ROWS) == sorted(ROWS)
@@ -57,7 +57,7 @@ def test_every_event_of_the_table_is_in_the_code():
         assert event in events or any(pattern.fullmatch(event) for pattern in patterns), event
 
 
-def test_a_record_has_its_event_and_fields_as_the_formatter_of_the_page_writes_them(
+def test_documented_json_formatter_outputs_event_and_fields(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
     scope: dict[str, type[logging.Formatter]] = {}

@@ -1,4 +1,4 @@
-"""What people write by habit from elsewhere is refused with what to write here."""
+"""Common API mistakes, such as habits from other job queues, raise errors that suggest the correct call."""
 
 from datetime import UTC, datetime
 
@@ -25,7 +25,7 @@ add = DeclaredJob("tests.add", lambda first, second: first + second)
         (lambda: add.using(depends_on=add), InvalidOption, "<job type 'tests.add'>"),
     ],
 )
-def test_an_error_tells_what_to_write(write, kind, told):
+def test_error_suggests_correct_usage(write, kind, told):
     with pytest.raises(kind) as raised:
         write()
 

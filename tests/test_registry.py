@@ -1,4 +1,4 @@
-"""One name, one handler; a duplicate stops the start."""
+"""Registering and validating job types. Each name or alias belongs to one handler."""
 
 import pytest
 
@@ -40,7 +40,7 @@ def test_a_job_type_is_found_by_its_name_and_by_each_alias(registry):
         (JobType("a", send, aliases=("c",)), JobType("b", fetch, aliases=("c",))),
     ],
 )
-def test_a_second_handler_under_a_taken_name_is_an_error_that_names_both_places(registry, first, second):
+def test_duplicate_name_error_names_both_handlers(registry, first, second):
     registry.register(first)
 
     with pytest.raises(DuplicateJobType) as raised:
@@ -57,7 +57,7 @@ def test_a_name_repeated_in_its_own_aliases_is_an_error(registry):
         registry.register(JobType("a", send, aliases=("a",)))
 
 
-def test_an_unknown_name_is_an_error_with_the_closest_known_one(registry):
+def test_unknown_name_error_suggests_closest_name(registry):
     registry.register(JobType("shop.send_receipt", send))
 
     with pytest.raises(UnknownJobType, match=mentioning("shop.send_reciept", "shop.send_receipt")):
@@ -65,7 +65,7 @@ def test_an_unknown_name_is_an_error_with_the_closest_known_one(registry):
 
 
 @pytest.mark.parametrize("name", ["os.system", "builtins.eval", "subprocess.call"])
-def test_a_dotted_path_that_nobody_registered_is_never_imported(registry, name):
+def test_unregistered_dotted_path_is_never_imported(registry, name):
     with pytest.raises(UnknownJobType):
         registry.get(name)
 
@@ -87,23 +87,23 @@ def test_async_handlers_are_recognised(handler, is_async):
         {"name": "a", "retry_policy": 30},
     ],
 )
-def test_a_job_type_that_cannot_work_cannot_be_made(options):
+def test_invalid_job_type_is_rejected(options):
     with pytest.raises(ConfigurationError):
         JobType(handler=send, **options)
 
 
-def test_the_default_is_exponential_back_off():
+def test_default_retry_policy_is_exponential():
     assert JobType("a", send).retry_policy == Exponential()
     assert JobType("a", send, retry_policy=Constant(5)).retry_policy == Constant(5)
 
 
-def test_binding_names_the_job_type():
+def test_binding_error_names_the_job_type():
     with pytest.raises(InvalidArguments, match=mentioning("shop.send", "order_id")):
         JobType("shop.send", send).bind((), {})
 
 
 @pytest.mark.parametrize("handler", [dict, 5], ids=str)
-def test_a_handler_without_a_readable_signature_is_refused_where_it_is_declared(handler):
+def test_handler_without_readable_signature_is_rejected(handler):
     with pytest.raises(ConfigurationError, match=mentioning(repr(handler), "signature")):
         JobType(name="shop.strange", handler=handler)
 
@@ -117,12 +117,12 @@ async def stream():
 
 
 @pytest.mark.parametrize("handler", [produce, stream])
-def test_a_generator_function_is_no_handler_for_calling_it_runs_nothing(handler):
+def test_generator_function_is_rejected_as_handler(handler):
     with pytest.raises(ConfigurationError, match=mentioning(handler.__name__, "yield")):
         JobType(name="shop.strange", handler=handler)
 
 
 @pytest.mark.parametrize("handler", [lambda ctx, jobs: 0, lambda jobs, ctx=None: 0, lambda jobs, more: 0, lambda: 0])
-def test_a_chunked_handler_that_takes_anything_but_the_jobs_is_refused(handler):
+def test_chunked_handler_must_take_only_jobs(handler):
     with pytest.raises(ConfigurationError, match=mentioning("crm.push", "(jobs)", ".ctx")):
         JobType("crm.push", handler, chunk=10, arguments=dict)

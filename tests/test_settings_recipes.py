@@ -61,7 +61,7 @@ def run(recipe):
 
 @pytest.fixture
 def configure_logging(monkeypatch):
-    """Applies a configuration to django_pgbroker's logger and the root logger only, until the test ends."""
+    """Return a function that configures only django_pgbroker's logger and the root logger, until the test ends."""
 
     def configure(configuration):
         monkeypatch.setattr(logging.root.manager, "loggerDict", {"django_pgbroker": telemetry.logger})

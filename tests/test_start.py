@@ -1,4 +1,4 @@
-"""A process with wrong settings of the broker does not start, whatever it is."""
+"""Invalid ``PGBROKER`` settings stop WSGI, ASGI and ``manage.py`` processes at startup."""
 
 import os
 import subprocess
@@ -35,9 +35,7 @@ UNKNOWN_ALIAS = ("{'DATABASE': 'job'}", "DATABASES")
     ],
     ids=["right-asgi", "unknown key-wsgi", "unknown key-asgi", "unknown alias-manage.py"],
 )
-def test_a_process_starts_with_right_settings_and_with_wrong_ones_stops_at_once_with_the_way_out(
-    tmp_path: Path, code: str, value: str, message: str | None
-) -> None:
+def test_process_starts_only_with_valid_settings(tmp_path: Path, code: str, value: str, message: str | None) -> None:
     (tmp_path / "own_settings.py").write_text(f"from example_project.settings import *\nPGBROKER = {value}\n")
     path = os.pathsep.join([str(tmp_path), str(ROOT)])
 

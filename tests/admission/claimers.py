@@ -15,7 +15,7 @@ from tests.store.jobs import verdict
 
 
 class Claimer:
-    """One worker's session. Its polls always admit."""
+    """One worker's session. Its polls always check limits."""
 
     def __init__(self, queue):
         self.session = open_session(WorkerOptions(parse_queues(queue), 1))

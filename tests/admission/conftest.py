@@ -25,7 +25,7 @@ __all__ = [
 
 @pytest.fixture
 def connect(broker_database):
-    """Registers a worker whose poll cycles the test runs. Declare the job types first."""
+    """Return a function that registers a worker whose poll cycles the test runs. Declare the job types first."""
     claimers = []
 
     def connect(queue="default"):

@@ -36,7 +36,7 @@ def test_each_key_has_its_own_slots_across_workers(declare, connect):
 
 
 @pytest.mark.parametrize(("outcome", "state"), [each for each in OUTCOMES if each[1] is not JobState.PENDING])
-def test_any_end_of_an_attempt_wakes_the_oldest_parked_job(declare, connect, outcome, state):
+def test_any_attempt_outcome_wakes_oldest_parked_job(declare, connect, outcome, state):
     job = declare(concurrency=1)(export)
     worker = connect()
     first, second, third = job.enqueue_many([{}] * 3)
@@ -63,7 +63,7 @@ def test_a_job_needs_a_slot_of_every_limit_and_holds_none_while_it_waits(declare
     assert not Job.objects.exists()
 
 
-def test_a_woken_job_that_parks_on_another_key_passes_its_turn_on(declare, connect):
+def test_woken_job_that_parks_on_another_key_wakes_the_next_job(declare, connect):
     job = declare(concurrency=[Concurrency(1, key="{account_id}"), Concurrency(1, key="{region}")])(export)
     worker = connect()
     job.enqueue(1, "eu")
@@ -119,7 +119,7 @@ def test_any_json_value_is_a_key(declare, connect, value):
     assert worker.claim() == [handles[0].id, handles[2].id]
 
 
-def test_jobs_behind_their_queues_limit_stay_pending(declare, connect, settings):
+def test_jobs_over_queue_limit_stay_pending(declare, connect, settings):
     settings.PGBROKER = {"QUEUES": {"default": {"concurrency": 2}}}
     job = declare()(export)
     worker = connect()
@@ -248,7 +248,7 @@ def test_the_slot_of_a_woken_job_that_is_cancelled_goes_to_the_next(declare, con
     assert worker.claim() == [third.id]
 
 
-def test_jobs_of_a_paused_queue_do_not_take_the_turn_of_others(declare, connect):
+def test_jobs_in_paused_queue_do_not_block_other_queues(declare, connect):
     job = declare(concurrency=1)(export)
     worker, other = connect(), connect("other")
     job.enqueue_many([{}] * 5)
@@ -319,7 +319,7 @@ def test_releasing_a_parked_job_does_not_bypass_its_limit(declare, connect):
     assert worker.claim() == []
 
 
-def test_a_backlog_behind_a_full_key_is_parked_in_a_few_polls_and_other_job_types_pass_it(declare, connect):
+def test_backlog_on_full_key_is_parked_quickly_and_does_not_block_other_jobs(declare, connect):
     job, plain = declare(concurrency=Concurrency(1, key="{account_id}"))(export), declare("tests.plain")(export)
     worker = connect()
     first, *_ = job.enqueue_many([{}] * 6000)

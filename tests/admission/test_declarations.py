@@ -66,14 +66,14 @@ def test_job_types_cannot_disagree_about_a_shared_limit(declare):
         ({"QUEUES": ["default"], "TENANTS": {"acme": {"queue": "own"}}}, "own"),
     ],
 )
-def test_an_invalid_setting_is_named(given, mentioned):
+def test_invalid_setting_error_names_the_value(given, mentioned):
     with pytest.raises(ConfigurationError, match=mentioned):
         read_settings(given, ["default"])
 
 
 @pytest.fixture
 def deploy(declare, settings, broker_database):
-    """Replaces the job type and the settings, syncs, and returns the stored maximum of each limit."""
+    """Return a function that replaces the job type and settings, syncs, and returns each limit's maximum."""
 
     def deploy(pgbroker=None, name="tests.export", **options):
         settings.PGBROKER = pgbroker or {}

@@ -57,7 +57,7 @@ def test_a_lone_tenant_gets_the_whole_batch_in_priority_order(job, connect):
     assert [claim.id for claim in worker.poll(20)] == [urgent.id, *ids(handles[:19])]
 
 
-def test_more_tenants_than_one_claim_looks_at_are_all_served(job, connect):
+def test_all_tenants_are_served_when_one_claim_cannot_cover_them(job, connect):
     worker = connect()
     fill(job, **{f"t{number}": 10 for number in range(80)})
 
@@ -113,7 +113,7 @@ def test_jobs_enqueued_before_the_queue_became_fair_are_shared_too(job, connect,
     assert earlier.poller.poll(1, 0.0).fair_turn
 
 
-def test_a_job_that_missed_the_change_is_found_by_maintenance(job, connect, gateway):
+def test_maintenance_indexes_job_without_fair_tenant_id(job, connect, gateway):
     worker = connect()
     [handle] = fill(job, a=1)
     Job.objects.update(fair_tenant_id=None)

@@ -1,4 +1,4 @@
-"""Two workers, or a worker and a producer, at the same key."""
+"""Races on one limit key, between two workers or between a worker and a producer."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -85,7 +85,7 @@ def test_a_job_is_not_parked_behind_an_uncommitted_acknowledgement(declare, conn
     assert second.claim() == [later.id]
 
 
-def test_a_job_that_commits_late_does_not_run_beside_a_later_job_of_its_sequence(declare, connect):
+def test_late_committed_job_waits_for_running_job_in_its_sequence(declare, connect):
     job = declare(sequence_key="only")(work)
     worker = connect()
 
@@ -107,7 +107,7 @@ def test_a_job_that_commits_late_does_not_run_beside_a_later_job_of_its_sequence
     assert worker.claim() == [early.id]
 
 
-def test_a_key_is_not_pruned_under_an_admission(declare, connect, gateway):
+def test_key_is_not_pruned_during_admission(declare, connect, gateway):
     job = declare(concurrency=1)(work)
     first, second = connect(), connect()
     job.enqueue()
@@ -138,7 +138,7 @@ def test_workers_that_free_and_claim_the_same_keys_never_deadlock_or_exceed_a_li
 
         def is_drained():
             claims = worker.poll(5, verdicts=[completed(claim) for claim in held], keys=keys_of(held))
-            # A rival's claim can lock a row that it lost the race for. Retry those jobs, as a real worker does.
+            # Another worker's claim can lock a row that it lost the race for. Retry those jobs, as a real worker does.
             held[:] = [claim for claim in held if claim.id in worker.busy] + claims
             of_account, total, has_jobs = worker.session.gateway.connection.execute(count).fetchone()
             assert of_account <= 2

@@ -42,7 +42,7 @@ def test_jobs_wait_for_their_token_without_using_an_attempt(declare, connect, at
 
 @pytest.mark.extended(except_ids=["10-4-0.11"])
 @pytest.mark.parametrize(("limit", "burst", "step"), [(5, 1, 0.013), (100, 1, 0.017), (10, 4, 0.11)])
-def test_no_period_has_too_many_starts_and_late_polls_lose_few(declare, connect, at, *, limit, burst, step):
+def test_rate_is_never_exceeded_and_late_polls_lose_little_throughput(declare, connect, at, *, limit, burst, step):
     job = declare(rate_limit=RateLimit(limit, per=1, burst=burst))(call)
     worker = connect()
     job.enqueue_many([{}] * 4 * limit)
@@ -103,7 +103,7 @@ def test_a_job_that_costs_more_than_the_burst_runs_and_later_jobs_pay_for_it(dec
 
 
 @pytest.mark.parametrize("count", [0, -5, 0.5, 1e-300, 1e300, "many", None, [1]])
-def test_no_cost_breaks_the_claim(declare, connect, at, count):
+def test_unusual_cost_values_do_not_break_the_claim(declare, connect, at, count):
     job = declare(rate_limit=RateLimit(1, per=86_400, cost="{count}"))(call)
     worker = connect()
     first, *_ = job.enqueue_many([{"count": count}] * 3)
@@ -143,7 +143,7 @@ def test_a_job_that_waits_for_a_slot_uses_no_token(declare, connect, at):
     assert worker.claim() == [second.id]
 
 
-def test_a_queues_rate_limit_tells_the_worker_when_to_poll(declare, connect, at, settings):
+def test_queue_rate_limit_reports_time_until_next_token(declare, connect, at, settings):
     settings.PGBROKER = {"QUEUES": {"default": {"rate_limit": RateLimit(2, per=60)}}}
     job = declare()(call)
     worker = connect()

@@ -102,7 +102,7 @@ def test_other_job_types_pass_a_backlog_when_polls_are_planned_before_the_last_r
     assert [(poll.job_type_ids, poll.scan) for poll in polls] == [("{0,8}", 10), ("{7,8}", 2000)]
 
 
-def test_running_a_job_by_hand_takes_a_slot_or_changes_nothing(declare, connect):
+def test_pgbroker_run_respects_concurrency_limit(declare, connect):
     job = declare("tests.work", concurrency=1)(lambda: None)
     worker = connect()
     _, second = job.enqueue_many([{}] * 2)

@@ -18,7 +18,7 @@ __all__ = ["connect", "gate", "gateway", "quick_settings", "rival", "rows", "run
 
 @pytest.fixture
 def deploy(broker_database, monkeypatch):
-    """Replaces the job type of the previous call, and does what ``migrate`` does."""
+    """Return a function that replaces the previously deployed job type and syncs, as ``migrate`` does."""
     built_in = dict(registry._by_name)
 
     def deploy(name, handler=lambda account=0: account, **options):
@@ -35,7 +35,7 @@ def deploy(broker_database, monkeypatch):
 
 @pytest.fixture
 def race(rival):
-    """Calls ``first`` in a transaction that commits once ``second`` waits for it. Returns the result of ``second``."""
+    """Call ``first`` in a transaction that commits once ``second`` waits for it. Return the result of ``second``."""
 
     def in_thread(function):
         try:

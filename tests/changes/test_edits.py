@@ -100,7 +100,7 @@ def test_an_edit_does_not_wait_for_a_producer_that_may_be_waiting_for_the_job(de
 
 @pytest.mark.parametrize("is_holder_old", [True, False])
 @pytest.mark.parametrize("keys", [(None, None), ("{account}", "{account_id}")])
-def test_a_redrive_or_a_clone_does_not_run_beside_a_duplicate_of_another_release(deploy, gateway, keys, is_holder_old):
+def test_redrive_and_clone_detect_duplicate_from_another_release(deploy, gateway, keys, is_holder_old):
     old = deploy("old", unique=Unique(keys[0]))
     dead = old.enqueue(1)
     move_to(gateway, dead, "dead")

@@ -37,7 +37,7 @@ from tests.admission.claimers import ids
     ("concurrency", "suffix"),
     [(None, ""), (5, ""), (Concurrency(5, key="{account}", per_tenant=True), ":per-tenant:{account}")],
 )
-def test_a_hold_applies_to_both_names_until_it_is_reset(deploy, concurrency, suffix, reset_name):
+def test_zero_limit_applies_to_both_names_until_reset(deploy, concurrency, suffix, reset_name):
     first = deploy("old", concurrency=concurrency).enqueue()
     set_limit(f"old{suffix}", concurrency=0, actor="ada")
     second = deploy("new", aliases=["old"], concurrency=concurrency).enqueue()
@@ -49,7 +49,7 @@ def test_a_hold_applies_to_both_names_until_it_is_reset(deploy, concurrency, suf
 
 
 @pytest.mark.parametrize("concurrency", [None, 5])
-def test_a_hold_survives_the_restart_of_an_old_worker_and_the_removal_of_the_alias(deploy, concurrency):
+def test_zero_limit_survives_old_worker_restart_and_alias_removal(deploy, concurrency):
     deploy("old", concurrency=concurrency).enqueue()
     set_limit("old", concurrency=0, actor="ada")
     deploy("new", aliases=["old"], concurrency=concurrency).enqueue()
@@ -147,7 +147,7 @@ def test_a_starting_worker_does_not_reopen_a_breaker_that_is_being_closed(deploy
     assert not Breaker.objects.exclude(state=0).exists()
 
 
-def test_a_hold_that_is_set_during_the_deploy_is_kept(deploy, race):
+def test_zero_limit_set_during_deploy_is_kept(deploy, race):
     deploy("old", concurrency=5)
     registry.forget("old")
     job("new", aliases=["old"], concurrency=5)(lambda: None)

@@ -1,4 +1,4 @@
-"""Workers meet jobs that older or newer code has enqueued."""
+"""Workers running jobs that were enqueued by older or newer code."""
 
 import json
 from dataclasses import dataclass, make_dataclass
@@ -188,7 +188,7 @@ def test_upcast_keys_are_only_stored_during_the_claim(deploy, connect):
     assert JobPayload.objects.get().headers is None
 
 
-def test_a_hold_survives_the_renaming_of_an_argument_in_its_key(deploy):
+def test_zero_limit_survives_renaming_an_argument_in_its_key(deploy):
     deploy("export", concurrency=Concurrency(1, key="{account}")).enqueue(7)
     set_limit("export:{account}", concurrency=0, actor="ada")
     deploy_version_2(deploy).enqueue(7)

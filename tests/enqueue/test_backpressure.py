@@ -173,7 +173,7 @@ def test_a_limit_costs_other_queues_and_tenants_no_query(make, configure):
     assert len(queries) == 1
 
 
-def test_a_full_queue_takes_redrives_occurrences_and_bulk_actions_but_no_clone(make, configure, gateway, schedules):
+def test_full_queue_accepts_redrives_occurrences_and_bulk_actions_but_not_clones(make, configure, gateway, schedules):
     configure(QUEUES={"default": {"max_pending": 1}})
     sync = make()
     move_to(gateway, dead := sync.enqueue(), "dead")

@@ -39,7 +39,7 @@ def send(request, make):
 
 
 @pytest.mark.parametrize("state", STATES)
-def test_what_a_duplicate_does_in_each_state(make, gateway, send, state):
+def test_duplicate_handling_depends_on_existing_jobs_state(make, gateway, send, state):
     def repeat(name, idempotency_key=None, v="new", **options):
         producer = make(f"tests.{name}", **options).using(idempotency_key=idempotency_key)
         first = send(producer.s(v="old"))
@@ -147,7 +147,7 @@ def test_repeats_delay_a_debounced_job_up_to_max_wait(make, move_clock):
     assert arguments_of(JobHandle(1)) == {"v": 24}
 
 
-def test_a_worker_is_notified_and_runs_a_replaced_job_in_its_place(make, heard, run_until_empty):
+def test_replaced_job_keeps_its_claim_order_and_notifies_workers(make, heard, run_until_empty):
     sync = make(unique=REPLACE)
     first = sync.enqueue(v="old")
     assert heard() == {"default"}
@@ -161,7 +161,7 @@ def test_a_worker_is_notified_and_runs_a_replaced_job_in_its_place(make, heard, 
     assert first.result() == "new"
 
 
-def test_an_idempotency_key_lasts_for_its_window_whatever_the_job_does(make, move_clock, send):
+def test_idempotency_key_expires_after_its_window(make, move_clock, send):
     charge = make().using(idempotency_key="request")
     first = send(charge.s())
     move_clock("23 hours")
@@ -226,7 +226,7 @@ def test_the_sql_function_has_the_current_definition(rows):
     assert " ".join(expand("{{ insert_one_keyed_job }}").split()) in " ".join(source.split())
 
 
-def test_pruning_deletes_only_free_keys_and_gets_past_held_ones(make, gateway, move_clock):
+def test_pruning_deletes_free_keys_and_skips_held_keys(make, gateway, move_clock):
     sync = make(unique=True)
     held = sync.enqueue_many({"k": k} for k in range(5))
     for handle in sync.enqueue_many({"k": k} for k in range(5, 10)):

@@ -86,7 +86,7 @@ OF_DIFFERENT_CLASSES = [
     (Size.ONE, Rank.ONE),
     (None, ""),
 ]
-#: Only a key that consists of all arguments tells these apart.
+#: Only a key that consists of all arguments distinguishes these.
 SPELLED_ALIKE = [(Decimal(1), "1"), (date(2027, 1, 1), "2027-01-01"), (UUID(int=1), str(UUID(int=1))), ((1, 2), [1, 2])]
 
 DECLARED = {
@@ -119,7 +119,7 @@ def test_only_equal_values_are_duplicates(declare, name):
 @pytest.mark.parametrize(
     ("template", "one", "other"), [("{a}{b}", (1, 23), (12, 3)), ("{a}:{b}", ("x:y", "z"), ("x", "y:z"))]
 )
-def test_values_in_a_template_do_not_run_together(declare, template, one, other):
+def test_template_values_do_not_collide_when_concatenated(declare, template, one, other):
     sync = declare("tests.sync", unique=Unique(template))(lambda a, b: None)
     assert [sync.enqueue(*each).is_duplicate for each in (one, other, one, other)] == [False, False, True, True]
 

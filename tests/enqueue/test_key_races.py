@@ -1,4 +1,4 @@
-"""Keyed enqueues beside other producers, claims, redrives and pruning."""
+"""Keyed enqueues racing with other producers, claims, redrives and pruning."""
 
 import json
 from contextlib import ExitStack
@@ -81,7 +81,7 @@ def test_a_claim_with_an_older_snapshot_does_not_get_the_old_arguments(make, gat
     with gate.held(gateway, take) as raced:
         if options:
             assert index.enqueue(v="new").is_duplicate
-            Job.objects.update(state=JobState.PENDING)  # another worker promotes it
+            Job.objects.update(state=JobState.PENDING)  # Another worker promotes the job.
         else:
             edit_job(job.id, {"v": "new"}, actor="ada", reason="typo")
     assert raced.result() + take() == [{"v": "new"}]

@@ -1,4 +1,4 @@
-"""A duplicate keeps everything that the newer call asked for, or says what had no effect."""
+"""Merging a duplicate into an existing job applies the newer call's options, or warns that they had no effect."""
 
 from datetime import timedelta
 
@@ -54,7 +54,7 @@ def read_row(handle):
 
 @pytest.mark.parametrize("declared", [REPLACE, DEBOUNCE], ids=["replace", "debounce"])
 @pytest.mark.parametrize(("older", "newer"), [({}, OPTIONS), (OPTIONS, {"correlation_id": "other"})])
-def test_a_replaced_job_is_what_the_newer_call_would_have_created(make, clock, send, *, declared, older, newer):
+def test_replaced_job_has_options_of_newer_call(make, clock, send, *, declared, older, newer):
     sync = make(**declared)
 
     first, second, alone = send(
@@ -138,7 +138,7 @@ def test_an_ignored_duplicate_warns_about_options_that_differ(make, clock, send,
 
 
 @pytest.mark.parametrize("unique", [True, Unique(period=600), Unique(on_conflict="raise"), REPLACE["unique"]])
-def test_a_cancelled_job_gives_its_key_to_a_job_that_starts_after_it(make, gateway, unique):
+def test_cancelled_running_job_frees_its_key_and_blocks_its_successor(make, gateway, unique):
     sync = make(unique=unique)
     move_to(gateway, first := sync.enqueue(), "running")
 
@@ -219,7 +219,7 @@ def test_a_duplicate_does_not_resolve_to_a_job_that_expires_meanwhile(make, gate
     assert (first.status(), answers[0].status()) == (JobState.EXPIRED, JobState.PENDING)
 
 
-def test_new_arguments_within_a_period_run_when_it_is_over(make, clock):
+def test_new_arguments_within_period_run_when_period_ends(make, clock):
     sync = make(unique=Unique("{k}", period=60, on_conflict="replace"))
     starts = {}
     for second in range(0, 150, 10):

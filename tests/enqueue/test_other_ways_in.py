@@ -43,7 +43,7 @@ def test_a_redrive_takes_a_free_key_and_skips_a_job_whose_key_is_held(make, gate
     assert (sync.enqueue(k=1), sync.enqueue(k=2).id) == (holder, 3)
 
 
-def test_a_redrive_takes_back_a_key_that_another_job_has_had(make, gateway):
+def test_redrive_reacquires_key_last_held_by_finished_job(make, gateway):
     sync = make(unique=True)
     move_to(gateway, dead := sync.enqueue(), "dead")
     move_to(gateway, sync.enqueue(), "completed")
@@ -53,7 +53,7 @@ def test_a_redrive_takes_back_a_key_that_another_job_has_had(make, gateway):
     assert sync.enqueue() == dead
 
 
-def test_a_debounced_job_is_redriven_beside_a_waiting_one(make, gateway):
+def test_debounced_job_can_be_redriven_while_duplicate_waits(make, gateway):
     index = make(debounce=Debounce(5))
     move_to(gateway, dead := index.enqueue(), "dead")
     waiting = index.enqueue()

@@ -1,4 +1,4 @@
-"""``pgbroker_limits``, the admin pages of limits, and the reason why a job waits."""
+"""``pgbroker_limits``, the admin pages for limits, and the reason that a job is waiting."""
 
 import pytest
 from django.contrib.auth import get_user_model

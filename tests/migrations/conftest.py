@@ -1,4 +1,4 @@
-"""Fresh databases on the server of the tests, and small projects in a process of their own."""
+"""Fresh databases on the test server, and small Django projects that run in subprocesses."""
 
 import os
 import subprocess
@@ -50,7 +50,7 @@ DATABASES = {databases!r}
 
 @dataclass(frozen=True)
 class Database:
-    """One database of a server, for Django as an entry of DATABASES."""
+    """A database on a server, which can also be used as an entry of ``DATABASES``."""
 
     params: dict[str, Any]
     name: str
@@ -63,7 +63,7 @@ class Database:
             return connection.execute(statement).fetchall()
 
     def empty(self) -> None:
-        """Make it as good as new; that is quicker than a new one."""
+        """Empty the database, which is faster than creating a new one."""
         with self.connect() as connection:
             connection.execute(
                 "drop schema if exists pgbroker cascade; drop schema public cascade; create schema public;"
@@ -79,14 +79,14 @@ class Database:
         """Run ``migrate django_pgbroker`` on this database, in this process.
 
         Args:
-            arguments: further arguments of the command.
-            settings: changes to the entry of DATABASES, such as ``USER``.
+            arguments: Extra arguments for the command.
+            settings: Changes to the ``DATABASES`` entry, such as ``USER``.
         """
         with as_alias(self.settings(**settings)) as alias:
             call_command("migrate", "django_pgbroker", *arguments, database=alias, verbosity=0)
 
     def tables(self) -> set[str]:
-        """The tables of the broker, without partitions."""
+        """Return the tables in the pgbroker schema, excluding partitions."""
         found = self.query(
             "select relname from pg_class join pg_namespace as n on n.oid = relnamespace"
             " where nspname = 'pgbroker' and relkind in ('r', 'p') and not relispartition"
@@ -94,7 +94,7 @@ class Database:
         return {name for (name,) in found}
 
     def partitions(self) -> set[str]:
-        """The partitions of the executions."""
+        """Return the partitions of the execution table."""
         parent = "'pgbroker.execution'::regclass"
         return {
             name
@@ -104,7 +104,7 @@ class Database:
 
 @contextmanager
 def as_alias(entry: dict[str, Any]) -> Iterator[str]:
-    """Let Django know a database under an alias that exists only for the block."""
+    """Register a database alias for the duration of the block."""
     alias = f"fresh_{token_hex(4)}"
     connections.settings[alias] = connections.configure_settings({"default": {}, alias: entry})[alias]
     try:
@@ -117,7 +117,7 @@ def as_alias(entry: dict[str, Any]) -> Iterator[str]:
 
 @dataclass
 class Project:
-    """A Django project in a folder of its own."""
+    """A Django project in its own directory."""
 
     folder: Path
     database: Database
@@ -150,7 +150,7 @@ class Project:
 
 
 def finish(process: subprocess.Popen[str]) -> str:
-    """Wait for a process, a bounded time, and return what it printed; it must end well."""
+    """Wait for a process with a timeout, check that it succeeded, and return its output."""
     try:
         output, _ = process.communicate(timeout=SECONDS)
     except subprocess.TimeoutExpired:
@@ -163,7 +163,7 @@ def finish(process: subprocess.Popen[str]) -> str:
 
 @pytest.fixture(scope="session")
 def newest_params(django_db_blocker: Any) -> dict[str, Any]:
-    """How to reach the server that the other tests run on."""
+    """The connection parameters of the server that the other tests use."""
     wanted = ("host", "port", "user", "password")
     with django_db_blocker.unblock():
         params = connections["default"].get_connection_params()
@@ -199,7 +199,7 @@ def database(newest_database: Database, django_db_blocker: Any) -> Iterator[Data
 
 @pytest.fixture
 def project(tmp_path: Path, database: Database) -> Project:
-    """A project whose default database is an empty one."""
+    """A project whose default database is empty."""
     made = Project(tmp_path, database)
     made.configure()
     return made

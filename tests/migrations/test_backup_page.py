@@ -208,7 +208,7 @@ def test_the_remedy_for_a_stopped_subscriber_survives_new_partitions(make_shop, 
     assert subscriber.claim().lease_token > finished.lease_token
 
 
-def test_the_doctor_tells_safe_publications_from_unsafe_ones(make_shop):
+def test_doctor_distinguishes_safe_and_unsafe_publications(make_shop):
     shop = make_shop()
     for statement, level in [
         ("create publication shop for tables in schema pgbroker", Level.WARNING),

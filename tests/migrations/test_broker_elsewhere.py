@@ -1,4 +1,4 @@
-"""A project whose broker is not on the alias ``default``: everything follows ``PGBROKER["DATABASE"]``."""
+"""The API, worker, commands and admin all use ``PGBROKER["DATABASE"]`` when it isn't ``default``."""
 
 from pathlib import Path
 
@@ -100,7 +100,7 @@ def build(project: Project, default: dict[str, object], folder: Path) -> None:
 
 
 @pytest.mark.extended
-def test_all_of_it_finds_the_broker_beside_a_default_database_that_is_sqlite(project: Project, tmp_path: Path) -> None:
+def test_everything_works_when_default_database_is_sqlite(project: Project, tmp_path: Path) -> None:
     build(project, {**SQLITE, "NAME": str(tmp_path / "default.sqlite3")}, tmp_path)
 
     shown = project.run("-c", USE_IT)
@@ -116,9 +116,7 @@ def second(newest_params: dict[str, object]):
 
 
 @pytest.mark.extended
-def test_all_of_it_finds_the_broker_beside_a_default_database_with_empty_tables_of_its_own(
-    project: Project, second: Database, tmp_path: Path
-) -> None:
+def test_pgbroker_tables_in_default_database_stay_unused(project: Project, second: Database, tmp_path: Path) -> None:
     build(project, second.settings(), tmp_path)
 
     assert "all of it was used" in project.run("-c", USE_IT)

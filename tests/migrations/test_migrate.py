@@ -1,4 +1,4 @@
-"""The schema comes and goes by ``migrate``, from several processes at once, on each supported server."""
+"""``migrate`` creates and drops the schema, including from several processes at once."""
 
 import time
 from io import StringIO
@@ -41,7 +41,7 @@ def test_migrate_goes_forwards_backwards_and_forwards_again(database: Database) 
 
 
 @pytest.mark.extended
-def test_three_migrates_at_once_all_succeed(project: Project) -> None:
+def test_three_concurrent_migrates_succeed(project: Project) -> None:
     project.apps = ["django.contrib.contenttypes", "django.contrib.auth", "django_pgbroker"]
     project.configure()
     project.run("-m", "django", "migrate", "auth")
@@ -58,8 +58,8 @@ def test_three_migrates_at_once_all_succeed(project: Project) -> None:
     assert project.database.query("select count(*) from pgbroker.tenant") == [(1,)]
 
 
-def test_the_permissions_exist_before_the_lock_is_given_up(database: Database) -> None:
-    """Else of several migrators at once all but one would fail at Django's own step after migrate."""
+def test_permissions_are_created_before_migrate_lock_is_released(database: Database) -> None:
+    """Otherwise, all but one concurrent ``migrate`` would fail in Django's own post-migrate step."""
     with as_alias(database.settings()) as alias:
         call_command("migrate", "auth", database=alias, verbosity=0)
         with connections[alias].schema_editor() as schema_editor:
@@ -89,7 +89,7 @@ def wait_until_waiting(database: Database, processes: int) -> None:
 
 
 @pytest.mark.extended
-def test_a_migrate_gives_up_rather_than_block_the_workers_behind_it(database: Database) -> None:
+def test_migrate_times_out_instead_of_blocking_workers(database: Database) -> None:
     database.migrate()
 
     with database.connect(autocommit=False) as reader:
@@ -101,7 +101,7 @@ def test_a_migrate_gives_up_rather_than_block_the_workers_behind_it(database: Da
     assert database.tables() == TABLES
 
 
-def test_every_operation_of_every_migration_is_reviewed_ddl_under_the_lock_timeout() -> None:
+def test_every_migration_operation_is_a_schema_change() -> None:
     loader = MigrationLoader(None)
     ours = [migration for (app, _), migration in loader.disk_migrations.items() if app == "django_pgbroker"]
 
@@ -129,7 +129,7 @@ def test_sqlmigrate_shows_the_ddl_after_its_lock_timeout(database: Database) -> 
     assert shown.getvalue().index("set local lock_timeout") < shown.getvalue().index("create table")
 
 
-def test_objects_of_others_in_the_schema_survive_a_migration_backwards(database: Database) -> None:
+def test_unrelated_objects_in_schema_survive_reverse_migration(database: Database) -> None:
     database.migrate()
     with database.connect() as connection:
         connection.execute("create table pgbroker.notes_of_the_dba ()")

@@ -1,4 +1,4 @@
-"""Projects that are built otherwise: several aliases, sqlite, migrations switched off, test databases of both kinds."""
+"""Projects with several aliases, SQLite, database routers or disabled migrations, and their test databases."""
 
 import pytest
 from django.core.management import call_command
@@ -25,7 +25,7 @@ teardown_databases(made, verbosity=0)
 
 
 class KeepAway:
-    """A database router that wants no table of the broker anywhere."""
+    """A database router that excludes django_pgbroker from every database."""
 
     def allow_migrate(self, db: str, app_label: str, **_: object) -> bool | None:
         return False if app_label == "django_pgbroker" else None
@@ -42,7 +42,7 @@ def test_on_sqlite_migrate_does_nothing_forwards_and_backwards(tmp_path) -> None
         assert connections[alias].introspection.table_names() == ["django_migrations"]
 
 
-def test_the_test_databases_of_both_kinds_are_built(project: Project) -> None:
+def test_postgresql_and_sqlite_test_databases_are_created(project: Project) -> None:
     project.apps = ["django.contrib.contenttypes", "django_pgbroker"]
     project.configure(other=SQLITE)
 
@@ -53,7 +53,7 @@ def test_the_test_databases_of_both_kinds_are_built(project: Project) -> None:
 
 
 @pytest.mark.extended
-def test_the_test_databases_of_both_kinds_are_built_without_migrations(project: Project) -> None:
+def test_postgresql_and_sqlite_test_databases_are_created_without_migrations(project: Project) -> None:
     project.apps = ["django.contrib.contenttypes", "django_pgbroker"]
     project.configure(
         default=project.database.settings(TEST={"MIGRATE": False}), other={**SQLITE, "TEST": {"MIGRATE": False}}
@@ -65,9 +65,7 @@ def test_the_test_databases_of_both_kinds_are_built_without_migrations(project: 
     assert "in sqlite: ['django_content_type']" in shown
 
 
-def test_a_project_that_switches_our_migrations_off_has_the_schema_all_the_same(
-    database: Database, settings: Settings
-) -> None:
+def test_schema_is_created_even_if_migrations_are_disabled(database: Database, settings: Settings) -> None:
     settings.MIGRATION_MODULES = WITHOUT_MIGRATIONS
 
     with as_alias(database.settings()) as alias:
@@ -79,9 +77,7 @@ def test_a_project_that_switches_our_migrations_off_has_the_schema_all_the_same(
 
 
 @pytest.mark.parametrize("modules", [{}, WITHOUT_MIGRATIONS], ids=["migrations on", "migrations off"])
-def test_a_router_that_keeps_the_broker_away_is_obeyed(
-    database: Database, settings: Settings, modules: dict[str, None]
-) -> None:
+def test_router_can_prevent_schema_creation(database: Database, settings: Settings, modules: dict[str, None]) -> None:
     settings.DATABASE_ROUTERS = [f"{__name__}.KeepAway"]
     settings.MIGRATION_MODULES = modules
 

@@ -134,7 +134,7 @@ def create_shop(project, more_settings=""):
 
 
 @pytest.mark.extended
-def test_on_windows_everything_works_except_the_worker_which_says_so(project):
+def test_on_windows_everything_works_except_worker_which_raises(project):
     create_shop(project)
 
     shown = project.run("-c", WINDOWS)

@@ -1,4 +1,4 @@
-"""After migrate the database is ready for work: partitions, the default tenant, and what settings and code declare."""
+"""``migrate`` creates partitions, the default tenant, and the declared queues and job types."""
 
 from pathlib import Path
 
@@ -11,7 +11,7 @@ from tests.migrations.conftest import Database, Project
 pytestmark = pytest.mark.slow
 
 
-def test_a_period_of_days_makes_a_partition_for_each_day_ahead(database: Database, settings: Settings) -> None:
+def test_daily_period_creates_a_partition_for_each_day_ahead(database: Database, settings: Settings) -> None:
     settings.PGBROKER = {"PARTITION_PERIOD": "day", "PARTITION_DAYS_AHEAD": 10}
 
     database.migrate()
@@ -19,7 +19,9 @@ def test_a_period_of_days_makes_a_partition_for_each_day_ahead(database: Databas
     assert len(database.partitions() - {"pgbroker.execution_default"}) == 11
 
 
-def test_a_lost_default_tenant_comes_back_and_declared_queues_are_added(database: Database, settings: Settings) -> None:
+def test_deleted_default_tenant_is_restored_and_declared_queues_are_added(
+    database: Database, settings: Settings
+) -> None:
     database.migrate()
     assert database.query("delete from pgbroker.tenant returning name") == [("default",)]
     settings.PGBROKER = {"QUEUES": {"default": {}, "critical": {"ageing_seconds": 5}}}
@@ -37,7 +39,7 @@ def test_the_default_queue_exists_before_its_first_job(database: Database) -> No
     assert ("default",) in database.query("select name from pgbroker.queue")
 
 
-def test_a_queue_that_was_changed_by_hand_is_left_as_it_is(database: Database, settings: Settings) -> None:
+def test_manually_changed_queue_is_not_overwritten(database: Database, settings: Settings) -> None:
     settings.PGBROKER = {"QUEUES": ["default"]}
     database.migrate()
     database.query("update pgbroker.queue set ageing_seconds = 7, paused_at = now() returning id")
@@ -81,7 +83,7 @@ def test_migrate_succeeds_while_a_long_transaction_reads_the_history(database: D
     assert database.partitions() > before
 
 
-def test_a_wrong_setting_stops_migrate_and_is_named(database: Database, settings: Settings) -> None:
+def test_invalid_setting_stops_migrate_and_error_names_it(database: Database, settings: Settings) -> None:
     settings.PGBROKER = {"PARTITON_PERIOD": "week"}
 
     with pytest.raises(ConfigurationError, match="PARTITON_PERIOD"):

@@ -1,4 +1,4 @@
-"""Who may do what: PUBLIC nothing, and a role without CREATE on the database everything that migrate needs."""
+"""``PUBLIC`` gets no privileges, and a role without ``CREATE`` on the database can migrate an existing schema."""
 
 from collections.abc import Iterator
 from secrets import token_hex
@@ -39,7 +39,7 @@ union select 'function' from pg_proc where pronamespace = 'pgbroker'::regnamespa
 """
 
 
-def test_public_has_no_rights_at_all(database: Database) -> None:
+def test_public_has_no_privileges(database: Database) -> None:
     with database.connect() as connection:
         connection.execute("alter default privileges grant select on tables to public")
 
@@ -56,7 +56,7 @@ def limited_role(database: Database) -> Iterator[str]:
     role = sql.Identifier(name)
     with database.connect() as connection:
         connection.execute(sql.SQL("create role {} login").format(role))
-        # Django's own table of migrations lives there
+        # The django_migrations table is created in the public schema.
         connection.execute(sql.SQL("grant create on schema public to {}").format(role))
         yield name
         connection.execute(sql.SQL("drop owned by {}").format(role))
@@ -69,7 +69,7 @@ def limited_role(database: Database) -> Iterator[str]:
     ["create schema pgbroker authorization {}", "create schema pgbroker; grant usage, create on schema pgbroker to {}"],
     ids=["owned by the role", "owned by the DBA"],
 )
-def test_a_role_without_create_on_the_database_migrates_into_a_schema_made_by_a_dba(
+def test_limited_role_can_migrate_into_schema_created_by_dba(
     database: Database, limited_role: str, schema: str
 ) -> None:
     with database.connect() as connection:
@@ -86,6 +86,6 @@ def test_a_role_without_create_on_the_database_migrates_into_a_schema_made_by_a_
     assert owners == [(limited_role,)]
 
 
-def test_without_the_schema_such_a_role_is_told_what_it_lacks(database: Database, limited_role: str) -> None:
+def test_limited_role_without_schema_gets_permission_error(database: Database, limited_role: str) -> None:
     with pytest.raises(ProgrammingError, match="permission denied for database"):
         database.migrate(USER=limited_role)

@@ -1,4 +1,4 @@
-"""What docs/how-to/deploy.md says of rights, connections and the list form, tried."""
+"""Direct grants for a worker's role, and the connection counts stated in docs/how-to/deploy.md."""
 
 import signal
 import time
@@ -57,7 +57,7 @@ def role(database: Database) -> Iterator[str]:
         connection.execute(sql.SQL("drop owned by {0}; drop role {0}").format(sql.Identifier(name)))
 
 
-def test_a_role_with_direct_grants_enqueues_and_works_without_the_duties(shop: Project, role: str) -> None:
+def test_role_with_direct_grants_can_enqueue_and_work_without_maintenance(shop: Project, role: str) -> None:
     with shop.database.connect() as connection:
         connection.execute(GRANTS.replace(" to shop", f" to {role}"))
     shop.configure(default=shop.database.settings(USER=role))
@@ -66,7 +66,7 @@ def test_a_role_with_direct_grants_enqueues_and_works_without_the_duties(shop: P
     shop.run("-m", "django", "pgbroker_worker", "--queues", "new", "--until-empty", "--no-maintenance")
 
     assert shop.run("-c", RESULT.format(job_id)).strip() == "3"
-    # what the grants leave to the owner
+    # Creating partitions still needs the owner.
     with (shop.folder / "project_settings.py").open("a") as settings:
         settings.write("PGBROKER = {'PARTITION_DAYS_AHEAD': 60}\n")
     reaper = shop.start("-m", "django", "pgbroker_reaper", "--once")
@@ -75,7 +75,7 @@ def test_a_role_with_direct_grants_enqueues_and_works_without_the_duties(shop: P
 
 
 @pytest.mark.parametrize(("options", "count"), [((), 4), (("--no-maintenance",), 3)])
-def test_an_idle_worker_holds_as_many_connections_as_the_page_says_and_ends_at_sigterm_with_status_zero(
+def test_idle_worker_holds_documented_connections_and_exits_cleanly_on_sigterm(
     shop: Project, options: tuple[str, ...], count: int
 ) -> None:
     assert "four connections" in PAGE

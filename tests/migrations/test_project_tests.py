@@ -91,7 +91,7 @@ def test_the_examples_pass_with_pytest_and_the_plugin_cleans_up(shop):
 
 
 @pytest.mark.extended
-def test_jobs_in_another_database_than_the_data(project):
+def test_helpers_work_when_jobs_and_data_are_in_different_databases(project):
     project.apps += ["django.contrib.contenttypes", "django.contrib.auth"]
     project.configure(default=SQLITE, jobs=project.database.settings())
     with (project.folder / "project_settings.py").open("a") as settings:

@@ -1,4 +1,4 @@
-"""The life of the database roles on a managed server, where the login has CREATEROLE and owns the database."""
+"""Managing the database roles on a hosted server, where the login has ``CREATEROLE`` and owns the database."""
 
 import os
 import re
@@ -74,7 +74,7 @@ def site(newest_params, django_db_blocker, settings, pytestconfig, tmp_path):
         admin.execute(f"reassign owned by {names} to current_user; drop owned by {names}; drop role {names}")
 
 
-def test_roles_then_policies_and_the_way_back(site, settings):
+def test_roles_and_policies_can_be_applied_and_removed(site, settings):
     settings.PGBROKER = {}
     site.apply()
     site.check()

@@ -70,7 +70,7 @@ def test_a_transaction_that_blocks_a_migration_can_still_use_the_other_tables(da
     assert (change.migration,) in database.query("select name from django_migrations")
 
 
-def test_a_migration_gives_up_on_a_table_that_stays_locked(database, monkeypatch):
+def test_migration_times_out_on_table_that_stays_locked(database, monkeypatch):
     database.migrate("0012")
     monkeypatch.setattr(_schema_change, "LOCK_TIMEOUT", "set local lock_timeout = '100ms'")
 

@@ -1,4 +1,4 @@
-"""What the models add to plain columns: never, lists of ids, defaults of the database, joins, and dead letters."""
+"""Custom model fields, database defaults, querysets and the ``DeadLetter`` proxy."""
 
 from datetime import timedelta
 
@@ -39,7 +39,7 @@ def test_an_expiry_is_kept_and_found_by_date() -> None:
     assert list(Job.objects.filter(expires_at__gt=expiry)) == [lasting]
 
 
-def test_jobs_with_and_without_an_expiry_can_be_made_in_bulk() -> None:
+def test_bulk_create_handles_jobs_with_and_without_expiry() -> None:
     expiry = timezone.now()
     jobs = [JobFactory.build(expires_at=each, queue_id=1, tenant_id=1, job_type_id=1) for each in (expiry, None)]
     for job in jobs:
@@ -57,7 +57,7 @@ def test_a_list_of_ids_is_kept() -> None:
     assert Worker.objects.get(pk=WorkerFactory().pk).job_type_ids == []
 
 
-def test_the_database_dates_a_new_row() -> None:
+def test_database_sets_created_at() -> None:
     queue = Queue.objects.create(name="critical")
 
     queue.refresh_from_db()
@@ -73,7 +73,7 @@ def test_dead_letters_are_the_archived_jobs_in_state_dead() -> None:
     assert ArchivedJob.objects.count() == 2
 
 
-def test_names_come_with_the_jobs_in_one_query(django_assert_num_queries: DjangoAssertNumQueries) -> None:
+def test_with_names_loads_related_names_in_one_query(django_assert_num_queries: DjangoAssertNumQueries) -> None:
     JobFactory(queue=QueueFactory(name="critical"))
 
     with django_assert_num_queries(1):
@@ -83,20 +83,20 @@ def test_names_come_with_the_jobs_in_one_query(django_assert_num_queries: Django
     assert shown == ("critical", "shop.send_receipt", "default")
 
 
-def test_a_job_reaches_its_payload() -> None:
+def test_payload_can_be_loaded_with_select_related() -> None:
     JobFactory()
 
     assert Job.objects.select_related("payload").get().payload.arguments == {"order_id": 7}
 
 
-def test_the_claims_of_a_job_are_listed_oldest_first() -> None:
+def test_executions_of_a_job_are_listed_oldest_first() -> None:
     later, first = ExecutionFactory(job_id=7, lease_token=20), ExecutionFactory(job_id=7, lease_token=10, failed=True)
     ExecutionFactory(job_id=8)
 
     assert list(Execution.objects.for_job(7)) == [first, later]
 
 
-def test_a_stopped_worker_is_not_among_the_running_ones() -> None:
+def test_running_excludes_stopped_workers() -> None:
     running = WorkerFactory()
     WorkerFactory(stopped_at=timezone.now())
 

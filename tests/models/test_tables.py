@@ -1,4 +1,4 @@
-"""The unmanaged models say of the tables exactly what PostgreSQL says: Django itself never compares them."""
+"""The unmanaged models match their PostgreSQL tables, which Django itself never checks."""
 
 from io import StringIO
 
@@ -56,14 +56,14 @@ def test_every_table_has_a_model_and_every_model_a_table() -> None:
 
 
 @pytest.mark.parametrize("model", MODELS, ids=lambda model: model.__name__)
-def test_no_model_is_managed_by_django_nor_used_on_another_database(model: type[models.Model]) -> None:
+def test_every_model_is_unmanaged_and_requires_postgresql(model: type[models.Model]) -> None:
     concrete = model._meta.concrete_model._meta
 
     assert (concrete.managed, concrete.required_db_vendor) == (False, "postgresql")
 
 
 @pytest.mark.django_db
-def test_no_link_is_a_constraint_in_the_database() -> None:
+def test_schema_has_no_foreign_key_constraints() -> None:
     with connection.cursor() as cursor:
         cursor.execute(
             "select conrelid::regclass::text from pg_constraint where contype = 'f'"
@@ -88,7 +88,7 @@ def test_no_migration_is_missing() -> None:
     [JobFactory, ArchivedJobFactory, ExecutionFactory, WorkerFactory, JobProgressFactory],
     ids=lambda factory: factory.__name__,
 )
-def test_a_row_reads_back_as_it_was_made_and_has_a_name(factory: type[JobFactory]) -> None:
+def test_row_can_be_read_back_and_has_custom_str(factory: type[JobFactory]) -> None:
     made = factory()
 
     found = type(made).objects.get(pk=made.pk)
@@ -98,7 +98,7 @@ def test_a_row_reads_back_as_it_was_made_and_has_a_name(factory: type[JobFactory
 
 
 @pytest.mark.django_db
-def test_a_step_and_a_cursor_read_back_and_have_names() -> None:
+def test_step_and_cursor_can_be_read_back_and_have_custom_str() -> None:
     for name, shown in (("load", "load"), ("", "cursor")):
         made = JobStepFactory(job_id=7, name=name)
         found = type(made).objects.get(pk=(7, name))

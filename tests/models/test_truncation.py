@@ -1,4 +1,4 @@
-"""The fixture ``broker_database`` leaves nothing to the next test."""
+"""The fixtures that reset tables and planner statistics between tests."""
 
 import pytest
 from django.db import connection
@@ -25,7 +25,7 @@ def filled_tables() -> dict[str, int]:
 
 
 @pytest.mark.usefixtures("broker_database")
-def test_every_table_of_the_broker_is_emptied_and_the_default_tenant_stays() -> None:
+def test_every_table_is_emptied_except_for_default_tenant() -> None:
     JobFactory.create_batch(3)
     ArchivedJobFactory(dead=True)
     ExecutionFactory()
@@ -46,14 +46,14 @@ def test_each_test_starts_with_no_rows_and_with_id_one(turn: str) -> None:
 
 
 def estimate(table: str) -> float:
-    """How many rows the planner takes the table to have."""
+    """Return the planner's row estimate for the table."""
     with connection.cursor() as cursor:
         cursor.execute(f"explain (format json) select from pgbroker.{table}")
         return float(cursor.fetchone()[0][0]["Plan"]["Plan Rows"])
 
 
 @pytest.mark.usefixtures("broker_database")
-def test_a_table_that_was_analysed_when_its_rows_were_gone_is_taken_for_a_new_one_or_for_what_it_is() -> None:
+def test_statistics_helpers_fix_estimate_of_table_analysed_while_empty() -> None:
     with connection.cursor() as cursor:
         cursor.execute(MANY_QUEUES)
         cursor.execute("delete from pgbroker.queue")

@@ -19,7 +19,7 @@ def command(name, *args):
 
 
 def find_leaks(folder):
-    """Also finds a truncated marker."""
+    """Return the tables and files that contain the marker, even if it's truncated."""
     tables = run_sql(
         "select format('%I.%I', schemaname, tablename) from pg_tables where schemaname in ('pgbroker', 'public')"
     )

@@ -191,7 +191,7 @@ def test_pickling():
     assert pickle.loads(pickle.dumps(result)) == result
 
 
-def test_the_backport_beside_django(add, monkeypatch):
+def test_django_tasks_backport_works_alongside_django(add, monkeypatch):
     signal, seen = Signal(), []
     signal.connect(lambda task_result, **kwargs: seen.append(task_result), weak=False)
     monkeypatch.setitem(sys.modules, "django_tasks.signals", SimpleNamespace(task_enqueued=signal))

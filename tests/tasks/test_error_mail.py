@@ -35,7 +35,7 @@ def count_dead_letters():
     return len([run for run in run_jobs(raise_errors=False, max_jobs=40) if run.error])
 
 
-def test_a_job(mail_errors, caplog):
+def test_mail_loop_through_job_is_bounded(mail_errors, caplog):
     send = job("t.mail", max_attempts=1)(functions.send_email).enqueue
     mail_errors(send)
     for _ in range(2):
@@ -45,14 +45,14 @@ def test_a_job(mail_errors, caplog):
     assert levels == ["ERROR", "ERROR", "WARNING"] * 2
 
 
-def test_a_job_that_hands_the_mail_to_another(mail_errors):
+def test_mail_loop_through_two_jobs_is_bounded(mail_errors):
     send = job("t.mail", max_attempts=1)(functions.send_email).enqueue
     mail_errors(job("t.render")(lambda subject: send(subject).id).enqueue)
     send("Welcome")
     assert count_dead_letters() == 3
 
 
-def test_a_task(configure, mail_errors):
+def test_mail_loop_through_task_is_bounded(configure, mail_errors):
     configure(max_attempts=1)
     send = task(functions.send_email).enqueue
     mail_errors(send)
@@ -60,7 +60,7 @@ def test_a_task(configure, mail_errors):
     assert 3 <= count_dead_letters() <= 7  # Django 6 logs each failure too.
 
 
-def test_the_outbox(settings, mail_errors):
+def test_mail_loop_through_outbox_is_bounded(settings, mail_errors):
     with serve() as endpoint:
         endpoint.respond = lambda request: request.reply(422)
         settings.PGBROKER = {**settings.PGBROKER, "OUTBOX": {"mail": endpoint.options}}

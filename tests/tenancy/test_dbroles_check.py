@@ -1,4 +1,4 @@
-"""``check`` names each change to the roles, and ``apply`` repairs it."""
+"""``pgbroker_dbroles check`` reports each change to the roles, and ``apply`` repairs it."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -95,7 +95,7 @@ def test_bad_options_are_refused(roles, option):
         call_command("pgbroker_dbroles", "apply", option)
 
 
-def test_apply_waits_for_a_busy_table_only_to_change_it_and_gives_up(roles, monkeypatch):
+def test_apply_locks_table_only_to_change_it_and_times_out(roles, monkeypatch):
     monkeypatch.setattr(comparison, "LOCK_TIMEOUT", "set local lock_timeout = '50ms'")
     with roles.connect("owner") as other:
         with other.transaction():
@@ -109,7 +109,7 @@ def test_apply_waits_for_a_busy_table_only_to_change_it_and_gives_up(roles, monk
     assert len(apply_roles("default")) == 1
 
 
-def test_of_two_concurrent_runs_one_repairs(roles):
+def test_only_one_of_two_concurrent_applies_repairs(roles):
     def apply():
         try:
             return len(apply_roles("default"))

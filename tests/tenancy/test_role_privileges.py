@@ -284,7 +284,7 @@ def test_partition_functions_refuse_other_targets(roles, call):
     ("role", "tenancy", "hint"),
     [("worker", False, "TENANCY"), ("producer", True, "_worker"), ("reader", True, "_worker")],
 )
-def test_a_process_that_could_not_work_refuses_to_start(roles, settings, *, command, role, tenancy, hint):
+def test_misconfigured_process_refuses_to_start(roles, settings, *, command, role, tenancy, hint):
     settings.PGBROKER = {"TENANCY": tenancy}
     with roles.login(role), pytest.raises(CommandError, match=hint):
         call_command(*command)
@@ -304,7 +304,7 @@ def test_parked_jobs_are_found_by_their_index_under_a_policy(roles):
     assert any("Index Cond: (parked_on" in line for (line,) in plan)
 
 
-def test_hidden_jobs_are_not_taken_for_deleted(roles, echo, settings, tmp_path):
+def test_jobs_hidden_by_policy_are_not_treated_as_deleted(roles, echo, settings, tmp_path):
     with tenant("acme"):
         echo.enqueue("x" * 70_000)
     with roles.connect("producer") as client, pytest.raises(broker.ConfigurationError):

@@ -1,4 +1,4 @@
-"""The policies, as a plain SQL client meets them."""
+"""The row-level security policies, tested with a plain SQL client."""
 
 import psycopg
 import pytest
@@ -8,7 +8,7 @@ from tests.tenancy.roles import ROLES, run_sql
 
 pytestmark = pytest.mark.oldest
 
-#: Adding a table here says that it has no tenant data.
+#: List a table here only if it has no tenant data.
 SHARED = {"queue", "job_type", "installation", "worker", "breaker", "breaker_change", "limit_job_type"}
 COMBINED = {"error_group", "retention_pass", "stat_minute", "stat_summary", "stat_total", "stat_delta"}
 PER_TENANT = sorted(set(TABLES) - SHARED - COMBINED)

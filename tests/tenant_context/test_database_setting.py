@@ -77,7 +77,7 @@ def test_each_query_has_the_active_tenant_only(wrapper, block):
                 assert read() == ""
 
 
-def test_the_session_keeps_nothing_even_inside_the_block(wrapper):
+def test_tenant_is_never_set_at_session_level(wrapper):
     with tenant("acme"):
         for read in read_in_every_way(wrapper):
             read()
@@ -86,7 +86,7 @@ def test_the_session_keeps_nothing_even_inside_the_block(wrapper):
         assert read_setting(wrapper) == "acme"
 
 
-def test_a_savepoint_does_not_bring_back_an_earlier_tenant(wrapper):
+def test_savepoint_rollback_does_not_restore_earlier_tenant(wrapper):
     with transaction.atomic():
         with tenant("acme"):
             read_setting()

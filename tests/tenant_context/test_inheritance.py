@@ -124,7 +124,7 @@ def test_without_tenancy_each_tenant_gets_its_own_unique_follow_up(declare, sett
     assert sorted(Job.objects.values_list("tenant__name", flat=True)) == ["acme", "globex"]
 
 
-def test_a_chunk_of_several_tenants_is_told_to_choose_one(declare, child, settings):
+def test_enqueue_without_tenant_in_mixed_chunk_warns(declare, child, settings):
     settings.PGBROKER = {**settings.PGBROKER, "TENANCY": False}
 
     @declare(chunk=10, arguments=dict)

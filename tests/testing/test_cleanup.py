@@ -1,4 +1,4 @@
-"""Resetting the broker, and refusing databases that are not test databases."""
+"""``reset_broker()``, and the guard that keeps the test helpers away from non-test databases."""
 
 from datetime import UTC, datetime
 

@@ -1,4 +1,4 @@
-"""Moving the broker's clock."""
+"""Freezing and moving the database clock with ``freeze_clock()``."""
 
 from datetime import UTC, datetime, timedelta
 

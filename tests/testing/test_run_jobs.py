@@ -137,7 +137,7 @@ def test_run_group_callbacks(note, fail, fails):
 
 
 @pytest.mark.parametrize("raise_errors", [False, True])
-def test_a_failure_cancels_all_dependants(note, fail, raise_errors):
+def test_a_failure_cancels_all_dependents(note, fail, raise_errors):
     last = chain(fail.s(), *(note.s("never") for _ in range(12))).enqueue()
 
     with suppress(ZeroDivisionError):

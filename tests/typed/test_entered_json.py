@@ -1,4 +1,4 @@
-"""JSON that a person types becomes the annotated types, or is refused."""
+"""JSON entered in a command or form is converted to the annotated types, or rejected."""
 
 import json
 import sys

@@ -120,7 +120,7 @@ def test_a_hanging_key_function_fails_only_its_schedule(schedules, gateway, hang
     assert threading.current_thread() not in hang.threads
 
 
-def test_a_file_that_cannot_be_deleted_does_not_protect_the_others(gateway, files, monkeypatch):
+def test_undeletable_file_does_not_block_pruning_of_others(gateway, files, monkeypatch):
     names = [storages["payloads"].save(f"{find_folder(gateway)[0]}/{n}-1-a.json", ContentFile("")) for n in range(3)]
     task = PayloadFilePruner()
     with monkeypatch.context() as patch:

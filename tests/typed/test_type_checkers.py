@@ -22,7 +22,7 @@ SAMPLE = Path(__file__).with_name("checked_jobs.py")
     ids=lambda command: command[0],
 )
 def test_exactly_the_wrong_calls_are_reported(command, monkeypatch):
-    monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")  # don't look for a newer version
+    monkeypatch.setenv("PYRIGHT_PYTHON_IGNORE_WARNINGS", "1")  # Don't check for a newer version.
     done = subprocess.run(
         [sys.executable, "-m", *command, SAMPLE], cwd=SAMPLE.parents[2], capture_output=True, text=True, check=False
     )

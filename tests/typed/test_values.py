@@ -98,7 +98,7 @@ def test_an_unchanged_admin_form_keeps_every_type(value, annotation):
         Cart(items=[Item(unitPrice=Decimal("1.10"))]),
     ],
 )
-def test_examples(value):
+def test_ambiguous_datetimes_and_nested_objects_round_trip(value):
     assert repr(round_trip(value)) == repr(value)
 
 

@@ -1,4 +1,4 @@
-"""Random operations for two tenants on one connection. Targets are recent job IDs, whoever they belong to."""
+"""Random operations for two tenants on one connection. Targets are recent job IDs of either tenant."""
 
 import json
 from collections import Counter
