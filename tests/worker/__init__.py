@@ -1,1 +1,1 @@
-"""The worker: its rules alone, and whole workers in threads of this process on a real PostgreSQL."""
+"""Unit tests for the worker's components, and tests of complete workers running in threads against PostgreSQL."""

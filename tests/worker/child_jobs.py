@@ -1,4 +1,4 @@
-"""Handlers for child processes, which import this module by its name: what one does is said by its arguments."""
+"""Handlers for process pool tests. Child processes import this module by name."""
 
 import ctypes
 import hashlib
@@ -17,7 +17,7 @@ LIMIT_SECONDS = 120
 
 
 def note(path: str, word: str) -> None:
-    """One line in a file: appending is atomic."""
+    """Append the job ID and an event to a file. Appending a line is atomic."""
     with Path(path).open("a") as file:
         file.write(f"{current_job().id} {word}\n")
 
@@ -38,7 +38,7 @@ def wait_in_many_small_sleeps() -> None:
         time.sleep(0.01)
 
 
-#: Ways to be busy for a minute.
+#: Ways for a handler to stay busy for at least a minute.
 BUSY = {
     "sleep": lambda: time.sleep(LIMIT_SECONDS),
     "python": spin,
@@ -47,7 +47,7 @@ BUSY = {
     "lock": lambda: threading.Lock().acquire() and threading.Event().wait(LIMIT_SECONDS),
 }
 
-#: Ways to end a process.
+#: Ways for a handler to terminate its process.
 ENDS = {
     "kill": lambda: os.kill(os.getpid(), signal.SIGKILL),
     "exit": lambda: os._exit(0),
@@ -86,7 +86,7 @@ def where() -> dict[str, Any]:
 
 @job("children.end", retry=Constant(0))
 def end(path: str, how: str) -> None:
-    """Ends its process in the first attempt of the job."""
+    """Terminate the process on the job's first attempt."""
     note(path, "begun")
     if how in ENDS and current_job().attempt == 1:
         ENDS[how]()
@@ -104,7 +104,7 @@ def busy(path: str, how: str) -> None:
 
 @job("children.hash", retry=Constant(0))
 def hash_for_long(path: str) -> None:
-    """C code that lets go of no signal until it returns."""
+    """Run C code that doesn't handle signals until it returns."""
     note(path, "begun")
     hashlib.pbkdf2_hmac("sha256", b"x", b"y", 200_000_000)
     note(path, "done")
@@ -112,7 +112,7 @@ def hash_for_long(path: str) -> None:
 
 @job("children.swallow", retry=Constant(0))
 def swallow(path: str) -> None:
-    """Ends for nothing but a kill."""
+    """Swallow every exception, so that only killing the process stops the handler."""
     note(path, "begun")
     while True:
         try:
@@ -123,7 +123,7 @@ def swallow(path: str) -> None:
 
 @job("children.polite", retry=Constant(0))
 def polite(path: str) -> str:
-    """Ends when it is told to."""
+    """Poll should_stop() and stop when asked."""
     ctx = current_job()
     note(path, "begun")
     while not ctx.should_stop():
@@ -176,7 +176,7 @@ def fork_and_use_the_orm() -> None:
 
 @job("children.fork", retry=Constant(0))
 def fork() -> int:
-    """A fork with a connection of its own, and the parent's that works after it."""
+    """Query the database from a fork, then check that the parent's connection still works."""
     before = run_statement("select pg_backend_pid()")
     fork_and_use_the_orm()
     assert run_statement("select pg_backend_pid()") == before
@@ -185,7 +185,7 @@ def fork() -> int:
 
 @job("children.leave_fork", retry=Constant(0))
 def leave_a_fork_behind() -> int:
-    """The fork outlives its parent, which dies."""
+    """Fork and kill the parent, leaving the fork running."""
     pid = os.fork()
     if pid == 0:
         time.sleep(LIMIT_SECONDS)
@@ -196,6 +196,6 @@ def leave_a_fork_behind() -> int:
 
 @job("children.leave_thread", retry=Constant(0))
 def leave_a_thread_behind() -> int:
-    """Python does not end before such a thread does."""
+    """Start a non-daemon thread, which keeps the interpreter from exiting."""
     threading.Thread(target=time.sleep, args=(LIMIT_SECONDS,)).start()
     return os.getpid()

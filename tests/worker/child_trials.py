@@ -1,4 +1,4 @@
-"""A pool of child processes, driven without a worker."""
+"""A harness that runs a process pool without a worker."""
 
 import time
 from collections import Counter
@@ -33,7 +33,7 @@ def make_completed(number, run_microseconds):
 
 
 class TrialLink(LooseLink):
-    """Claims stop as the test says, each for its own reason."""
+    """A job link that looks up each claim's stop request in a dict."""
 
     def __init__(self, stops):
         super().__init__()
@@ -41,7 +41,7 @@ class TrialLink(LooseLink):
 
 
 class Trial:
-    """A pool, the stops that its worker would tell, and a file in which handlers write what they do."""
+    """A process pool, its stop requests, and a file where handlers record events."""
 
     def __init__(self, path, capacity, **config):
         self.path = path
@@ -85,7 +85,7 @@ class Trial:
         return self.take()[0]
 
     def noted(self, word="begun"):
-        """How often each job has written this."""
+        """Count how many times each job has recorded the event."""
         if not self.path.exists():
             return Counter()
         lines = [line.split() for line in self.path.read_text().splitlines()]

@@ -1,4 +1,4 @@
-"""Claims made by hand, for the parts of a worker that need no database."""
+"""Build claims for tests that don't need a database."""
 
 import json
 from typing import Any
@@ -15,5 +15,5 @@ EXAMPLE = ClaimedJob(
 
 
 def make_claim(number: int = 7, arguments: dict[str, Any] | None = None, **columns: Any) -> ClaimedJob:
-    """A claim of job ``number``."""
+    """Return a claim with the given job ID and a lease token of ten times that ID."""
     return EXAMPLE._replace(id=number, lease_token=number * 10, arguments=json.dumps(arguments or {}), **columns)

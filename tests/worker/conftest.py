@@ -1,4 +1,4 @@
-"""What the tests of the worker have at hand."""
+"""Fixtures for the worker tests."""
 
 from tests.maintenance.connections import gateway, rival, rows
 from tests.worker.handlers import declare, gate

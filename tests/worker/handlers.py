@@ -1,4 +1,4 @@
-"""Job types that exist for one test."""
+"""Fixtures for declaring temporary job types and pausing their handlers."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -10,35 +10,35 @@ from django_pgbroker.domain.failures.backoff import Constant
 from django_pgbroker.operations.job_types import DeclaredJob, job
 from django_pgbroker.registry import registry
 
-#: How long a handler waits for its test at most.
+#: The maximum time that a handler and its test wait for each other.
 PATIENCE_SECONDS = 60
 
 
 class Gate:
-    """A handler waits at it until the test opens it; the test can wait until handlers have arrived."""
+    """Blocks handlers until the test opens it. The test can also wait for handlers to arrive."""
 
     def __init__(self) -> None:
         self._opened = threading.Event()
         self.arrived = threading.Semaphore(0)
 
     def wait(self) -> None:
-        """Called by a handler."""
+        """Block the calling handler until the gate opens."""
         self.arrived.release()
         assert self._opened.wait(PATIENCE_SECONDS), "the test never opened the gate"
 
     def wait_until_arrived(self, count: int = 1) -> None:
-        """Return when so many handlers have come."""
+        """Block until ``count`` handlers have reached the gate."""
         for _ in range(count):
             assert self.arrived.acquire(timeout=PATIENCE_SECONDS), "no handler came to the gate"
 
     def open(self) -> None:
-        """Let all pass, now and later."""
+        """Release all current and future waiters."""
         self._opened.set()
 
 
 @pytest.fixture
 def gate() -> Iterator[Gate]:
-    """A gate that opens by itself at the end of the test, so that no handler is left behind."""
+    """A gate that opens at teardown, so that no handler stays blocked."""
     made = Gate()
     yield made
     made.open()
@@ -46,7 +46,7 @@ def gate() -> Iterator[Gate]:
 
 @pytest.fixture
 def declare() -> Iterator[Callable[..., Callable[[Callable[..., Any]], DeclaredJob[..., Any]]]]:
-    """Registers the decorated handler as ``tests.<its name>``, without a wait between attempts, for one test."""
+    """A decorator that registers a handler as ``tests.<name>`` for one test, with no delay between retries."""
     names: list[str] = []
 
     def declare(name: str | None = None, **options: Any) -> Callable[[Callable[..., Any]], DeclaredJob[..., Any]]:

@@ -1,4 +1,4 @@
-"""The link of a handler that runs without a worker: it stops when the test says so."""
+"""A fake job link for running handlers without a worker."""
 
 from collections.abc import Collection
 from datetime import datetime
@@ -14,7 +14,7 @@ DRAINING = Stop(StopKind.DRAINING, "the test ends")
 
 
 class LooseLink(JobLink):
-    """Claims with these tokens should stop."""
+    """Records heartbeats and progress, and asks claims with the lease tokens in ``stopping`` to stop."""
 
     def __init__(self, stopping: Collection[int] = (), stop: Stop = DRAINING) -> None:
         self.stopping = stopping
@@ -39,7 +39,7 @@ class LooseLink(JobLink):
 
 
 def make_loose_context(claim: ClaimedJob) -> JobContext:
-    """What the handler of a claim would be given."""
+    """Return the context that the claim's handler would receive."""
     link = LooseLink()
 
     def make_memory(claim: ClaimedJob) -> JobMemory:

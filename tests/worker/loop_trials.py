@@ -1,4 +1,4 @@
-"""An event-loop pool whose claims run one handler of the test."""
+"""A harness that runs an asyncio pool without a worker."""
 
 from queue import SimpleQueue
 
@@ -18,7 +18,7 @@ TIMED_OUT = Stop(StopKind.TIMED_OUT, "longer than its time-out")
 
 
 class Trial:
-    """A pool whose claims run one handler."""
+    """An asyncio pool that runs the same handler for every claim."""
 
     def __init__(self, handler, capacity=10, sync_threads=5):
         self.link = LooseLink(set(), CANCELLED)
@@ -35,7 +35,7 @@ class Trial:
         return [self.delivered.get(timeout=45) for _ in range(count)]
 
     def run(self, count, **arguments):
-        """The verdicts of so many jobs, in the order of their numbers."""
+        """Run ``count`` jobs and return their results, sorted by job ID."""
         self.give(*range(1, count + 1), **arguments)
         return sorted(self.take(count))
 

@@ -1,4 +1,4 @@
-"""Middleware of the tests; what it did is in ``SEEN``."""
+"""Middleware for tests. Calls are recorded in ``SEEN``."""
 
 from asgiref.sync import iscoroutinefunction
 from django.core.exceptions import MiddlewareNotUsed
@@ -81,7 +81,7 @@ def unused(call_next):
 
 @sync_and_async_middleware
 def forgetful(call_next):
-    """Says that it can do async and does not."""
+    """Declare async support but always return a sync callable."""
 
     def run(ctx):
         return call_next(ctx)

@@ -1,4 +1,4 @@
-"""A process that has Sentry set up as the page on alerting says, and in which jobs fail. Run by ``test_alerts.py``."""
+"""A script for ``test_alerts.py`` that sets up Sentry as documented and runs a failing job."""
 
 import sys
 
@@ -15,16 +15,15 @@ from tests.worker.links import LooseLink  # noqa: E402
 
 
 def charge() -> None:
-    """Always fails."""
     raise ValueError("no money")
 
 
 def main(recipe: str, dsn: str) -> None:
-    """Fail twice, the second time for good.
+    """Fail a job twice. The second attempt is its last.
 
     Args:
-        recipe: the code of the page.
-        dsn: where to send the events.
+        recipe: The Sentry setup code from the documentation.
+        dsn: Where to send events.
     """
     scope = {"SENTRY_DSN": dsn}
     exec(recipe, scope)

@@ -1,4 +1,4 @@
-"""The recipes of the page on alerting, tried: a dead letter is one mail to ADMINS and one event in Sentry."""
+"""Test the documented alerting recipes: a dead letter sends one email to ADMINS and one event to Sentry."""
 
 import gzip
 import json
@@ -28,8 +28,8 @@ MAIL, ONCE, SENTRY = re.findall(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
 @pytest.fixture
 def admin_mail(settings):
-    """The logger as the page configures it."""
-    # Django 5.2 wants pairs, later ones addresses
+    """Configure the logger as documented."""
+    # Django 5.2 expects (name, address) pairs. Later versions expect addresses.
     settings.ADMINS = [("Ops", "ops@example.com")] if django.VERSION < (6,) else ["ops@example.com"]
     scope = {}
     exec(MAIL, scope)
@@ -50,10 +50,8 @@ def admin_mail(settings):
         logger.removeHandler(handler)
 
 
-@pytest.mark.filterwarnings("ignore:.*default mailer")  # how to configure one is the project's business
-def test_admins_get_one_mail_for_each_dead_letter_and_none_for_what_is_tried_again(
-    declare, run_until_empty, admin_mail
-):
+@pytest.mark.filterwarnings("ignore:.*default mailer")  # configuring a mailer is up to the project
+def test_admins_get_one_email_per_dead_letter_and_none_for_retries(declare, run_until_empty, admin_mail):
     runs = []
 
     @declare(max_attempts=3)
@@ -93,7 +91,7 @@ def test_admins_get_one_mail_for_each_dead_letter_and_none_for_what_is_tried_aga
 
 
 class Receiver(BaseHTTPRequestHandler):
-    """Takes envelopes as Sentry does."""
+    """A mock Sentry server that stores the envelopes it receives."""
 
     def do_POST(self):
         data = self.rfile.read(int(self.headers["Content-Length"]))
@@ -104,7 +102,7 @@ class Receiver(BaseHTTPRequestHandler):
         self.end_headers()
 
     def log_message(self, *args):
-        """Be quiet."""
+        """Suppress request logging."""
 
 
 @pytest.fixture
@@ -124,7 +122,7 @@ def read_events(envelopes):
     return [each for each in map(json.loads, lines) if "exception" in each or "logentry" in each]
 
 
-def test_sentry_gets_one_event_with_the_ids_as_tags_grouped_by_the_fingerprint(sentry):
+def test_sentry_gets_one_event_with_job_tags_and_fingerprint(sentry):
     dsn = f"http://public@127.0.0.1:{sentry.server_port}/1"
     process = subprocess.run(
         [sys.executable, "-m", "tests.worker.sentry_process", dsn],
@@ -143,7 +141,7 @@ def test_sentry_gets_one_event_with_the_ids_as_tags_grouped_by_the_fingerprint(s
     assert mentions(crumb["message"], "job.failed", "ValueError")
 
 
-def test_a_fault_passes_the_filter_once_and_everything_without_a_fault_passes():
+def test_once_per_error_filter_drops_only_repeated_fingerprints():
     namespace = {}
     exec(ONCE, namespace)
     once = namespace["OncePerError"]()

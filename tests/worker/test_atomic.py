@@ -1,4 +1,4 @@
-"""Transactional jobs: the handler's writes, the jobs it enqueues and the acknowledge happen together or not at all."""
+"""Test atomic jobs: the handler's writes, its enqueued jobs and the acknowledgement commit together."""
 
 import logging
 
@@ -42,7 +42,7 @@ def outcomes(handle):
     return [Outcome(execution.outcome) for execution in found]
 
 
-def test_all_is_one_commit(declare, start, gate, booked):
+def test_writes_enqueues_and_acknowledgement_commit_together(declare, start, gate, booked):
     @declare()
     def follow_up():
         return 2
@@ -67,7 +67,7 @@ def test_all_is_one_commit(declare, start, gate, booked):
     assert outcomes(handle) == [Outcome.COMPLETED]
 
 
-def test_it_is_counted_once_and_the_worker_ends_clean(declare, run_until_empty):
+def test_atomic_jobs_are_counted_once_and_worker_exits_cleanly(declare, run_until_empty):
     @declare(atomic=True)
     def pay(ctx):
         book(ctx)
@@ -83,7 +83,7 @@ def test_it_is_counted_once_and_the_worker_ends_clean(declare, run_until_empty):
 @pytest.mark.parametrize(
     ("raised", "outcome"), [(ValueError("x"), Outcome.FAILED), (Retry(0), Outcome.FAILED), (Snooze(1), Outcome.SNOOZED)]
 )
-def test_a_handler_that_raises_has_written_nothing(declare, run_until_empty, booked, raised, outcome):
+def test_exception_rolls_back_handler_writes(declare, run_until_empty, booked, raised, outcome):
     @declare(atomic=True, max_attempts=2)
     def pay(ctx):
         book(ctx)
@@ -100,7 +100,7 @@ def test_a_handler_that_raises_has_written_nothing(declare, run_until_empty, boo
     assert ArchivedJob.objects.count() == 1
 
 
-def test_a_constraint_that_fails_at_the_commit_is_a_failure_and_nothing_is_written(declare, run_until_empty, booked):
+def test_deferred_constraint_violation_fails_job_and_rolls_back(declare, run_until_empty, booked):
     @declare(atomic=True, max_attempts=1)
     def pay(ctx):
         book(ctx)
@@ -111,7 +111,7 @@ def test_a_constraint_that_fails_at_the_commit_is_a_failure_and_nothing_is_writt
     assert (booked(), outcomes(handle), handle.status()) == (0, [Outcome.FAILED], JobState.DEAD)
 
 
-def test_a_handler_that_marks_its_transaction_for_rollback_has_failed(declare, run_until_empty, booked):
+def test_set_rollback_fails_job(declare, run_until_empty, booked):
     @declare(atomic=True, max_attempts=1)
     def pay(ctx):
         book(ctx)
@@ -122,9 +122,7 @@ def test_a_handler_that_marks_its_transaction_for_rollback_has_failed(declare, r
     assert (booked(), outcomes(handle)) == (0, [Outcome.FAILED])
 
 
-def test_a_hook_that_raises_after_the_commit_is_told_and_the_job_stays_completed(
-    declare, run_until_empty, booked, caplog
-):
+def test_on_commit_exception_is_logged_and_job_stays_completed(declare, run_until_empty, booked, caplog):
     def fail():
         raise RuntimeError("the hook is broken")
 
@@ -141,7 +139,7 @@ def test_a_hook_that_raises_after_the_commit_is_told_and_the_job_stays_completed
     assert "lease.lost" not in events
 
 
-def test_a_worker_that_lost_its_lease_can_commit_nothing(  # noqa: PLR0917
+def test_worker_cannot_commit_after_losing_lease(  # noqa: PLR0917
     declare, start, gate, rows, booked, settings
 ):
     settings.PGBROKER = {**settings.PGBROKER, "HEARTBEAT_SECONDS": 20}
@@ -156,7 +154,7 @@ def test_a_worker_that_lost_its_lease_can_commit_nothing(  # noqa: PLR0917
     handle = pay.enqueue()
     start(concurrency=1)
     gate.wait_until_arrived()
-    with rows.gateway.transaction():  # or its worker may renew the lease in between
+    with rows.gateway.transaction():  # otherwise the worker could renew the lease between the statements
         rows.run("update pgbroker.job set lease_expires_at = now() - interval '1 s', started_at = now()")
         assert [job.id for job in reclaim_jobs(rows.gateway, batch=10)] == [handle.id]
     gate.open()
@@ -166,8 +164,8 @@ def test_a_worker_that_lost_its_lease_can_commit_nothing(  # noqa: PLR0917
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-def test_a_cancel_before_the_commit_rolls_all_back(declare, start, gate, booked, settings):
-    settings.PGBROKER = {**settings.PGBROKER, "LISTEN": False}  # so that only the closing statement knows
+def test_cancel_before_commit_rolls_back_writes(declare, start, gate, booked, settings):
+    settings.PGBROKER = {**settings.PGBROKER, "LISTEN": False}  # only complete_job() can detect the cancel
 
     @declare(atomic=True)
     def pay(ctx):
@@ -185,7 +183,7 @@ def test_a_cancel_before_the_commit_rolls_all_back(declare, start, gate, booked,
     assert mentions(ArchivedJob.objects.get().reason, "ada", "wrong account")
 
 
-def test_a_result_that_cannot_be_stored_does_not_undo_the_work(declare, run_until_empty, booked):
+def test_unserializable_result_does_not_roll_back_writes(declare, run_until_empty, booked):
     @declare(atomic=True)
     def pay(ctx):
         book(ctx)
@@ -198,7 +196,7 @@ def test_a_result_that_cannot_be_stored_does_not_undo_the_work(declare, run_unti
         handle.result()
 
 
-def test_the_time_out_ends_it_and_nothing_is_written(declare, run_until_empty, booked, prompt_interrupts):
+def test_timeout_rolls_back_writes(declare, run_until_empty, booked, prompt_interrupts):
 
     @declare(atomic=True, timeout=1, max_attempts=1)
     def pay(ctx):
@@ -211,7 +209,7 @@ def test_the_time_out_ends_it_and_nothing_is_written(declare, run_until_empty, b
     assert (booked(), outcomes(handle)) == (0, [Outcome.TIMED_OUT])
 
 
-def test_a_lost_connection_is_a_failure_that_is_tried_again(declare, run_until_empty, booked):
+def test_lost_connection_fails_attempt_and_job_is_retried(declare, run_until_empty, booked):
     @declare(atomic=True)
     def pay(ctx):
         book(ctx)
@@ -224,7 +222,7 @@ def test_a_lost_connection_is_a_failure_that_is_tried_again(declare, run_until_e
     assert (booked(), outcomes(handle)) == (1, [Outcome.FAILED, Outcome.COMPLETED])
 
 
-def test_the_job_row_is_not_locked_before_the_closing_statement(declare, start, gate, rows):
+def test_job_row_is_not_locked_while_handler_runs(declare, start, gate, rows):
     @declare(atomic=True)
     def pay(ctx):
         book(ctx)
@@ -237,7 +235,7 @@ def test_the_job_row_is_not_locked_before_the_closing_statement(declare, start, 
     gate.open()
 
 
-def test_its_time_out_is_short_unless_it_says_more(declare, broker_database):
+def test_atomic_jobs_have_shorter_default_and_maximum_timeout(declare, broker_database):
     short, long, plain = (
         declare(name="tests.short", atomic=True)(book),
         declare(name="tests.long", atomic=True, timeout=120)(book),
@@ -250,9 +248,9 @@ def test_its_time_out_is_short_unless_it_says_more(declare, broker_database):
         short.using(timeout=3601).enqueue()
 
 
-def test_what_cannot_be_transactional_is_refused_at_the_declaration():
+def test_invalid_atomic_declarations_are_rejected():
     async def handler():
-        """No transaction spans an await."""
+        """A transaction can't span an await."""
 
     with pytest.raises(ConfigurationError, match=mentioning("atomic", "async")):
         job("tests.bad", atomic=True)(handler)
@@ -262,8 +260,8 @@ def test_what_cannot_be_transactional_is_refused_at_the_declaration():
         job("tests.bad", atomic=True, timeout=3601)(book)
 
 
-def test_the_least_role_of_an_application_can_close_its_job_and_nothing_else(broker_database, rows):
-    """It may run one function, which is fenced by id and token."""
+def test_minimal_role_can_complete_job_but_not_modify_table(broker_database, rows):
+    """The role may only call complete_job(), which checks the job ID and the fencing token."""
     rows.run("create role atomic_least nologin")
     try:
         rows.run("grant usage on schema pgbroker to atomic_least")
@@ -286,7 +284,7 @@ def test_the_least_role_of_an_application_can_close_its_job_and_nothing_else(bro
         rows.run("drop role atomic_least")
 
 
-def test_an_ordinary_job_beside_it_is_acknowledged_as_ever(declare, run_until_empty, booked, caplog):
+def test_atomic_and_regular_jobs_run_in_same_worker(declare, run_until_empty, booked, caplog):
     @declare(name="tests.atomic", atomic=True)
     def pay(ctx):
         book(ctx)

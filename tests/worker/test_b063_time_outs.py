@@ -1,4 +1,4 @@
-"""B063: time-outs of handlers that do not want to end, and the threads that they run in."""
+"""B063: test that the thread pool recovers from timeouts of handlers that resist stopping."""
 
 import hashlib
 import threading
@@ -14,7 +14,7 @@ from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
-#: Some of them compute, and each of those slows all others down.
+#: Kept low because each CPU-bound handler slows down all the others.
 SLOTS = 25
 
 
@@ -55,15 +55,15 @@ def wait_in_sql(_released):
 def compute(released):
     while not released.is_set():
         hashlib.sha256(b"x" * 1000).digest()
-        time.sleep(0.001)  # several threads that never yield would starve the worker of the GIL
+        time.sleep(0.001)  # threads that never yield would starve the worker of the GIL
 
 
 KINDS = [sleep_in_c, swallow, raise_in_finally, end_at_the_limit, wait_in_sql, compute]
 
 
 @pytest.mark.extended
-def test_b063_after_a_hundred_time_outs_of_all_kinds_the_pool_has_its_size(declare, start, gate, request):
-    """Sleeping in C, swallowing, raising in finally, ending at the limit; then all slots run side by side."""
+def test_b063_pool_keeps_its_capacity_after_100_mixed_timeouts(declare, start, gate, request):
+    """After each kind of handler in KINDS has timed out, all slots can still run jobs concurrently."""
     released = threading.Event()
     request.addfinalizer(released.set)
 

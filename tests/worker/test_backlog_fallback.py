@@ -32,7 +32,7 @@ def test_a_backlog_gets_a_general_claim_every_second_and_for_free_slots(poller):
 
 
 @pytest.mark.parametrize("found", [0, 99])
-def test_general_claims_follow_a_short_prefetch_at_once(poller, found):
+def test_short_prefetch_falls_back_to_general_claims_immediately(poller, found):
     assert poll(poller, 10.5, found).is_prefetch
     assert (poller.is_empty, poller.next_poll_at) == (False, 10.5)
     assert [poll(poller, now).is_prefetch for now in (10.5, 11.4, 11.5)] == [False, False, True]

@@ -1,4 +1,4 @@
-"""What a worker knows to be barred: older claims go back, newer ones have asked for themselves; counts are kept."""
+"""Test a worker's local circuit breaker state: which claims may start, and how outcomes are counted."""
 
 import pytest
 
@@ -27,7 +27,7 @@ def failed(next_state=JobState.SCHEDULED, outcome=Outcome.FAILED, fingerprint=5)
     return Verdict(7, 70, outcome, next_state, 3.0, error=ErrorRecord("E", "", "", fingerprint), reason="its own")
 
 
-def test_claims_of_barred_types_and_queues_are_held_back_and_probes_are_not():
+def test_suspended_types_and_queues_block_claims_except_probes():
     claim = make_claim(7)
     assert BreakerState().may_begin(claim)
     assert not adopted(Gates(barred_types=frozenset({1}))).may_begin(claim)
@@ -36,13 +36,13 @@ def test_claims_of_barred_types_and_queues_are_held_back_and_probes_are_not():
     assert adopted(Gates(barred_types=frozenset({1}), probes=frozenset({7}))).may_begin(claim)
 
 
-def test_a_claim_that_was_made_after_the_news_has_asked_the_database_itself():
+def test_claims_made_after_a_suspension_are_not_blocked_locally():
     known = adopted(Gates(barred_types=frozenset({1})), highest_token=69)
     assert known.may_begin(make_claim(7))
     assert not known.may_begin(make_claim(6))
 
 
-def test_news_are_news_once_and_count_only_when_they_are_adopted():
+def test_state_change_is_reported_once_and_applies_after_adopt():
     known, gates = BreakerState(), Gates(barred_types=frozenset({1}))
     assert known.note(gates)
     assert known.may_begin(make_claim(7))
@@ -51,7 +51,7 @@ def test_news_are_news_once_and_count_only_when_they_are_adopted():
     assert not known.may_begin(make_claim(7))
 
 
-def test_a_breaker_that_this_worker_opened_itself_is_news():
+def test_breaker_opened_by_this_worker_is_a_state_change():
     known = BreakerState()
     known.shut([BREAKER, StoredBreaker(4, "queue:q", 60.0, 9, ())])
     assert known.has_news
@@ -60,7 +60,7 @@ def test_a_breaker_that_this_worker_opened_itself_is_news():
     assert not known.may_begin(make_claim(7, job_type_id=2, queue_id=9))
 
 
-def test_a_probe_of_another_breaker_does_not_pass_one_that_this_worker_has_just_opened():
+def test_probe_of_another_breaker_is_blocked_by_newly_opened_breaker():
     known = adopted(Gates(barred_queues=frozenset({1}), probes=frozenset({7})))
     assert known.may_begin(make_claim(7))
     known.shut([BREAKER])
@@ -68,7 +68,7 @@ def test_a_probe_of_another_breaker_does_not_pass_one_that_this_worker_has_just_
     assert not known.may_begin(make_claim(7))
 
 
-def test_a_job_that_would_be_tried_again_after_a_quarantined_error_is_parked_and_no_other():
+def test_only_retries_of_quarantined_errors_are_parked():
     known = adopted(Gates(quarantined=frozenset({5})))
     [parked] = known.divert([failed()], InFlightJobs().identify)
     assert (parked.next_state, parked.delay_seconds) == (JobState.PARKED, 0)
@@ -80,7 +80,7 @@ def test_a_job_that_would_be_tried_again_after_a_quarantined_error_is_parked_and
     assert known.divert(others, InFlightJobs().identify) == others
 
 
-def test_muted_fingerprints_are_told():
+def test_is_muted_matches_muted_fingerprints():
     known = adopted(Gates(muted=frozenset({5})))
     assert (known.is_muted(5), known.is_muted(6)) == (True, False)
 
@@ -99,7 +99,7 @@ def test_outcomes_count_as_success_failure_or_neither(outcome, counts):
     assert counted.take() == ({} if counts is None else {3: counts})
 
 
-def test_failures_are_due_at_once_and_successes_when_there_is_time():
+def test_failures_make_counts_due_but_successes_do_not():
     counted = BreakerCounts([BREAKER])
     assert not counted.is_due
     counted.count([(failed(outcome=Outcome.COMPLETED), make_claim(7))])
@@ -113,7 +113,7 @@ def test_failures_are_due_at_once_and_successes_when_there_is_time():
     assert counted.take() == {3: Counts(2, 1)}
 
 
-def test_the_breaker_of_a_queue_counts_all_that_runs_in_it():
+def test_queue_breaker_counts_all_job_types_in_its_queue():
     counted = BreakerCounts([BREAKER, StoredBreaker(4, "queue:q", 60.0, 9, ())])
     counted.count([(failed(), make_claim(7, queue_id=9)), (failed(), make_claim(8, queue_id=9, job_type_id=2))])
     assert counted.take() == {3: Counts(1, 0), 4: Counts(2, 0)}
@@ -130,7 +130,7 @@ def test_the_breaker_of_a_queue_counts_all_that_runs_in_it():
         ("type:shop.charge", Discard, True),
     ],
 )
-def test_the_rejection_of_one_delivery_is_not_counted(name, error, is_counted):
+def test_rejected_delivery_is_not_counted_as_breaker_failure(name, error, is_counted):
     counted = BreakerCounts([BREAKER._replace(name=name)])
     counted.count([(failed()._replace(error=ErrorRecord(name_class(error), "", "", 5)), make_claim(7))])
     assert bool(counted.take()) is is_counted

@@ -1,4 +1,4 @@
-"""Failures open a breaker, what it guards is handed back at no cost, and a trial that succeeds closes it."""
+"""Test circuit breakers with real workers: opening, parking jobs, probing and closing."""
 
 import threading
 
@@ -20,10 +20,10 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def keep_gates(broker_database):
-    """Starts the duty, after the job types are declared, as the process of a worker does.
+    """Return a function that starts the breaker maintenance task. Call it after declaring the job types.
 
-    Its first tick is over when this returns. That one declares the breakers and holds their rows meanwhile, so a worker
-    beside it would tell its failures later, and run an unknown number of attempts until then.
+    The first tick finishes before the function returns. That tick creates the breakers and locks their rows, so a
+    concurrent worker would report its failures late and run an unpredictable number of attempts.
     """
     stopping, runners = threading.Event(), []
 
@@ -43,7 +43,7 @@ def run(statement, *params):
         cursor.execute(statement, params)
 
 
-def test_failures_in_a_row_open_the_breaker_and_what_it_guards_waits_without_a_lost_attempt(declare, start, keep_gates):
+def test_consecutive_failures_open_breaker_and_jobs_keep_their_attempts(declare, start, keep_gates):
     calls = []
 
     @declare(breaker=CircuitBreaker(failures=3, open_for=3600), max_attempts=1)
@@ -71,7 +71,7 @@ def test_failures_in_a_row_open_the_breaker_and_what_it_guards_waits_without_a_l
 @pytest.mark.parametrize(
     "options", [{}, {"sequence_key": "all"}, {"concurrency": 1}, {"rate_limit": RateLimit(20, per=1, burst=1)}], ids=str
 )
-def test_a_breaker_whose_trial_succeeds_closes_and_the_rest_is_done(declare, start, keep_gates, options):
+def test_successful_probe_closes_breaker_and_remaining_jobs_run(declare, start, keep_gates, options):
     is_down, done = [True], []
 
     @declare(breaker=CircuitBreaker(failures=2, open_for=1), max_attempts=5, **options)
@@ -93,7 +93,7 @@ def test_a_breaker_whose_trial_succeeds_closes_and_the_rest_is_done(declare, sta
     assert (done if "sequence_key" in options else sorted(done)) == [0, 1, 2, 3, 4]
 
 
-def test_a_trial_that_fails_opens_it_again_and_costs_the_job_no_attempt(declare, start, keep_gates):
+def test_failed_probe_reopens_breaker_without_using_an_attempt(declare, start, keep_gates):
     @declare(breaker=CircuitBreaker(failures=1, open_for=1), max_attempts=3)
     def charge():
         raise ConnectionError("refused")
@@ -107,7 +107,7 @@ def test_a_trial_that_fails_opens_it_again_and_costs_the_job_no_attempt(declare,
     assert live.max_attempts - live.attempt >= 2
 
 
-def test_failures_while_another_holds_the_breaker_are_all_counted_afterwards(declare, start, rows):
+def test_failures_while_breaker_row_is_locked_are_counted_later(declare, start, rows):
     @declare(breaker=CircuitBreaker(failures=1, window=3600, open_for=3600), max_attempts=3)
     def charge():
         raise ConnectionError("refused")
@@ -122,7 +122,7 @@ def test_failures_while_another_holds_the_breaker_are_all_counted_afterwards(dec
     assert set(numbers_in(Breaker.objects.get().change_reason)) == {3, 3600}
 
 
-def test_snoozes_and_cancels_count_as_neither_and_retries_as_failures(declare, start):
+def test_retry_counts_as_failure_but_snooze_and_cancel_do_not(declare, start):
     @declare(breaker=CircuitBreaker(failures=2, open_for=3600), max_attempts=1)
     def charge(how):
         raise {"snooze": Snooze(3600), "cancel": Cancel(), "retry": Retry(0)}[how]
@@ -135,7 +135,7 @@ def test_snoozes_and_cancels_count_as_neither_and_retries_as_failures(declare, s
     assert (breaker.window_failures, breaker.window_successes) == (1, 0)
 
 
-def test_a_share_of_failures_below_the_rule_leaves_it_closed(declare, run_until_empty):
+def test_breaker_stays_closed_below_failure_share(declare, run_until_empty):
     @declare(breaker=CircuitBreaker(failures=3, share=0.5), max_attempts=1)
     def charge(fails):
         if fails:
@@ -147,7 +147,7 @@ def test_a_share_of_failures_below_the_rule_leaves_it_closed(declare, run_until_
     assert Breaker.objects.get().state == BreakerState.CLOSED
 
 
-def test_job_types_that_name_one_resource_share_its_breaker(declare, start, keep_gates):
+def test_job_types_with_same_resource_share_a_breaker(declare, start, keep_gates):
     stripe = CircuitBreaker(failures=1, open_for=3600, resource="stripe")
 
     @declare(breaker=stripe, max_attempts=1)
@@ -172,7 +172,7 @@ def test_job_types_that_name_one_resource_share_its_breaker(declare, start, keep
     )
 
 
-def test_the_breaker_of_a_queue_holds_back_all_of_it_and_nothing_else(declare, start, settings):
+def test_queue_breaker_suspends_only_its_queue(declare, start, settings):
     settings.PGBROKER = QUICK | {
         "QUEUES": {"default": {}, "mail": {"breaker": {"failures": 1, "open_for": 3600}}},
     }
@@ -193,7 +193,7 @@ def test_the_breaker_of_a_queue_holds_back_all_of_it_and_nothing_else(declare, s
     assert held.status() is JobState.PENDING
 
 
-def test_claims_that_wait_in_a_worker_when_a_type_is_quarantined_elsewhere_go_back(declare, start, gate):
+def test_job_does_not_start_after_its_type_is_quarantined_elsewhere(declare, start, gate):
     @declare(max_attempts=1)
     def slow(number):
         if number == 0:
@@ -217,7 +217,7 @@ def test_claims_that_wait_in_a_worker_when_a_type_is_quarantined_elsewhere_go_ba
 
 
 @pytest.mark.parametrize("outcome", ["completes", "fails"])
-def test_a_breaker_costs_jobs_that_it_does_not_guard_nothing(declare, run_until_empty, outcome):
+def test_no_breaker_is_created_for_unguarded_job_type(declare, run_until_empty, outcome):
     @declare(max_attempts=1)
     def plain():
         if outcome == "fails":
@@ -228,7 +228,7 @@ def test_a_breaker_costs_jobs_that_it_does_not_guard_nothing(declare, run_until_
     assert not Breaker.objects.filter(name="type:tests.plain").exists()
 
 
-def test_a_worker_runs_on_while_an_operator_holds_the_type_of_a_death_and_counts_it_later(declare, start, rows):
+def test_crash_is_counted_later_if_job_type_row_is_locked(declare, start, rows):
     @declare()
     def work():
         pass
@@ -239,7 +239,7 @@ def test_a_worker_runs_on_while_an_operator_holds_the_type_of_a_death_and_counts
     wait_until(lambda: first.status() is JobState.COMPLETED, "the worker is at work")
     with rows.gateway.transaction():
         rows.run(held)
-        # as when a child process dies under a handler
+        # Simulate a child process that dies while running a handler.
         worker.worker._breaker_monitor._deaths.append("tests.work")
         handles = [work.enqueue() for _ in range(20)]
         wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in handles), "all are done")
@@ -247,7 +247,7 @@ def test_a_worker_runs_on_while_an_operator_holds_the_type_of_a_death_and_counts
     wait_until(lambda: JobType.objects.get(name="tests.work").death_count == 1, "the death is counted")
 
 
-def test_a_breaker_that_somebody_has_deleted_is_made_again_and_guards(declare, start):
+def test_deleted_breaker_is_recreated_and_can_open(declare, start):
     @declare(breaker=CircuitBreaker(failures=2, open_for=3600), max_attempts=1)
     def charge():
         raise ConnectionError("refused")
@@ -264,7 +264,7 @@ def test_a_breaker_that_somebody_has_deleted_is_made_again_and_guards(declare, s
 
 
 @pytest.mark.extended
-def test_a_job_that_fails_whatever_the_service_does_does_not_hold_the_others_back_for_ever(declare, start, keep_gates):
+def test_always_failing_job_does_not_block_other_jobs_forever(declare, start, keep_gates):
     is_well = threading.Event()
 
     @declare(breaker=CircuitBreaker(failures=2, open_for=1), max_attempts=20)

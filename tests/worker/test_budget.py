@@ -1,4 +1,4 @@
-"""How many connections workers need, and whether the server could grant them."""
+"""Test the connection budget: how many connections workers need and whether the server allows that many."""
 
 import pytest
 from django.db import connections
@@ -18,7 +18,8 @@ DATABASE = ConnectionLimit("database", "shop_db", allowed=50, used=45)
 @pytest.mark.parametrize(
     ("concurrency", "processes", "has_listener", "has_maintenance", "needed"),
     [
-        # turns, heartbeats and announcements of each process; LISTEN; the duties of the first two; the slots
+        # Per process: 3 (polling, heartbeats, notifications), LISTEN, and one per slot. Only the first two processes
+        # run maintenance.
         (10, 1, True, True, 3 + 1 + 1 + 10),
         (10, 1, False, True, 3 + 1 + 10),
         (10, 1, True, False, 3 + 1 + 10),
@@ -26,7 +27,9 @@ DATABASE = ConnectionLimit("database", "shop_db", allowed=50, used=45)
         (1, 64, False, False, 64 * (3 + 1)),
     ],
 )
-def test_every_process_needs_its_own_and_one_a_slot(concurrency, processes, has_listener, has_maintenance, needed):
+def test_connection_count_includes_process_overhead_and_slots(
+    concurrency, processes, has_listener, has_maintenance, needed
+):
     counted = count_connections(
         concurrency, processes, has_listener=has_listener, has_maintenance=has_maintenance, pool=None
     )
@@ -38,7 +41,7 @@ def test_every_process_needs_its_own_and_one_a_slot(concurrency, processes, has_
     [
         (False, 10, 10),
         (True, 10, 4),
-        (True, 2, 4),  # it keeps four ready
+        (True, 2, 4),  # the pool keeps four connections open
         ({"min_size": 2, "max_size": 6}, 10, 6),
         ({"min_size": 2, "max_size": 6}, 3, 3),
         ({"min_size": 2, "max_size": 6}, 1, 2),
@@ -46,7 +49,7 @@ def test_every_process_needs_its_own_and_one_a_slot(concurrency, processes, has_
         ({"timeout": 5}, 10, 4),
     ],
 )
-def test_a_pool_bounds_the_connections_of_the_handlers(pool, concurrency, handlers):
+def test_connection_pool_bounds_handler_connections(pool, concurrency, handlers):
     assert count_connections(concurrency, has_listener=True, has_maintenance=False, pool=pool) == 4 + handlers
 
 
@@ -54,12 +57,12 @@ def test_a_pool_bounds_the_connections_of_the_handlers(pool, concurrency, handle
     ("pool", "slots", "children", "handlers"),
     [(None, 10, 4, 14), (None, 0, 4, 4), ({"min_size": 2, "max_size": 6}, 10, 4, 6 + 4 * 2), (True, 0, 2, 2 * 4)],
 )
-def test_each_child_process_has_a_connection_or_a_pool_of_its_own(pool, slots, children, handlers):
+def test_each_child_process_has_its_own_connection_or_pool(pool, slots, children, handlers):
     counted = count_connections(slots, children=children, has_listener=False, has_maintenance=False, pool=pool)
     assert counted == 3 + handlers
 
 
-def test_executors_that_no_job_type_needs_are_not_counted(broker_database, declare, settings):
+def test_unused_executors_are_not_counted(broker_database, declare, settings):
     settings.PGBROKER = {"QUEUES": {"own": {}}, "ASYNC_DATABASE_THREADS": 3, "DEFAULT_QUEUE": "own"}
 
     @declare(executor="thread")
@@ -89,7 +92,7 @@ def test_executors_that_no_job_type_needs_are_not_counted(broker_database, decla
     assert needed("in_a_thread", "on_a_loop", "in_a_child") == (17, {10, 100, 4})
 
 
-def test_what_no_limit_could_grant_is_refused_with_the_narrowest_one_and_the_way_out():
+def test_budget_over_limit_is_rejected_with_lowest_limit_and_hint():
     Budget(20, [SERVER, ROLE, DATABASE]).check()
     with pytest.raises(ConfigurationError) as refusal:
         Budget(21, [SERVER, ROLE, DATABASE]).check()
@@ -100,21 +103,21 @@ def test_what_no_limit_could_grant_is_refused_with_the_narrowest_one_and_the_way
         Budget(98, [SERVER]).check()
 
 
-def test_less_that_is_free_than_may_be_needed_is_a_warning_only():
+def test_too_few_free_connections_is_only_a_warning():
     budget = Budget(6, [SERVER, ROLE, DATABASE])
     budget.check()
     assert mentions(budget.warning(), 5, 50, "shop_db")
     assert Budget(5, [SERVER, ROLE, DATABASE]).warning() == ""
 
 
-def test_where_the_limits_are_not_known_nothing_is_refused():
+def test_budget_passes_when_limits_are_unknown():
     budget = Budget(1_000_000)
     budget.check()
     assert budget.warning() == ""
     assert set(numbers_in(str(budget))) == {1_000_000}
 
 
-def test_the_server_tells_its_limit_and_what_others_use(broker_database, rows):
+def test_find_connection_limits_returns_server_limit_and_usage(broker_database, rows):
     superuser, most, kept = (
         rows.one("select rolsuper from pg_roles where rolname = session_user"),
         int(rows.one("show max_connections")),
@@ -128,12 +131,12 @@ def test_the_server_tells_its_limit_and_what_others_use(broker_database, rows):
         after = {limit.kind: limit for limit in find_connection_limits(CallerGateway("default"))}
     finally:
         another.close()
-    # other clones may use the same server
+    # Other test runs may share this server.
     assert 1 <= before["server"].used < after["server"].allowed
     assert after["server"].used >= 2, "that of the test and the other one, without the one that asks"
 
 
-def test_behind_a_pooler_the_limits_are_not_asked(broker_database, django_assert_num_queries):
+def test_limits_are_not_queried_behind_a_pooler(broker_database, django_assert_num_queries):
     options = WorkerOptions(parse_queues("default"), 10, types=("documents.*",))
     with django_assert_num_queries(0):
         assert make_budget(options, with_maintenance=True, asks_limits=False) == Budget(15)

@@ -1,4 +1,4 @@
-"""A verb on very many jobs is done by a job of the broker: with progress, at a pace, cancellable, by permission."""
+"""Test the background job that runs bulk actions: progress, rate limiting, cancellation and permissions."""
 
 import time
 from types import SimpleNamespace
@@ -20,12 +20,12 @@ from tests.worker.timing import ManualClock
 
 pytestmark = pytest.mark.slow
 
-#: Where the dead letters are; nobody takes them from there unless a test says so.
+#: The queue of the target jobs. No worker serves it unless a test starts one.
 MAIL = "mail"
 
 
 def audited(bulk):
-    """How many jobs the audit says a bulk verb has changed."""
+    """Return the number of jobs that the bulk job changed, according to the audit log."""
     return sum(AuditEntry.objects.filter(target__bulk=bulk).values_list("count", flat=True))
 
 
@@ -71,7 +71,7 @@ def pauses(monkeypatch):
     return requested
 
 
-def test_it_keeps_its_pace_and_ends_where_it_is_cancelled(start, rows, pauses):
+def test_bulk_job_is_rate_limited_and_stops_when_cancelled(start, rows, pauses):
     add_dead_letters(rows, 5_000, queue=MAIL)
     bulk = JobHandle(redrive_jobs(JobFilter(queue=MAIL), per_second=100, actor="ada").background_job_id)
     start(concurrency=1)
@@ -89,7 +89,7 @@ def test_it_keeps_its_pace_and_ends_where_it_is_cancelled(start, rows, pauses):
 
 
 @pytest.mark.parametrize("chosen", [JobFilter(queue=MAIL), JobFilter(fingerprint=42)], ids=["a queue", "an error"])
-def test_it_goes_on_where_an_interrupted_attempt_was(start, rows, chosen, pauses):
+def test_bulk_job_resumes_after_interruption(start, rows, chosen, pauses):
     add_dead_letters(rows, 300, queue="away")
     rows.run("update pgbroker.archived_job set fingerprint = 43")
     add_dead_letters(rows, 400, queue=MAIL)
@@ -107,7 +107,7 @@ def test_it_goes_on_where_an_interrupted_attempt_was(start, rows, chosen, pauses
     assert ArchivedJob.objects.filter(state=JobState.DEAD).count() == 300
 
 
-def test_the_permission_of_the_user_counts_when_it_runs(start, rows):
+def test_permissions_are_checked_when_bulk_job_runs(start, rows):
     user = get_user_model().objects.create_user("grace")
     user.user_permissions.set([Permission.objects.get(codename="set_job_priority")])
     add_waiting_jobs(rows, 10, queue=MAIL)
@@ -120,7 +120,7 @@ def test_the_permission_of_the_user_counts_when_it_runs(start, rows):
     assert not Job.objects.filter(priority=9).exists()
 
 
-def test_one_that_finds_nothing_to_do_is_completed(start, rows):
+def test_bulk_job_with_no_matches_completes(start, rows):
     rows.queue(MAIL)
     bulk = JobHandle(redrive_jobs(JobFilter(queue=MAIL), per_second=5, actor="ada").background_job_id)
     start(concurrency=1)
@@ -128,7 +128,7 @@ def test_one_that_finds_nothing_to_do_is_completed(start, rows):
     assert bulk.result() == {"changed": 0, "refused": 0}
 
 
-def test_a_purge_of_a_flood_comes_before_the_flood(declare, start, rows):
+def test_purge_runs_ahead_of_the_backlog_it_purges(declare, start, rows):
     ran = []
 
     @declare(name="tests.flood")
@@ -146,7 +146,7 @@ def test_a_purge_of_a_flood_comes_before_the_flood(declare, start, rows):
 
 
 @pytest.mark.parametrize("queue", [None, "chores"])
-def test_it_waits_in_the_queue_that_is_set_for_such_jobs(queue, rows, settings):
+def test_bulk_job_uses_bulk_queue_setting(queue, rows, settings):
     settings.PGBROKER = {**settings.PGBROKER, "BULK_QUEUE": queue}
     add_waiting_jobs(rows, 1, queue=MAIL)
     report = set_job_priorities(JobFilter(queue=MAIL), 9, actor="ada", in_background=True)

@@ -1,4 +1,4 @@
-"""Cancel of running jobs: seen soon, obeyed by any handler or carried out without it, and never overwritten (B094)."""
+"""Test cancelling running jobs, with cooperative and uncooperative handlers (B094)."""
 
 import hashlib
 import threading
@@ -24,7 +24,7 @@ def long_grace(settings):
 
 
 def end_of(handle):
-    """How a job ended, and how its last execution did."""
+    """Wait for the job to finish, then return its state and the outcome of its last execution."""
     wait_until(lambda: ArchivedJob.objects.filter(pk=handle.id).exists(), "the job has ended")
     archived = ArchivedJob.objects.get(pk=handle.id)
     return JobState(archived.state), Outcome(Execution.objects.filter(job_id=handle.id).latest("lease_token").outcome)
@@ -33,7 +33,7 @@ def end_of(handle):
 CANCELLED = (JobState.CANCELLED, Outcome.CANCELLED)
 
 
-def test_a_handler_that_asks_ends_as_it_likes_and_its_job_is_cancelled_with_who_and_why(declare, start, gate):
+def test_cooperative_handler_is_cancelled_with_actor_and_reason(declare, start, gate):
     asked = []
 
     @declare()
@@ -53,7 +53,7 @@ def test_a_handler_that_asks_ends_as_it_likes_and_its_job_is_cancelled_with_who_
     assert mentions(ArchivedJob.objects.get().reason, "ada", "wrong customer")
 
 
-def test_it_is_heard_at_once_not_with_the_next_heartbeat(declare, start, gate, settings, rows):
+def test_cancel_reaches_handler_before_next_heartbeat(declare, start, gate, settings, rows):
     settings.PGBROKER = {**settings.PGBROKER, "LEASE_SECONDS": 600, "HEARTBEAT_SECONDS": 300}
     stopped = threading.Event()
 
@@ -103,9 +103,7 @@ def write_and_wait_in_a_transaction():
         cursor.execute("select pg_sleep(60)")
 
 
-def test_a_request_to_end_a_statement_that_comes_late_spares_the_next_job(
-    declare, start, *, gate, rival, rows, monkeypatch
-):
+def test_late_query_cancel_does_not_affect_next_job(declare, start, *, gate, rival, rows, monkeypatch):
     is_time, late = threading.Event(), []
 
     class LateThread(threading.Thread):
@@ -147,7 +145,7 @@ LOOPS = [loop_in_python, loop_over_sleeps, wait_in_sql, wait_in_sql_and_swallow,
 
 
 @pytest.mark.parametrize("loop", LOOPS, ids=lambda loop: loop.__name__)
-def test_a_handler_that_never_asks_is_stopped_and_its_slot_and_connections_are_fit_for_the_next(
+def test_uncooperative_handler_is_interrupted_and_slot_is_reusable(
     declare, start, gate, loop, rows, *, prompt_interrupts
 ):
     @declare()
@@ -175,16 +173,14 @@ def test_a_handler_that_never_asks_is_stopped_and_its_slot_and_connections_are_f
     assert rows.one("select count(*) from pg_class where relname = 'pgbroker_never_committed'") == 0
 
 
-def test_a_handler_in_c_code_is_given_up_and_its_slot_replaced_and_its_late_end_changes_nothing(
-    declare, start, caplog, settings
-):
+def test_handler_blocked_in_c_is_abandoned_and_its_late_result_ignored(declare, start, caplog, settings):
     begun, may_end = threading.Event(), threading.Event()
     settings.PGBROKER = {**settings.PGBROKER, "STOP_GRACE_SECONDS": 0.6}
 
     @declare()
     def deaf():
         begun.set()
-        may_end.wait(60)  # waits in C: no exception is raised in it before it returns
+        may_end.wait(60)  # blocks in C, where no exception can be injected
         hashlib.pbkdf2_hmac("sha256", b"word", b"salt", 1)
         return "too late"
 
@@ -208,10 +204,8 @@ def test_a_handler_in_c_code_is_given_up_and_its_slot_replaced_and_its_late_end_
 
 
 @pytest.mark.parametrize("ending", ["succeeds", "fails", "snoozes"])
-def test_b094_whatever_the_handler_comes_to_after_the_cancel_the_job_is_cancelled_and_not_tried_again(
-    declare, start, gate, ending, monkeypatch
-):
-    """(a) it succeeds, (b) it fails: the execution tells what it came to, the job what was asked."""
+def test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome(declare, start, gate, ending, monkeypatch):
+    """The execution records the handler's outcome, while the job ends up cancelled."""
     # The handler finishes before any heartbeat reports the cancellation.
     monkeypatch.setattr(Controller, "note_cancelled", lambda *_: None)
 
@@ -238,7 +232,7 @@ def test_b094_whatever_the_handler_comes_to_after_the_cancel_the_job_is_cancelle
         cancel_job(handle.id, actor="ada")
 
 
-def test_a_drained_worker_does_not_bring_a_cancelled_job_back(declare, start, gate):
+def test_draining_worker_does_not_requeue_cancelled_job(declare, start, gate):
     @declare()
     def slow(ctx):
         gate.wait()
@@ -253,7 +247,7 @@ def test_a_drained_worker_does_not_bring_a_cancelled_job_back(declare, start, ga
     assert end_of(handle)[0] is JobState.CANCELLED
 
 
-def test_the_stop_says_its_kind(declare, start, gate):
+def test_job_stopped_exception_has_cancelled_kind(declare, start, gate):
     kinds = []
 
     @declare()
@@ -275,9 +269,7 @@ def test_the_stop_says_its_kind(declare, start, gate):
     assert kinds == [StopKind.CANCELLED]
 
 
-def test_a_handler_that_a_cancel_makes_raise_is_logged_as_cancelled_not_as_tried_again(
-    declare, start, gate, settings, caplog
-):
+def test_exception_after_cancel_is_logged_as_cancelled_not_failed(declare, start, gate, settings, caplog):
     settings.PGBROKER = {**settings.PGBROKER, "STOP_GRACE_SECONDS": 60}
     caplog.set_level("INFO", "django_pgbroker")
 

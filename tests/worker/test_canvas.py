@@ -1,4 +1,4 @@
-"""chain, group and chord with real workers: what runs when, and whose results a step reads."""
+"""Test chain(), group() and chord() with real workers: execution order and passing results."""
 
 import pytest
 from asgiref.sync import async_to_sync
@@ -65,7 +65,7 @@ def fail(declare):
     return fail
 
 
-def test_the_steps_of_a_chain_run_one_after_the_other_with_the_result_of_the_one_before(add, log, run_until_empty):
+def test_chain_runs_steps_in_order_and_passes_results(add, log, run_until_empty):
     last = chain(add.s(1), add.s(number=10), add.using(priority=7).s(100)).enqueue()
 
     run_until_empty()
@@ -74,7 +74,7 @@ def test_the_steps_of_a_chain_run_one_after_the_other_with_the_result_of_the_one
     assert last.result() == 111
 
 
-def test_a_group_is_a_sealed_run_group_and_completes_with_its_last_member(add, log, run_until_empty):
+def test_group_is_a_sealed_run_group_that_completes_with_its_members(add, log, run_until_empty):
     handle = group(*(add.s(number) for number in range(5)), name="numbers").enqueue()
 
     run_until_empty()
@@ -88,7 +88,7 @@ def test_a_group_is_a_sealed_run_group_and_completes_with_its_last_member(add, l
 
 
 @pytest.mark.parametrize("as_list", [False, True])
-def test_the_body_of_a_chord_runs_last_with_the_results_of_the_header_in_order(add, log, run_until_empty, as_list):
+def test_chord_body_runs_last_with_header_results(add, log, run_until_empty, as_list):
     steps = [add.s(number) for number in (1, 2, 3)]
 
     body = chord(steps if as_list else group(*steps), add.s(100)).enqueue()
@@ -108,7 +108,7 @@ def test_a_chord_without_a_header_runs_its_body(add, gateway, run_until_empty):
     assert body.result() == 7
 
 
-def test_a_step_after_a_group_in_a_chain_waits_for_all_of_it(add, log, run_until_empty):
+def test_step_after_group_waits_for_all_members(add, log, run_until_empty):
     last = chain(add.s(1), group(add.s(10), add.s(20)), add.s(100)).enqueue()
 
     run_until_empty()
@@ -118,7 +118,7 @@ def test_a_step_after_a_group_in_a_chain_waits_for_all_of_it(add, log, run_until
 
 
 @pytest.mark.parametrize("make", [chain, lambda *steps: chord(steps[:-1], steps[-1])])
-def test_a_chain_within_a_group_is_a_group_of_its_own_of_which_the_last_job_answers(add, run_until_empty, make):
+def test_chain_in_group_is_nested_group_with_result_of_last_step(add, run_until_empty, make):
     body = chord([make(add.s(1), add.s(2)), add.s(5)], add.s(0)).enqueue()
 
     run_until_empty()
@@ -129,7 +129,7 @@ def test_a_chain_within_a_group_is_a_group_of_its_own_of_which_the_last_job_answ
     assert (inner.parent.member_count, inner.parent.completed_count) == (2, 2)
 
 
-def test_of_a_released_chain_within_a_group_the_last_job_is_the_member(add, fail, run_until_empty):
+def test_release_chain_in_group_adds_only_its_last_job_as_member(add, fail, run_until_empty):
     body = chord([chain(fail.s(), add.s(2), on_failure="release"), add.s(5)], add.s(0)).enqueue()
 
     run_until_empty()
@@ -138,7 +138,7 @@ def test_of_a_released_chain_within_a_group_the_last_job_is_the_member(add, fail
     assert RunGroup.objects.get().member_count == 2
 
 
-def test_of_a_chain_within_a_group_that_ends_in_a_group_this_one_answers(add, collect, run_until_empty):
+def test_chain_ending_in_group_returns_results_of_that_group(add, collect, run_until_empty):
     steps = [chain(add.s(1), group(add.s(10), add.s(20))), chain(group(add.s(5), add.s(6)), add.s(7))]
     body = chord([*steps, chain(add.s(8), chain(add.s(9), add.s(10)))], collect.s()).enqueue()
 
@@ -147,7 +147,7 @@ def test_of_a_chain_within_a_group_that_ends_in_a_group_this_one_answers(add, co
     assert body.result() == [11, 21, 18, 27]
 
 
-def test_of_a_chain_that_failed_in_a_group_no_step_answers(add, fail, collect, run_until_empty):
+def test_failed_chain_in_group_contributes_no_results(add, fail, collect, run_until_empty):
     header = group(chain(add.s(1), fail.s(), add.s(2)), add.s(5), completion="all_finished")
     body = chord(header, collect.s()).enqueue()
 
@@ -156,7 +156,7 @@ def test_of_a_chain_that_failed_in_a_group_no_step_answers(add, fail, collect, r
     assert body.result() == [5]
 
 
-def test_cancel_and_redrive_of_a_group_reach_all_steps_of_the_chains_in_it(add, broken_once, log, run_until_empty):
+def test_group_cancel_and_redrive_apply_to_nested_chain_steps(add, broken_once, log, run_until_empty):
     handle = group(chain(broken_once.s(), add.s(1), add.s(2)), chord([add.s(3)], add.s(4)), name="chains").enqueue()
     run_until_empty()
     assert log == [3, 4]
@@ -174,7 +174,7 @@ def test_cancel_and_redrive_of_a_group_reach_all_steps_of_the_chains_in_it(add, 
     assert ArchivedJob.objects.filter(state=JobState.CANCELLED).count() == 4
 
 
-def test_an_empty_group_in_a_chain_lets_nothing_overtake(add, collect, log):
+def test_empty_group_in_chain_preserves_step_order(add, collect, log):
     last = chain(add.s(1), group(), collect.s()).enqueue()
 
     edges = JobDependency.objects.filter(job_id=last.id)
@@ -183,7 +183,7 @@ def test_an_empty_group_in_a_chain_lets_nothing_overtake(add, collect, log):
     assert edges.filter(depends_on_group__isnull=False).exists()
 
 
-def test_a_group_within_a_group_counts_as_one_member_and_answers_in_its_place(add, collect, log, run_until_empty):
+def test_nested_group_counts_as_one_member_and_results_are_flattened(add, collect, log, run_until_empty):
     inner = group(add.s(2), group(add.s(3)), add.s(4))
     body = chain(group(add.s(1), inner, add.s(5)), collect.s()).enqueue()
 
@@ -194,7 +194,7 @@ def test_a_group_within_a_group_counts_as_one_member_and_answers_in_its_place(ad
     assert (outer.member_count, outer.completed_count) == (3, 3)
 
 
-def test_a_handler_may_return_its_results_as_they_are(add, collect, run_until_empty):
+def test_handler_can_return_ctx_results_directly(add, collect, run_until_empty):
     body = chord([add.s(1), add.s(2)], collect.s()).enqueue()
 
     run_until_empty()
@@ -202,7 +202,7 @@ def test_a_handler_may_return_its_results_as_they_are(add, collect, run_until_em
     assert body.result() == [1, 2]
 
 
-def test_what_follows_a_failed_step_is_cancelled_with_the_culprit(add, fail, log, run_until_empty):
+def test_steps_after_failed_step_are_cancelled_with_root_cause(add, fail, log, run_until_empty):
     last = chain(add.s(1), fail.s(), add.s(2), add.s(3)).enqueue()
 
     run_until_empty()
@@ -213,7 +213,7 @@ def test_what_follows_a_failed_step_is_cancelled_with_the_culprit(add, fail, log
     assert (ended.state, ended.culprit_id) == (JobState.CANCELLED, culprit.pk)
 
 
-def test_on_failure_release_goes_on_and_hold_waits(add, fail, log, run_until_empty):
+def test_on_failure_release_continues_and_hold_blocks(add, fail, log, run_until_empty):
     released = chain(fail.s(), add.s(1), on_failure="release").enqueue()
     held = chain(fail.s(), add.s(2), on_failure="hold").enqueue()
 
@@ -224,7 +224,7 @@ def test_on_failure_release_goes_on_and_hold_waits(add, fail, log, run_until_emp
 
 
 @pytest.mark.parametrize("step", [lambda add: group(add.s(1)), lambda add: chord([add.s(1)], add.s(2))])
-def test_a_group_takes_what_becomes_of_it_from_the_chain_around_it(add, fail, log, run_until_empty, step):
+def test_group_inherits_on_failure_from_enclosing_chain(add, fail, log, run_until_empty, step):
     chain(fail.s(), step(add), on_failure="release").enqueue()
     chain(fail.s(), group(add.s(7)), on_failure="hold").enqueue()
     chain(fail.s(), group(add.s(8), on_failure="cancel"), on_failure="release").enqueue()
@@ -236,7 +236,7 @@ def test_a_group_takes_what_becomes_of_it_from_the_chain_around_it(add, fail, lo
     assert Job.objects.get().state == JobState.BLOCKED
 
 
-def test_the_pipe_makes_a_chain(add, run_until_empty):
+def test_pipe_operator_builds_chain(add, run_until_empty):
     assert chain(add.s(1), on_failure="hold") | add.s(2) == chain(add.s(1), add.s(2), on_failure="hold")
 
     last = (add.s(1) | add.s(2) | group(add.s(10), add.s(20)) | add.s(100)).enqueue()
@@ -245,7 +245,7 @@ def test_the_pipe_makes_a_chain(add, run_until_empty):
     assert last.result() == 100 + 13 + 23
 
 
-def test_steps_come_from_any_iterable(add):
+def test_steps_can_be_any_iterable(add):
     steps = (add.s(1), add.s(2))
 
     assert group(iter(steps)) == group(list(steps)) == group(*steps)
@@ -253,7 +253,7 @@ def test_steps_come_from_any_iterable(add):
     assert chord(iter(steps), add.s(3)) == chord(group(*steps), add.s(3))
 
 
-def test_a_group_may_be_the_member_of_an_open_one(add, run_until_empty):
+def test_group_can_be_member_of_open_group(add, run_until_empty):
     parent = open_group("month", tenant="acme")
     day = group(add.s(1), chain(add.s(2), add.s(3)), parent=parent).enqueue()
     parent.seal()
@@ -266,7 +266,7 @@ def test_a_group_may_be_the_member_of_an_open_one(add, run_until_empty):
     assert parent.results() == [1, 5]
 
 
-def test_a_group_tells_how_it_stands_and_what_its_members_answered(add, fail, run_until_empty):
+def test_group_handle_returns_status_progress_and_results(add, fail, run_until_empty):
     handle = group(add.s(1), fail.s(), add.using(key="last").s(3)).enqueue()
     assert handle.status() is GroupState.OPEN
     assert handle.progress().sentence == "0 of 3 completed"
@@ -281,7 +281,7 @@ def test_a_group_tells_how_it_stands_and_what_its_members_answered(add, fail, ru
 
 
 @pytest.mark.django_db(transaction=True)
-def test_async_code_asks_a_group_too(add):
+def test_group_handle_async_methods(add):
     async def ask():
         handle = await group(add.s(1)).aenqueue()
         return await handle.astatus(), await handle.aprogress(), await handle.aresults()
@@ -292,12 +292,12 @@ def test_async_code_asks_a_group_too(add):
 
 
 @pytest.mark.parametrize("ask", ["status", "progress", "results"])
-def test_a_group_that_does_not_exist_is_said(broker_database, ask):
+def test_missing_group_raises_group_not_found(broker_database, ask):
     with pytest.raises(GroupNotFound, match=mentioning(77)):
         getattr(RunGroupHandle(77, "gone"), ask)()
 
 
-def test_all_is_stored_or_nothing(add, broker_database):
+def test_invalid_step_stores_nothing(add, broker_database):
     with pytest.raises(InvalidOption):
         chain(add.s(1), group(add.s(2), add.using(key="x" * 300).s(3))).enqueue()
 
@@ -305,7 +305,7 @@ def test_all_is_stored_or_nothing(add, broker_database):
     assert not RunGroup.objects.exists()
 
 
-def test_it_is_stored_with_the_callers_transaction(add, broker_database):
+def test_workflow_is_stored_in_callers_transaction(add, broker_database):
     with transaction.atomic():
         chain(add.s(1), group(add.s(2))).enqueue()
         assert Job.objects.count() == 2
@@ -340,11 +340,11 @@ def test_it_is_stored_with_the_callers_transaction(add, broker_database):
         (lambda add: RunGroupHandle(7, "g").add(chain(add.s(1))), mentioning("add()", "chain")),
     ],
 )
-def test_what_cannot_be_is_refused_before_anything_is_stored(add, make, message):
+def test_invalid_workflow_raises_invalid_option(add, make, message):
     with pytest.raises(InvalidOption, match=message):
         make(add)
 
 
-def test_a_group_within_a_group_has_no_other_parent(add):
+def test_nested_group_cannot_have_another_parent(add):
     with pytest.raises(InvalidOption, match=mentioning("parent")):
         group(group(add.s(1), parent=open_group("month"))).enqueue()

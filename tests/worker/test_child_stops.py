@@ -1,4 +1,4 @@
-"""Handlers in child processes that must end: by word, by signal, by the death of their child."""
+"""Test stopping handlers in child processes: cooperatively, with a signal, or by killing the child."""
 
 import json
 
@@ -18,7 +18,7 @@ __all__ = ["make_trial", "trial"]
 
 @pytest.mark.extended(except_ids=["sql-stop3"])
 @pytest.mark.parametrize(("how", "stop"), [*((how, CANCELLED) for how in child_jobs.BUSY), ("sql", TIMED_OUT)])
-def test_a_busy_handler_ends_at_the_first_call_and_its_child_goes_on(trial, rows, how, stop):
+def test_busy_handler_stops_on_first_interrupt_and_child_survives(trial, rows, how, stop):
     trial.give("busy", 1, path=str(trial.path), how=how)
     trial.wait_until_begun(1)
     sleeping = "select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'"
@@ -40,7 +40,7 @@ def test_a_busy_handler_ends_at_the_first_call_and_its_child_goes_on(trial, rows
     assert trial.pids() == pids
 
 
-def test_a_call_for_one_job_does_not_reach_another(trial):
+def test_interrupt_for_one_job_does_not_affect_another(trial):
     trial.give("nothing", 1)
     trial.take()
     trial.give("polite", 2, path=str(trial.path))
@@ -55,7 +55,7 @@ def test_a_call_for_one_job_does_not_reach_another(trial):
 
 @pytest.mark.extended(except_ids=["swallow"])
 @pytest.mark.parametrize("name", ["swallow", "hash"])
-def test_a_handler_that_does_not_end_is_given_up_with_its_child_and_others_lose_nothing(trial, name, rows):
+def test_unstoppable_handler_is_killed_and_other_jobs_complete(trial, name, rows):
     trial.give("nothing", *range(100, 300))
     trial.take(200)
     trial.give(name, 1, path=str(trial.path))
@@ -76,7 +76,7 @@ def test_a_handler_that_does_not_end_is_given_up_with_its_child_and_others_lose_
     assert trial.noted("done") == {}
 
 
-def test_a_handler_is_told_of_a_stop_within_a_moment_without_any_call(trial):
+def test_should_stop_sees_stop_request_without_interrupt(trial):
     trial.give("polite", 1, path=str(trial.path))
     trial.wait_until_begun(1)
     trial.stops[10] = DRAINING
@@ -89,7 +89,7 @@ def test_a_handler_is_told_of_a_stop_within_a_moment_without_any_call(trial):
     assert trial.noted("told") == {1: 1}
 
 
-def test_a_handler_shows_its_progress_across_the_processes(trial):
+def test_handler_heartbeats_reach_parent_process(trial):
     trial.give("beating", 1, path=str(trial.path))
     trial.wait_until_begun(1)
     claim = make_claim(1)
@@ -105,7 +105,7 @@ def test_a_handler_shows_its_progress_across_the_processes(trial):
     assert trial.noted("told") == {1: 1}
 
 
-def test_closing_ends_children_in_the_middle_of_a_handler(make_trial):
+def test_close_kills_children_with_running_handlers(make_trial):
     trial = make_trial(2)
     trial.give("swallow", 1, path=str(trial.path))
     trial.wait_until_begun(1)

@@ -1,4 +1,4 @@
-"""The child processes that run handlers: what they are told, how they die, and that nothing else is lost by it."""
+"""Test the process pool: dispatching jobs, child crashes, replacing children and resizing."""
 
 import json
 import os
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 __all__ = ["make_trial", "trial"]
 
 
-def test_a_child_is_another_process_with_the_same_database_and_runs_handlers_in_its_main_thread(trial, rows):
+def test_child_runs_handler_in_main_thread_with_same_database(trial, rows):
     trial.give("where", 1, columns={"timeout_seconds": 300})
     [verdict] = trial.take()
 
@@ -34,7 +34,7 @@ def test_a_child_is_another_process_with_the_same_database_and_runs_handlers_in_
     assert verdict.run_microseconds > 0
 
 
-def test_results_and_errors_come_back_as_from_a_thread(trial):
+def test_results_and_errors_match_thread_executor(trial):
     assert trial.run("answer", value={"of": ["any", "kind"]}).result == '{"of":["any","kind"]}'
     failed = trial.run("fail")
     assert (failed.outcome, failed.error.error_class, failed.error.message) == (
@@ -50,7 +50,7 @@ def test_results_and_errors_come_back_as_from_a_thread(trial):
 
 
 @pytest.mark.extended
-def test_thousands_of_jobs_are_shared_by_all_children_and_each_is_run_once(make_trial):
+def test_jobs_are_spread_over_all_children_and_run_once(make_trial):
     trial = make_trial(3)
     trial.give("pid", *range(1, 3001))
 
@@ -63,7 +63,7 @@ def test_thousands_of_jobs_are_shared_by_all_children_and_each_is_run_once(make_
 
 
 @pytest.mark.extended
-def test_arguments_of_megabytes_pass(make_trial):
+def test_megabyte_arguments_reach_child(make_trial):
     trial = make_trial(2)
     text = "x" * 1_000_000
     for number in range(1, 11):
@@ -79,7 +79,7 @@ def test_a_job_that_may_not_begin_is_released(trial):
 
 
 @pytest.mark.extended
-def test_fast_jobs_behind_a_slow_one_go_to_another_child(make_trial, tmp_path):
+def test_fast_jobs_behind_slow_job_move_to_another_child(make_trial, tmp_path):
     trial = make_trial(2)
     trial.give("nothing", *range(100, 400))
     trial.take(300)
@@ -94,7 +94,7 @@ def test_fast_jobs_behind_a_slow_one_go_to_another_child(make_trial, tmp_path):
     assert trial.take()[0].job_id == 1
 
 
-def test_what_has_not_begun_comes_back_from_the_pool_and_from_the_child(trial, tmp_path):
+def test_take_back_releases_unstarted_jobs_from_pool_and_child(trial, tmp_path):
     trial.give("nothing", *range(100, 400))
     trial.take(300)
     gate = tmp_path / "gate"
@@ -113,7 +113,7 @@ def test_what_has_not_begun_comes_back_from_the_pool_and_from_the_child(trial, t
     assert trial.noted() == {1: 1}
 
 
-# -------------------------------------------------------------------------------------------- deaths
+# Child crashes and replacement
 
 
 @pytest.mark.extended(except_ids=["segfault-SIGSEGV"])
@@ -125,7 +125,7 @@ def test_what_has_not_begun_comes_back_from_the_pool_and_from_the_child(trial, t
         ("segfault", "SIGSEGV"),
     ],
 )
-def test_a_child_that_dies_costs_its_own_job_an_attempt_and_no_other(make_trial, caplog, how, cause):
+def test_child_crash_loses_only_the_running_job(make_trial, caplog, how, cause):
     trial = make_trial(2)
     trial.give("nothing", *range(1000, 1200))
     trial.take(200)
@@ -148,14 +148,14 @@ def test_a_child_that_dies_costs_its_own_job_an_attempt_and_no_other(make_trial,
 
 
 @pytest.mark.extended
-def test_a_job_without_attempts_left_is_dead_with_its_child(trial):
+def test_child_crash_on_last_attempt_makes_dead_letter(trial):
     trial.give("end", 1, path=str(trial.path), how="kill", columns={"max_attempts": 1})
 
     assert trial.take()[0].next_state is JobState.DEAD
 
 
 @pytest.mark.extended
-def test_an_idle_child_that_is_killed_is_replaced_and_costs_nothing(trial, caplog):
+def test_killed_idle_child_is_replaced(trial, caplog):
     [first] = trial.pids()
     os.kill(first, 9)
     wait_until(lambda: trial.pids() not in ([], [first]), "another one is there")
@@ -165,7 +165,7 @@ def test_an_idle_child_that_is_killed_is_replaced_and_costs_nothing(trial, caplo
 
 
 @pytest.mark.extended
-def test_a_dead_child_is_noticed_although_a_fork_of_its_handler_lives_on(trial):
+def test_child_death_is_detected_while_its_fork_is_alive(trial):
     verdict = trial.run("leave_fork")
 
     assert verdict.outcome is Outcome.LOST
@@ -181,7 +181,7 @@ def test_a_handler_that_forks_and_uses_the_orm_keeps_its_connection(trial):
     assert None not in backends
 
 
-def test_memory_beyond_the_limit_fails_the_job_and_replaces_the_child(make_trial, caplog):
+def test_exceeding_memory_limit_fails_job_and_replaces_child(make_trial, caplog):
     trial = make_trial(memory_limit_mb=300)
     assert trial.run("hungry", megabytes=20).outcome is Outcome.COMPLETED
     [first] = trial.pids()
@@ -195,7 +195,7 @@ def test_memory_beyond_the_limit_fails_the_job_and_replaces_the_child(make_trial
 
 
 @pytest.mark.extended
-def test_a_child_is_replaced_after_its_most_jobs_and_each_verdict_arrives(make_trial, caplog):
+def test_child_is_replaced_after_max_jobs_without_losing_results(make_trial, caplog):
     trial = make_trial(2, max_jobs=10)
     trial.give("pid", *range(1, 31))
 
@@ -209,7 +209,7 @@ def test_a_child_is_replaced_after_its_most_jobs_and_each_verdict_arrives(make_t
 
 
 @pytest.mark.extended
-def test_a_child_is_replaced_although_a_thread_of_a_handler_lives_on(make_trial):
+def test_child_is_replaced_despite_lingering_handler_thread(make_trial):
     trial = make_trial(1, max_jobs=1)
 
     first, second = trial.run("leave_thread"), trial.run("leave_thread")
@@ -219,7 +219,7 @@ def test_a_child_is_replaced_although_a_thread_of_a_handler_lives_on(make_trial)
 
 
 @pytest.mark.extended
-def test_children_that_cannot_start_are_told_of_and_tried_again_ever_more_slowly(make_trial, caplog):
+def test_child_startup_failure_is_logged_and_retried(make_trial, caplog):
     trial = make_trial(1, settings_module="tests.no_such_settings")
     trial.give("nothing", 1, 2)
     wait_until(lambda: caplog.text.count("child.failed_to_start") >= 2, "it is tried again", seconds=30)
@@ -229,7 +229,7 @@ def test_children_that_cannot_start_are_told_of_and_tried_again_ever_more_slowly
     assert trial.pool.backlog_size == 0
 
 
-def test_a_memory_limit_that_leaves_no_room_for_a_job_is_a_start_that_fails(make_trial, caplog):
+def test_too_low_memory_limit_is_a_startup_failure(make_trial, caplog):
     trial = make_trial(1, memory_limit_mb=1, settings_module=os.environ["DJANGO_SETTINGS_MODULE"])
     trial.give("nothing", 1)
 
@@ -240,7 +240,7 @@ def test_a_memory_limit_that_leaves_no_room_for_a_job_is_a_start_that_fails(make
 
 
 @pytest.mark.extended
-def test_a_pool_starts_more_children_and_lets_surplus_ones_finish_and_go(make_trial, tmp_path):
+def test_resize_adds_children_and_lets_surplus_children_finish(make_trial, tmp_path):
     trial = make_trial(1)
     gate = tmp_path / "gate"
     trial.give("slow", 1, 2, 3, 4, path=str(trial.path), gate=str(gate))

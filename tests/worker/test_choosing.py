@@ -1,4 +1,4 @@
-"""Workers that take some job types only, and workers that serve their queues in strict order."""
+"""Test job type filters and strict queue order."""
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import Worker
@@ -6,7 +6,7 @@ from django_pgbroker.registry import registry
 from tests.maintenance.waiting import wait_until
 
 
-def test_a_worker_takes_the_chosen_types_only_and_ends_when_nothing_is_left_for_it(declare, run_until_empty):
+def test_worker_runs_only_selected_types_then_exits(declare, run_until_empty):
     mail = declare("mail.send")(lambda: "sent")
     charge = declare("shop.charge")(lambda: "charged")
     mine, others = [mail.enqueue() for _ in range(3)], [charge.enqueue() for _ in range(3)]
@@ -23,7 +23,7 @@ def test_a_worker_takes_the_chosen_types_only_and_ends_when_nothing_is_left_for_
     assert len(Worker.objects.latest("id").job_type_ids) == len(registry.all()) - 1
 
 
-def test_in_strict_order_the_first_queue_is_done_before_the_second_gets_anything(declare, run_until_empty):
+def test_strict_order_drains_first_queue_before_second(declare, run_until_empty):
     order = []
 
     @declare("tests.note")
@@ -39,8 +39,8 @@ def test_in_strict_order_the_first_queue_is_done_before_the_second_gets_anything
     assert order == ["first"] * 30 + ["second"] * 30
 
 
-def test_in_strict_order_a_job_overtakes_the_backlog_of_a_later_queue_without_a_notification(declare, start, settings):
-    """The earlier queue is not due for a long while: it is asked all the same."""
+def test_strict_order_prefers_earlier_queue_without_notification(declare, start, settings):
+    """The earlier queue is polled even though its next poll isn't due yet."""
     settings.PGBROKER = {"POLL_MAX_SECONDS": 300, "POLL_MIN_SECONDS": 60, "LISTEN": False, "PREFETCH_LIMIT": 0}
     order = []
     urgent = declare("tests.urgent")(lambda: order.append("first"))

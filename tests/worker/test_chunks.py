@@ -1,4 +1,4 @@
-"""Chunked handlers: one call for several jobs, a verdict for each, and none of them pays for another."""
+"""Test chunked handlers, which process several jobs in one call with a separate outcome for each job."""
 
 import threading
 from dataclasses import dataclass
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.slow
 
 @dataclass
 class Contact:
-    """What one job is about."""
+    """The arguments of one job."""
 
     contact_id: int
     note: str = ""
@@ -27,7 +27,7 @@ class Contact:
 
 @pytest.fixture
 def push(declare):
-    """Answers how to declare a chunked handler around a function that gets the jobs."""
+    """Return a function that declares a chunked job type from a callable that takes the list of jobs."""
 
     def make(handle, *, chunk=10, max_attempts=1, **options):
         @declare(chunk=chunk, arguments=Contact, max_attempts=max_attempts, **options)
@@ -43,7 +43,7 @@ def states():
     return {each.id: JobState(each.state) for each in ArchivedJob.objects.all()}
 
 
-def test_the_jobs_of_one_call_come_in_order_with_their_arguments_and_are_done_when_it_returns(push, run_until_empty):
+def test_chunk_receives_jobs_in_order_and_completes_them_on_return(push, run_until_empty):
     calls = []
     job_type = push(calls.append)
     handles = [job_type.enqueue(number, note=f"n{number}") for number in range(25)]
@@ -56,7 +56,7 @@ def test_the_jobs_of_one_call_come_in_order_with_their_arguments_and_are_done_wh
     assert Execution.objects.filter(outcome=Outcome.COMPLETED).count() == 25
 
 
-def test_each_job_is_decided_by_itself(push, start):
+def test_each_job_in_chunk_has_its_own_outcome(push, start):
     def decide(jobs):
         done, failed, again, _left = jobs
         done.complete({"sent": done.arguments.contact_id})
@@ -77,7 +77,7 @@ def test_each_job_is_decided_by_itself(push, start):
     assert (snoozed.state, snoozed.attempt, snoozed.snoozes) == (JobState.SCHEDULED, 0, 1)
 
 
-def test_what_the_handler_raises_is_the_fault_of_those_that_were_not_decided(push, run_until_empty):
+def test_handler_exception_fails_only_undecided_jobs(push, run_until_empty):
     def decide(jobs):
         jobs[0].complete()
         jobs[1].fail(KeyError("x"))
@@ -91,7 +91,7 @@ def test_what_the_handler_raises_is_the_fault_of_those_that_were_not_decided(pus
     assert errors == [None, "builtins.KeyError", "builtins.RuntimeError", "builtins.RuntimeError"]
 
 
-def test_a_failed_job_comes_again_in_another_call_without_those_that_are_done(push, run_until_empty):
+def test_only_failed_jobs_of_chunk_are_retried(push, run_until_empty):
     seen = []
 
     def decide(jobs):
@@ -110,7 +110,7 @@ def test_a_failed_job_comes_again_in_another_call_without_those_that_are_done(pu
     assert set(states().values()) == {JobState.COMPLETED}
 
 
-def test_arguments_that_do_not_fit_fail_their_job_alone(push, run_until_empty):
+def test_invalid_arguments_fail_only_their_job(push, run_until_empty):
     calls = []
     job_type = push(calls.append)
     good, bad = job_type.enqueue(1), job_type.enqueue(2)
@@ -124,7 +124,7 @@ def test_arguments_that_do_not_fit_fail_their_job_alone(push, run_until_empty):
     assert ArchivedJob.objects.get(id=bad.id).error_class == "builtins.TypeError"
 
 
-def test_a_transaction_that_is_left_open_fails_them_all_for_their_writes_are_gone(push, run_until_empty):
+def test_open_transaction_fails_whole_chunk(push, run_until_empty):
     def decide(jobs):
         transaction.set_autocommit(False)
         connection.cursor().execute("select 1")
@@ -136,7 +136,7 @@ def test_a_transaction_that_is_left_open_fails_them_all_for_their_writes_are_gon
     assert [handle.status() for handle in handles] == [JobState.DEAD] * 2
 
 
-def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push, start, prompt_interrupts):
+def test_cancel_interrupts_chunk_and_others_rerun_without_using_attempt(push, start, prompt_interrupts):
     began = threading.Event()
     calls = []
 
@@ -155,7 +155,7 @@ def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push
     worker.join()
 
     assert second.status() is JobState.CANCELLED
-    # in one call or in two: their verdicts may go with different turns
+    # They may rerun in one call or two, because their results can be acknowledged in different poll cycles.
     assert sorted(each for call in calls[1:] for each in call) == [(first.id, 1), (third.id, 1)]
     assert [first.status(), third.status()] == [JobState.COMPLETED] * 2
     reasons = Execution.objects.filter(outcome=Outcome.INTERRUPTED).values_list("reason", flat=True)
@@ -163,7 +163,7 @@ def test_a_cancelled_job_stops_the_call_and_the_others_come_again_uncounted(push
     assert mentions(reason, "chunk")
 
 
-def test_a_call_that_takes_too_long_times_out_for_each_of_its_jobs(push, run_until_empty, prompt_interrupts):
+def test_chunk_timeout_applies_to_every_job(push, run_until_empty, prompt_interrupts):
 
     def decide(jobs):
         while True:
@@ -177,7 +177,7 @@ def test_a_call_that_takes_too_long_times_out_for_each_of_its_jobs(push, run_unt
     assert list(states().values()) == [JobState.DEAD] * 3
 
 
-def test_a_call_that_never_ends_is_given_up_once_and_the_worker_goes_on(push, start, settings, gate, declare):
+def test_hung_chunk_is_abandoned_once_and_worker_continues(push, start, settings, gate, declare):
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "STOP_GRACE_SECONDS": 0.4, "DRAIN_SECONDS": 1}
 
     def hang(jobs):
@@ -206,7 +206,7 @@ def test_a_call_that_never_ends_is_given_up_once_and_the_worker_goes_on(push, st
     worker.drain()
 
 
-def test_chunks_and_ordinary_jobs_share_the_slots_and_all_are_done(push, declare, run_until_empty):
+def test_chunked_and_regular_jobs_share_slots(push, declare, run_until_empty):
     sizes, alone = [], []
     job_type = push(lambda jobs: sizes.append(len(jobs)), chunk=50)
 
@@ -223,7 +223,7 @@ def test_chunks_and_ordinary_jobs_share_the_slots_and_all_are_done(push, declare
     assert set(states().values()) == {JobState.COMPLETED}
 
 
-def test_the_arguments_of_one_job_are_checked_where_it_is_enqueued(push):
+def test_arguments_are_validated_on_enqueue(push):
     job_type = push(lambda jobs: None)
     with pytest.raises(InvalidArguments, match="contact_id"):
         job_type.enqueue(note="x")
@@ -234,7 +234,7 @@ def test_the_arguments_of_one_job_are_checked_where_it_is_enqueued(push):
 @pytest.mark.parametrize(
     "spoil", [list.clear, lambda jobs: jobs.pop(0), lambda jobs: jobs.append(jobs[0]), lambda jobs: jobs.append("x")]
 )
-def test_whatever_it_does_to_its_list_each_job_gets_one_verdict(push, run_until_empty, spoil):
+def test_each_job_gets_one_outcome_if_handler_mutates_list(push, run_until_empty, spoil):
     job_type = push(spoil)
     for number in range(3):
         job_type.enqueue(number)
@@ -244,7 +244,7 @@ def test_whatever_it_does_to_its_list_each_job_gets_one_verdict(push, run_until_
 
 
 class Liar:
-    """Raises whenever somebody looks at it closely."""
+    """An object that raises when its class is inspected."""
 
     @property
     def __class__(self):
@@ -258,14 +258,14 @@ class LyingError(Exception):
 
 
 @pytest.mark.parametrize("decide", [lambda job: job.complete(Liar()), lambda job: job.fail(ValueError(Liar()))])
-def test_a_result_that_cannot_be_looked_at_fails_its_own_job(push, run_until_empty, decide):
+def test_uninspectable_result_fails_only_its_job(push, run_until_empty, decide):
     job_type = push(lambda jobs: decide(jobs[0]))
     first, second = job_type.enqueue(1), job_type.enqueue(2)
     run_until_empty(concurrency=1)
     assert (first.status(), second.status()) == (JobState.DEAD, JobState.COMPLETED)
 
 
-def test_an_error_that_lies_about_its_class_fails_the_call(push, run_until_empty):
+def test_uninspectable_exception_fails_whole_chunk(push, run_until_empty):
     def fail(jobs):
         raise LyingError
 
@@ -275,7 +275,7 @@ def test_an_error_that_lies_about_its_class_fails_the_call(push, run_until_empty
     assert [handle.status() for handle in handles] == [JobState.DEAD] * 2
 
 
-def test_a_job_type_may_take_whatever_is_given_by_name(declare, run_until_empty):
+def test_arguments_dict_accepts_any_keyword_arguments(declare, run_until_empty):
     seen = []
 
     @declare(chunk=5, arguments=dict)
@@ -287,7 +287,7 @@ def test_a_job_type_may_take_whatever_is_given_by_name(declare, run_until_empty)
     assert seen == [{"a": 1, "b": [2]}]
 
 
-def test_a_job_is_decided_once_and_by_an_exception(push, run_until_empty):
+def test_job_outcome_is_set_once_and_fail_requires_exception(push, run_until_empty):
     raised = []
 
     def decide(jobs):
@@ -317,6 +317,6 @@ def test_a_job_is_decided_once_and_by_an_exception(push, run_until_empty):
         ({"chunk": 10, "arguments": dict, "heartbeat_timeout": 5}, "heartbeat_timeout"),
     ],
 )
-def test_what_a_chunked_handler_cannot_be_is_refused_where_it_is_declared(options, message):
+def test_invalid_chunk_options_are_rejected(options, message):
     with pytest.raises(ConfigurationError, match=message):
         job("tests.chunked", **options)(lambda jobs: None)

@@ -1,4 +1,4 @@
-"""Which jobs a worker takes, in which order, and which it leaves alone."""
+"""Test which jobs a worker claims, and in what order."""
 
 from collections import Counter
 from datetime import timedelta
@@ -21,7 +21,7 @@ LISTENERS = (
 )
 
 
-def test_until_empty_runs_every_job_once_and_ends_with_status_zero(declare, run_until_empty):
+def test_until_empty_runs_every_job_once_and_exits_with_zero(declare, run_until_empty):
     ran = Counter()
     count = declare("tests.count")(lambda number: ran.update([number]))
     with transaction.atomic():
@@ -35,13 +35,11 @@ def test_until_empty_runs_every_job_once_and_ends_with_status_zero(declare, run_
     assert not Job.objects.exists()
 
 
-def test_until_empty_on_empty_queues_ends_at_once(run_until_empty):
+def test_until_empty_exits_if_queues_are_empty(run_until_empty):
     assert run_until_empty("default,mail:5") == 0
 
 
-def test_until_empty_ends_and_names_what_it_leaves_in_a_paused_queue_and_without_a_handler(
-    declare, run_until_empty, caplog
-):
+def test_until_empty_exits_and_logs_jobs_left_in_paused_queue(declare, run_until_empty, caplog):
     @declare()
     def wait_for_better_days():
         pytest.fail("the queue is paused")
@@ -54,7 +52,7 @@ def test_until_empty_ends_and_names_what_it_leaves_in_a_paused_queue_and_without
     assert "queue=mail" in caplog.text
 
 
-def test_until_empty_waits_for_jobs_that_are_due_later_and_for_what_other_workers_run(declare, start, gate):
+def test_until_empty_waits_for_delayed_jobs_and_jobs_of_other_workers(declare, start, gate):
     @declare()
     def slow():
         gate.wait()
@@ -72,7 +70,7 @@ def test_until_empty_waits_for_jobs_that_are_due_later_and_for_what_other_worker
     holder.drain()
 
 
-def test_a_job_starts_soon_after_its_commit_although_polls_are_rare(declare, start, settings):
+def test_notification_wakes_worker_before_next_poll(declare, start, settings):
     settings.PGBROKER = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     noop = declare("tests.noop")(lambda: 1)
     start()
@@ -91,7 +89,7 @@ def test_without_notifications_polling_finds_the_job(declare, start, settings, r
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it polls")
 
 
-def test_a_job_is_not_started_before_the_commit_and_sees_the_rows_that_were_written_with_it(declare, start):
+def test_job_starts_after_commit_and_sees_rows_from_same_transaction(declare, start):
     @declare()
     def read(pk):
         return ArchivedJob.objects.get(pk=pk).reason
@@ -109,7 +107,7 @@ def test_a_job_is_not_started_before_the_commit_and_sees_the_rows_that_were_writ
     assert Execution.objects.filter(job_id=undone.id).count() == 0
 
 
-def test_pending_jobs_run_by_priority_and_among_equals_by_age(declare, run_until_empty):
+def test_jobs_run_by_priority_then_age(declare, run_until_empty):
     order = []
     note = declare("tests.note")(lambda number: order.extend([number]))
     for number, priority in enumerate([0, -10, 50, 0, 50]):
@@ -118,7 +116,7 @@ def test_pending_jobs_run_by_priority_and_among_equals_by_age(declare, run_until
     assert order == [2, 4, 0, 3, 1]
 
 
-def test_an_urgent_job_overtakes_what_no_worker_has_claimed_yet(declare, start, gate):
+def test_urgent_job_runs_before_unclaimed_jobs(declare, start, gate):
     order = []
 
     @declare()
@@ -137,7 +135,7 @@ def test_an_urgent_job_overtakes_what_no_worker_has_claimed_yet(declare, start, 
     assert order == [0, 99, 1, 2, 3, 4]
 
 
-def test_queues_are_served_by_weight_and_the_light_one_is_not_starved(declare, start):
+def test_queues_are_served_by_weight(declare, start):
     order = []
     note = declare("tests.note")(lambda queue: order.extend([queue]))
     with transaction.atomic():
@@ -147,19 +145,19 @@ def test_queues_are_served_by_weight_and_the_light_one_is_not_starved(declare, s
     worker = start("heavy:9,light", concurrency=1, until_empty=True)
     worker.join()
     assert Counter(order) == {"heavy": 60, "light": 60}
-    # nine of ten are expected among the first sixty; half would be no weight at all, all would be starvation
+    # About 54 of the first 60 jobs should be from the heavy queue. Without weights, it would be 30.
     first = Counter(order[:60])
     assert first["heavy"] > 36
 
 
-def test_other_queues_are_left_alone(declare, run_until_empty):
+def test_jobs_in_other_queues_are_not_claimed(declare, run_until_empty):
     noop = declare("tests.noop")(lambda: 1)
     mine, other = noop.enqueue(), noop.using(queue="other").enqueue()
     run_until_empty("default")
     assert (mine.status(), other.status()) == (JobState.COMPLETED, JobState.PENDING)
 
 
-def test_a_paused_queue_is_not_claimed_and_a_resume_wakes_its_workers(declare, start, settings):
+def test_paused_queue_is_not_claimed_and_resume_wakes_workers(declare, start, settings):
     settings.PGBROKER = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     noop = declare("tests.noop")(lambda: 1)
     start("default,mail")
@@ -176,7 +174,7 @@ def test_a_paused_queue_is_not_claimed_and_a_resume_wakes_its_workers(declare, s
     wait_until(lambda: held.status() is JobState.COMPLETED, "the resumed queue is served", seconds=30)
 
 
-def test_jobs_that_run_when_their_queue_is_paused_finish(declare, start, gate):
+def test_running_jobs_finish_when_queue_is_paused(declare, start, gate):
     @declare()
     def slow():
         gate.wait()
@@ -191,7 +189,7 @@ def test_jobs_that_run_when_their_queue_is_paused_finish(declare, start, gate):
 
 
 @pytest.mark.parametrize("option", ["expires", "deadline"])
-def test_a_job_that_is_overdue_never_runs_and_ends_as_expired(declare, run_until_empty, gateway, option):
+def test_overdue_job_expires_without_running(declare, run_until_empty, gateway, option):
     ran = []
     note = declare("tests.note")(lambda: ran.append(1))
     overdue = note.using(**{option: timedelta(hours=1)}).enqueue()
@@ -205,7 +203,7 @@ def test_a_job_that_is_overdue_never_runs_and_ends_as_expired(declare, run_until
     assert (overdue.status(), fine.status(), ran) == (JobState.EXPIRED, JobState.COMPLETED, [1])
 
 
-def test_an_overdue_job_is_not_claimed_even_before_the_duty_has_seen_it(declare, start, rows):
+def test_overdue_job_is_not_claimed_before_expirer_runs(declare, start, rows):
     ran = []
     note = declare("tests.note")(lambda number: ran.extend([number]))
     overdue = note.using(expires=timedelta(hours=1)).enqueue(number=1)
@@ -216,9 +214,7 @@ def test_an_overdue_job_is_not_claimed_even_before_the_duty_has_seen_it(declare,
     assert (overdue.status(), ran) == (JobState.PENDING, [2])
 
 
-def test_a_job_of_a_type_that_this_worker_does_not_know_stays_pending_and_another_worker_takes_it(
-    declare, start, run_until_empty
-):
+def test_unknown_job_type_stays_pending_for_another_worker(declare, start, run_until_empty):
     newer = declare("tests.newer")(lambda: "new code")
     known = declare("tests.known")(lambda: "old code")
     waiting, done = newer.enqueue(), known.enqueue()
@@ -234,7 +230,7 @@ def test_a_job_of_a_type_that_this_worker_does_not_know_stays_pending_and_anothe
     assert ArchivedJob.objects.get(pk=waiting.id).attempt == 1
 
 
-def test_an_alias_runs_jobs_that_were_stored_under_the_old_name(declare, run_until_empty):
+def test_alias_runs_jobs_stored_under_old_name(declare, run_until_empty):
     old = declare("tests.old_name")(lambda: "ran")
     handle = old.enqueue()
     registry._by_name.pop("tests.old_name")
@@ -246,13 +242,13 @@ def test_an_alias_runs_jobs_that_were_stored_under_the_old_name(declare, run_unt
     assert handle.result() == "ran under the new name"
 
 
-def test_a_tenant_is_told_to_the_handler_by_its_name(declare, run_until_empty):
+def test_handler_receives_tenant_name(declare, run_until_empty):
     handle = declare("tests.tenant")(lambda ctx: ctx.tenant).using(tenant="acme").enqueue()
     run_until_empty()
     assert handle.result() == "acme"
 
 
-def test_two_workers_share_the_jobs_and_run_none_of_them_twice(declare, start):
+def test_two_workers_never_run_the_same_job(declare, start):
     ran = Counter()
     count = declare("tests.count")(lambda number: ran.update([number]))
     with transaction.atomic():
@@ -264,7 +260,7 @@ def test_two_workers_share_the_jobs_and_run_none_of_them_twice(declare, start):
     assert Execution.objects.count() == 300
 
 
-def test_a_slow_job_does_not_hold_up_those_behind_it(declare, start, gate):
+def test_slow_job_does_not_block_later_jobs(declare, start, gate):
     @declare()
     def slow():
         gate.wait()
@@ -276,7 +272,7 @@ def test_a_slow_job_does_not_hold_up_those_behind_it(declare, start, gate):
     wait_until(lambda: all(handle.status() is JobState.COMPLETED for handle in handles), "the other slot ran them")
 
 
-def test_jobs_far_in_the_future_are_left_alone(declare, start, rows):
+def test_future_jobs_are_not_claimed(declare, start, rows):
     noop = declare("tests.noop")(lambda: 1)
     future = noop.using(run_at=timezone.now() + timedelta(days=300)).enqueue()
     now = noop.enqueue()

@@ -1,4 +1,4 @@
-"""What a handler may know of its own job."""
+"""Test JobContext and current_job()."""
 
 import threading
 
@@ -14,14 +14,14 @@ from tests.worker.links import LooseLink
 
 
 def run(handler, *, arguments=None, stopping=(), **columns):
-    """Run ``handler`` and return its verdict; claims with tokens in ``stopping`` should stop."""
+    """Run ``handler`` and return the result. Claims with lease tokens in ``stopping`` are asked to stop."""
     directory = Directory({1: JobType("tests.any", handler)}, {1: "mail"})
     claim = make_claim(arguments=arguments, **columns)
     executor = Executor(directory, 1000, LooseLink(stopping), HandlerHeartbeats())
     return executor.execute(claim, Interruptible())
 
 
-def test_the_context_tells_all_about_the_job():
+def test_context_exposes_job_attributes():
     seen = []
     verdict = run(
         lambda ctx: seen.extend([ctx]),
@@ -37,22 +37,22 @@ def test_the_context_tells_all_about_the_job():
     assert ctx.idempotency_key == "pgbroker-job-7"
 
 
-def test_a_job_without_extras_has_no_deadline_and_no_headers():
+def test_deadline_headers_and_correlation_id_default_to_empty():
     seen = []
     run(lambda ctx: seen.extend([ctx]))
     assert (seen[0].deadline_at, seen[0].headers, seen[0].correlation_id) == (None, {}, None)
 
 
-def test_ctx_travels_beside_the_arguments():
+def test_ctx_is_passed_alongside_arguments():
     assert run(lambda ctx, left, right: [ctx.id, left, right], arguments={"left": 1, "right": 2}).result == "[7,1,2]"
 
 
-def test_the_current_job_is_known_where_no_ctx_is_asked_for():
+def test_current_job_works_without_ctx_parameter():
     assert run(lambda: current_job().id).result == "7"
     assert current_job() is None
 
 
-def test_the_current_job_is_known_in_async_handlers_and_in_what_they_call():
+def test_current_job_works_in_async_handlers_and_sync_to_async():
     async def handler():
         inner = await sync_to_async(lambda: current_job().id)()
         return [current_job().id, inner]
@@ -61,13 +61,13 @@ def test_the_current_job_is_known_in_async_handlers_and_in_what_they_call():
     assert current_job() is None
 
 
-def test_async_handlers_do_their_synchronous_calls_in_the_thread_of_their_slot():
+def test_sync_to_async_runs_in_slot_thread():
     async def handler():
         return await sync_to_async(threading.get_ident)()
 
     assert run(handler).result == str(threading.get_ident())
 
 
-def test_a_job_that_should_stop_is_told_and_another_is_not():
+def test_should_stop_is_true_only_for_stopped_job():
     assert run(lambda ctx: ctx.should_stop(), stopping={70}).result == "true"
     assert run(lambda ctx: ctx.should_stop(), stopping={80}).result == "false"

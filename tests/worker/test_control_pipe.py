@@ -1,4 +1,4 @@
-"""What a worker process hears from its supervisor, and that it notices when that one is gone."""
+"""Test how a worker process reacts to its supervisor's control pipe."""
 
 import os
 
@@ -10,7 +10,7 @@ from django_pgbroker.worker.supervisor import ABORT, DRAIN, follow_control_pipe
 
 @pytest.fixture
 def control_pipe():
-    """The writing end, and the stopping that follows the other one."""
+    """Yield the write end of a pipe and the Stopping object that follows its read end."""
     reader, writer = os.pipe()
     os.set_inheritable(reader, True)
     stopping = Stopping()
@@ -21,7 +21,7 @@ def control_pipe():
         os.close(writer)
 
 
-def test_nothing_is_asked_at_first_then_drain_then_abort(control_pipe):
+def test_drain_and_abort_commands_set_their_flags(control_pipe):
     writer, stopping = control_pipe
     assert not stopping.drain.wait(0.05)
     os.write(writer, DRAIN)
@@ -32,14 +32,14 @@ def test_nothing_is_asked_at_first_then_drain_then_abort(control_pipe):
     os.close(writer)
 
 
-def test_a_supervisor_that_is_gone_lets_it_drain(control_pipe):
+def test_closed_pipe_triggers_drain(control_pipe):
     writer, stopping = control_pipe
     os.close(writer)
     assert stopping.drain.wait(60)
     assert not stopping.abort.is_set()
 
 
-def test_what_is_no_pipe_is_an_error():
+def test_bad_file_descriptor_raises():
     reader, writer = os.pipe()
     os.close(reader)
     os.close(writer)

@@ -1,4 +1,4 @@
-"""Jobs without a name, handlers inside other decorators, and Celery's method names."""
+"""Test default job names, decorated handlers, and the Celery-style delay() and apply_async()."""
 
 from datetime import UTC, datetime
 from functools import partial, update_wrapper, wraps
@@ -114,7 +114,7 @@ def test_the_other_arguments_are_still_checked(declare, decorator, arguments):
         declare()(decorator(send)).s(**arguments)
 
 
-def test_an_argument_that_a_decorator_only_passes_on_keeps_its_position(declare):
+def test_argument_forwarded_by_decorator_keeps_its_position(declare):
     function = send
 
     @wraps(function)

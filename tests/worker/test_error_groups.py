@@ -1,4 +1,4 @@
-"""Failures of one fault are one error, whatever ran the handler and whatever stands around it."""
+"""Test that failures with the same cause share a fingerprint and an error group."""
 
 from django_pgbroker import find_error, list_errors
 from django_pgbroker.maintenance.error_groups import ErrorGrouper
@@ -11,7 +11,7 @@ def deeper(order_id: int) -> None:
     raise ValueError(f"order {order_id} is too large")
 
 
-def test_a_fault_is_one_error_with_and_without_middleware(declare, run_until_empty, settings):
+def test_middleware_does_not_change_fingerprint(declare, run_until_empty, settings):
     @declare(max_attempts=1)
     def charge(order_id: int) -> None:
         deeper(order_id)
@@ -24,7 +24,7 @@ def test_a_fault_is_one_error_with_and_without_middleware(declare, run_until_emp
     assert len(set(Execution.objects.values_list("fingerprint", flat=True))) == 1
 
 
-def test_an_async_handler_fails_by_one_error_with_and_without_middleware(declare, run_until_empty, settings):
+def test_middleware_does_not_change_fingerprint_of_async_handler(declare, run_until_empty, settings):
     @declare(max_attempts=1)
     async def charge(order_id: int) -> None:
         deeper(order_id)
@@ -37,7 +37,7 @@ def test_an_async_handler_fails_by_one_error_with_and_without_middleware(declare
     assert len(set(Execution.objects.values_list("fingerprint", flat=True))) == 1
 
 
-def test_what_handlers_fail_by_is_counted_and_shown(declare, run_until_empty, gateway):
+def test_handler_failures_are_counted_in_error_group(declare, run_until_empty, gateway):
     @declare(max_attempts=2)
     def charge(order_id: int) -> None:
         deeper(order_id)

@@ -1,4 +1,4 @@
-"""The event loop that runs handlers: many at once, each by itself, and the ORM in a few threads."""
+"""Test the asyncio pool: concurrency, isolation between jobs, and ORM access from its database threads."""
 
 import asyncio
 import threading
@@ -15,7 +15,7 @@ from tests.worker.loop_trials import make_trial, statement
 __all__ = ["make_trial"]
 
 
-def test_hundreds_of_handlers_wait_at_once_and_all_are_completed(make_trial):
+def test_handlers_run_concurrently_up_to_capacity(make_trial):
     at_once = most = 0
     full = asyncio.Event()
 
@@ -37,7 +37,7 @@ def test_hundreds_of_handlers_wait_at_once_and_all_are_completed(make_trial):
     wait_until(lambda: not trial.pool.running_ids(), "nothing runs")
 
 
-def test_thousands_of_handlers_that_wait_for_nothing_end_too_and_in_their_order(make_trial):
+def test_handlers_that_never_await_run_in_order(make_trial):
     ran = []
 
     async def handler():
@@ -49,7 +49,7 @@ def test_thousands_of_handlers_that_wait_for_nothing_end_too_and_in_their_order(
     assert ran == list(range(1, 3001))
 
 
-def test_what_waits_can_be_taken_back_and_what_runs_cannot(make_trial):
+def test_take_back_returns_waiting_jobs_but_not_running_ones(make_trial):
     event = asyncio.Event()
 
     async def handler():
@@ -67,7 +67,7 @@ def test_what_waits_can_be_taken_back_and_what_runs_cannot(make_trial):
     assert sorted(verdict.job_id for verdict in trial.take(2)) == [1, 2]
 
 
-def test_each_job_has_its_own_context_and_its_own_current_job(make_trial):
+def test_each_job_has_its_own_context_and_current_job(make_trial):
     seen = []
 
     async def handler(ctx):
@@ -79,7 +79,7 @@ def test_each_job_has_its_own_context_and_its_own_current_job(make_trial):
     assert sorted(seen) == [(number, number, number) for number in range(1, 21)]
 
 
-def test_errors_results_and_own_cancellations_are_judged_as_in_threads(make_trial):
+def test_results_and_errors_match_thread_executor(make_trial):
     async def handler(ctx):
         match ctx.id:
             case 1:
@@ -102,7 +102,7 @@ def test_errors_results_and_own_cancellations_are_judged_as_in_threads(make_tria
     assert unrun.error.error_class.endswith("NothingRan")
 
 
-def test_a_task_that_a_handler_left_behind_cannot_end_the_loop(make_trial, caplog):
+def test_system_exit_in_leftover_task_does_not_stop_loop(make_trial, caplog):
     async def leave():
         raise SystemExit(1)
 
@@ -118,12 +118,10 @@ def test_a_task_that_a_handler_left_behind_cannot_end_the_loop(make_trial, caplo
     assert trial.take()[0].outcome is Outcome.COMPLETED
 
 
-# -------------------------------------------------------------------------------------------- the ORM
+# ORM access
 
 
-def test_the_orm_of_many_jobs_runs_in_as_many_threads_as_the_setting_says_each_with_one_connection(
-    broker_database, make_trial
-):
+def test_orm_calls_use_configured_threads_with_one_connection_each(broker_database, make_trial):
     seen, in_order = {}, []
 
     async def handler(ctx):
@@ -141,7 +139,7 @@ def test_the_orm_of_many_jobs_runs_in_as_many_threads_as_the_setting_says_each_w
     assert len({backend for (_, backend), _ in seen.values()}) == 3
 
 
-def test_three_slow_statements_of_three_jobs_run_at_once(broker_database, make_trial):
+def test_sync_calls_of_different_jobs_run_concurrently(broker_database, make_trial):
     barrier = threading.Barrier(3, timeout=60)
 
     def wait_for_others():
@@ -156,9 +154,7 @@ def test_three_slow_statements_of_three_jobs_run_at_once(broker_database, make_t
     assert [verdict.outcome for verdict in verdicts] == [Outcome.COMPLETED] * 3
 
 
-def test_a_call_that_returns_with_an_open_transaction_fails_and_the_next_job_finds_a_clean_connection(
-    broker_database, make_trial
-):
+def test_open_transaction_fails_job_and_next_job_gets_clean_connection(broker_database, make_trial):
     async def handler(ctx):
         if ctx.id == 1:
             await sync_to_async(transaction.atomic().__enter__)()
@@ -171,7 +167,7 @@ def test_a_call_that_returns_with_an_open_transaction_fails_and_the_next_job_fin
     assert (second.outcome, second.result) == (Outcome.COMPLETED, "false")
 
 
-def test_a_connection_that_was_killed_between_two_jobs_is_opened_again(broker_database, make_trial, rows):
+def test_connection_killed_between_jobs_is_reopened(broker_database, make_trial, rows):
     async def handler():
         return await sync_to_async(statement)("select pg_backend_pid()")
 
@@ -184,7 +180,7 @@ def test_a_connection_that_was_killed_between_two_jobs_is_opened_again(broker_da
     assert second.result != first.result
 
 
-def test_threads_of_to_thread_keep_no_connection(broker_database, make_trial, rows):
+def test_to_thread_connections_are_closed(broker_database, make_trial, rows):
     async def handler():
         return await asyncio.to_thread(statement, "select pg_backend_pid()")
 

@@ -1,4 +1,4 @@
-"""Async handlers that must end: cancelled or timed out, in whatever they wait, and those that will not."""
+"""Test cancellation and timeouts of async handlers, including handlers that don't stop."""
 
 import asyncio
 import hashlib
@@ -49,9 +49,7 @@ WAYS = [wait_by_await, wait_by_sql, wait_by_sleep_in_a_thread, loop_in_a_thread,
 
 @pytest.mark.parametrize("way", WAYS)
 @pytest.mark.parametrize("stop", [CANCELLED, TIMED_OUT], ids=["cancelled", "timed out"])
-def test_a_handler_that_awaits_ends_at_the_first_call_and_its_thread_is_free_again(
-    broker_database, make_trial, rows, way, stop
-):
+def test_awaiting_handler_stops_on_first_interrupt_and_frees_its_thread(broker_database, make_trial, rows, way, stop):
     async def handler(ctx):
         if ctx.id == 1:
             await way()
@@ -75,7 +73,7 @@ def test_a_handler_that_awaits_ends_at_the_first_call_and_its_thread_is_free_aga
     trial.give(2)
     assert trial.take()[0].outcome is Outcome.COMPLETED
     wait_until(lambda: trial.pool.hung_count == 0, "no thread is left")
-    # the server hears that a session was closed after its client has gone on
+    # The server ends a session some time after the client closes it.
     wait_until(
         lambda: rows.one("select count(*) from pg_stat_activity where query = 'select pg_sleep(60)'") == 0,
         "it ended",
@@ -83,7 +81,7 @@ def test_a_handler_that_awaits_ends_at_the_first_call_and_its_thread_is_free_aga
     )
 
 
-def test_a_handler_whose_tasks_notice_the_stop_has_stopped_and_not_failed(make_trial):
+def test_stop_raised_in_task_group_is_interruption_not_failure(make_trial):
     async def notice(ctx):
         while not ctx.should_stop():
             await asyncio.sleep(0.01)
@@ -104,7 +102,7 @@ def test_a_handler_whose_tasks_notice_the_stop_has_stopped_and_not_failed(make_t
     assert (verdict.outcome, verdict.reason) == (Outcome.INTERRUPTED, "the worker had to stop")
 
 
-def test_a_stop_of_one_job_leaves_the_statement_of_another_in_the_same_thread_alone(broker_database, make_trial, rows):
+def test_stopping_job_does_not_cancel_other_jobs_query_in_same_thread(broker_database, make_trial, rows):
     async def handler(ctx):
         if ctx.id == 1:
             await sync_to_async(statement)("select 1")
@@ -125,7 +123,7 @@ def test_a_stop_of_one_job_leaves_the_statement_of_another_in_the_same_thread_al
     assert (other.outcome, other.result) == (Outcome.COMPLETED, "7")
 
 
-def test_a_handler_that_swallows_the_first_call_can_be_given_up_and_the_pool_goes_on(make_trial):
+def test_handler_that_swallows_cancellation_can_be_abandoned(make_trial):
     async def handler(ctx):
         if ctx.id == 1:
             while not trial.pool.hung_count or not ctx.should_stop():
@@ -148,7 +146,7 @@ def test_a_handler_that_swallows_the_first_call_can_be_given_up_and_the_pool_goe
     wait_until(lambda: trial.pool.hung_count == 0, "it has ended")
 
 
-def test_a_handler_that_holds_up_the_loop_is_told_of_and_given_up_and_others_go_on_in_a_fresh_loop(make_trial, caplog):
+def test_handler_blocking_loop_is_logged_and_abandoned_for_new_loop(make_trial, caplog):
     is_over = threading.Event()
     resumed = []
 
@@ -183,7 +181,7 @@ def test_a_handler_that_holds_up_the_loop_is_told_of_and_given_up_and_others_go_
     wait_until(lambda: trial.pool.hung_count == 0, "the other one has ended")
 
 
-def test_a_closed_pool_has_cancelled_what_ran_and_left_no_thread(broker_database, make_trial):
+def test_close_cancels_running_handlers_and_leaves_no_threads(broker_database, make_trial):
     cleaned, asleep = [], []
 
     async def handler(ctx):

@@ -1,4 +1,4 @@
-"""Whatever a handler does, a verdict comes out. No database: one claim after the other, in the thread of the test."""
+"""Test that the executor returns a result for anything a handler does. These tests need no database."""
 
 import asyncio
 import contextvars
@@ -24,14 +24,14 @@ HALF_A_MINUTE = Constant(30, jitter=0)
 
 
 def execute(handler, arguments=None, *, limit=65_536, retry=HALF_A_MINUTE, store_result=True, **columns):
-    """Run ``handler`` as one claimed job and return its verdict."""
+    """Run ``handler`` as one claimed job and return the execution result."""
     job_type = JobType("tests.any", handler, retry_policy=retry, store_result=store_result)
     executor = Executor(Directory({1: job_type}, {1: "default"}), limit, LooseLink(), HandlerHeartbeats())
     return executor.execute(make_claim(arguments=arguments, **columns), Interruptible())
 
 
 class Odd(BaseException):
-    """Neither an Exception nor any other known kind."""
+    """A direct subclass of BaseException."""
 
 
 class Unprintable(Exception):
@@ -72,7 +72,7 @@ def name_of(value):
 
 
 @pytest.mark.parametrize(("error", "error_class", "message"), ERRORS, ids=name_of)
-def test_whatever_is_raised_is_a_failure_with_its_class_and_text(error, error_class, message):
+def test_any_exception_is_a_failure_with_class_and_message(error, error_class, message):
     def handler():
         raise error
 
@@ -93,7 +93,7 @@ def test_whatever_is_raised_is_a_failure_with_its_class_and_text(error, error_cl
     ("error", "error_class"), [(error, name) for error, name, _ in ERRORS if not isinstance(error, StopIteration)],
     ids=name_of,
 )  # fmt: skip
-def test_what_an_async_handler_raises_is_a_failure_too(error, error_class):
+def test_any_exception_in_async_handler_is_a_failure(error, error_class):
     async def handler():
         raise error
 
@@ -103,12 +103,12 @@ def test_what_an_async_handler_raises_is_a_failure_too(error, error_class):
     assert execute(lambda: 5).outcome is Outcome.COMPLETED, "the slot goes on"
 
 
-def test_a_recursion_without_end_is_a_failure_and_the_slot_goes_on():
+def test_infinite_recursion_fails_job_and_slot_survives():
     assert execute(recurse).error.error_class == "builtins.RecursionError"
     assert execute(lambda: 5).result == "5"
 
 
-def test_the_last_attempt_that_fails_makes_a_dead_letter():
+def test_failure_on_last_attempt_makes_dead_letter():
     def handler():
         raise ValueError("no")
 
@@ -135,13 +135,13 @@ def test_a_result_is_stored_as_json_and_none_is_not_stored():
     ],
     ids=["object", "set", "nan", "nul", "surrogate", "large"],
 )
-def test_a_result_that_cannot_be_stored_does_not_undo_the_work(value, hint):
+def test_job_completes_if_result_cannot_be_stored(value, hint):
     verdict = execute(lambda: value, limit=500)
     assert (verdict.outcome, verdict.next_state, verdict.result) == (Outcome.COMPLETED, JobState.COMPLETED, None)
     assert mentions(verdict.reason, hint)
 
 
-def test_a_result_whose_type_is_hostile_is_a_failure_and_not_the_end_of_the_slot():
+def test_result_with_broken_class_attribute_does_not_crash_slot():
     def make_hostile():
         return Hostile()
 
@@ -152,7 +152,7 @@ def test_a_result_whose_type_is_hostile_is_a_failure_and_not_the_end_of_the_slot
     assert execute(make_hostile).outcome in {Outcome.COMPLETED, Outcome.FAILED}
 
 
-def test_a_job_type_that_stores_no_result_has_none_whatever_it_returns():
+def test_store_result_false_discards_return_value():
     verdict = execute(object, store_result=False)
     assert (verdict.outcome, verdict.result, verdict.reason) == (Outcome.COMPLETED, None, None)
 
@@ -164,7 +164,7 @@ def raising(error):
     return handler
 
 
-def test_snooze_puts_the_job_off_without_counting_even_at_the_last_attempt():
+def test_snooze_reschedules_job_even_on_last_attempt():
     verdict = execute(raising(Snooze(90, "the shop is closed")), attempt=3, max_attempts=3)
     assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.SNOOZED, JobState.SCHEDULED, 90)
     assert (verdict.reason, verdict.error) == ("the shop is closed", None)
@@ -179,7 +179,7 @@ async def stream():
 
 
 @pytest.mark.parametrize("returned", [fetch, stream, lambda: (number for number in (1, 2))])
-def test_a_handler_that_returns_what_has_not_run_yet_has_failed(returned):
+def test_returning_coroutine_or_generator_is_a_failure(returned):
     verdict = execute(lambda: returned())  # noqa: PLW0108 - the function itself would be async
     assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.SCHEDULED)
     assert verdict.error.error_class.endswith("NothingRan")
@@ -196,7 +196,7 @@ def test_cancel_ends_the_job_as_cancelled():
     assert verdict.reason == "order withdrawn"
 
 
-def test_retry_counts_and_waits_as_the_handler_says():
+def test_retry_uses_given_delay_and_counts_as_attempt():
     verdict = execute(raising(Retry(5, "rate limit")))
     assert (verdict.outcome, verdict.next_state, verdict.delay_seconds) == (Outcome.FAILED, JobState.SCHEDULED, 5)
     assert execute(raising(Retry()), retry=Constant(12, jitter=0)).delay_seconds == 12
@@ -204,7 +204,7 @@ def test_retry_counts_and_waits_as_the_handler_says():
 
 
 @pytest.mark.parametrize("seconds", [float("nan"), -5, 0, "soon", None, True])
-def test_a_snooze_that_makes_no_sense_is_an_ordinary_failure(seconds):
+def test_snooze_with_invalid_delay_is_a_failure(seconds):
     def handler():
         raise Snooze(seconds)
 
@@ -213,7 +213,7 @@ def test_a_snooze_that_makes_no_sense_is_an_ordinary_failure(seconds):
     assert "Snooze(" in verdict.error.message
 
 
-def test_a_reason_that_is_no_text_still_gives_a_verdict():
+def test_snooze_with_non_string_reason_reschedules_job():
     verdict = execute(raising(Snooze(5, reason=3)))
     assert verdict.next_state in {JobState.SCHEDULED, JobState.PENDING}
 
@@ -223,7 +223,7 @@ class Broken:
         raise ZeroDivisionError("a bug in the policy")
 
 
-def test_a_retry_policy_that_fails_is_replaced_and_costs_neither_the_slot_nor_the_error(caplog):
+def test_broken_retry_policy_falls_back_to_exponential(caplog):
     verdict = execute(raising(ValueError("first")), retry=Broken())
     assert verdict.next_state is JobState.SCHEDULED
     assert 0 < verdict.delay_seconds <= 1
@@ -232,7 +232,7 @@ def test_a_retry_policy_that_fails_is_replaced_and_costs_neither_the_slot_nor_th
     assert execute(raising(ValueError()), retry=Broken(), attempt=3).next_state is JobState.DEAD
 
 
-def test_arguments_that_no_longer_fit_the_handler_fail_with_its_name_and_the_argument(monkeypatch):
+def test_signature_mismatch_error_names_handler_and_argument(monkeypatch):
     def send_receipt(order_id):
         return order_id
 
@@ -244,7 +244,7 @@ def test_arguments_that_no_longer_fit_the_handler_fail_with_its_name_and_the_arg
     assert "missing 1 required positional argument: 'order_id'" in missing.error.message
 
 
-def test_a_job_whose_payload_row_is_gone_fails_with_the_table_that_lacks_it():
+def test_missing_payload_error_names_job_and_table():
     job_type = JobType("tests.any", lambda: 1)
     executor = Executor(Directory({1: job_type}, {1: "default"}), 1000, LooseLink(), HandlerHeartbeats())
     verdict = executor.execute(make_claim()._replace(arguments=None), Interruptible())
@@ -263,7 +263,7 @@ def read_letter():
     return letter.get()
 
 
-def test_what_a_handler_sets_in_its_context_does_not_reach_the_next_job():
+def test_context_variables_do_not_leak_to_next_job():
     def set_letter():
         letter.set("a")
         return letter.get()
@@ -282,7 +282,7 @@ def events(caplog):
     return [(record.event, record.levelname) for record in caplog.records if hasattr(record, "event")]
 
 
-def test_failures_are_warnings_dead_letters_are_errors_and_directives_are_neither(caplog):
+def test_log_levels_for_failure_dead_letter_snooze_and_cancel(caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         execute(raising(ValueError("payload of a customer")))
         execute(raising(ValueError()), attempt=3)
@@ -306,7 +306,7 @@ def test_failures_are_warnings_dead_letters_are_errors_and_directives_are_neithe
     assert [record.exc_info is not None for record in caplog.records] == [False, True, False, False]
 
 
-def test_a_dead_letter_whose_error_is_muted_is_info_and_another_one_an_error(caplog):
+def test_dead_letter_with_muted_error_is_logged_as_info(caplog):
     def fail():
         raise ValueError
 
@@ -321,12 +321,12 @@ def test_a_dead_letter_whose_error_is_muted_is_info_and_another_one_an_error(cap
     assert events(caplog) == [("job.dead", "INFO"), ("job.dead", "ERROR")]
 
 
-def test_an_error_of_our_own_is_a_failure_like_any_other():
+def test_pgbroker_error_is_an_ordinary_failure():
     assert execute(raising(PgbrokerError("no"))).error.error_class == "django_pgbroker.domain.errors.PgbrokerError"
 
 
 class Unshowable(Exception):
-    """No traceback of it can be written."""
+    """An exception whose traceback can't be formatted."""
 
     @property
     def __notes__(self):
@@ -340,7 +340,7 @@ class Lying(Exception):
 
 
 @pytest.mark.parametrize("kind", [Unshowable, Lying])
-def test_an_error_that_cannot_be_shown_is_told_once_all_the_same(caplog, kind):
+def test_unformattable_exception_is_logged_once(caplog, kind):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         verdict = execute(raising(kind("x")), attempt=3)
     assert (verdict.outcome, verdict.next_state) == (Outcome.FAILED, JobState.DEAD)

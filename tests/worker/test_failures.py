@@ -1,4 +1,4 @@
-"""Failures through a worker: which are retried, how long they wait, and what the history says."""
+"""Test retry rules and per-job retry policies with real workers."""
 
 import json
 from datetime import timedelta
@@ -34,7 +34,7 @@ from tests.messages import mentioning, mentions, numbers_in
 from tests.worker.workers import QUICK
 
 
-def test_an_error_that_is_not_retried_is_a_dead_letter_after_one_attempt(declare, run_until_empty):
+def test_no_retry_on_error_makes_dead_letter_after_one_attempt(declare, run_until_empty):
     @declare(no_retry_on=("tests.domain.errors.Refused",), max_attempts=9)
     def charge():
         raise CardRefused("no money")
@@ -46,7 +46,7 @@ def test_an_error_that_is_not_retried_is_a_dead_letter_after_one_attempt(declare
     assert mentions(dead.reason, "CardRefused", "Refused", "no_retry_on")
 
 
-def test_the_words_of_the_settings_hold_for_all_and_those_of_the_job_type_win(declare, run_until_empty, settings):
+def test_job_type_retry_options_override_settings(declare, run_until_empty, settings):
     settings.PGBROKER = {**QUICK, "NO_RETRY_ON": ["builtins.ValueError"], "MAX_SNOOZES": 1}
 
     @declare(max_attempts=2)
@@ -79,19 +79,19 @@ def test_the_words_of_the_settings_hold_for_all_and_those_of_the_job_type_win(de
         ({"max_snoozes": 0}, ["max_snoozes"]),
     ],
 )
-def test_options_that_make_no_sense_are_refused_with_the_name_of_the_job_type(options, words):
+def test_invalid_retry_options_error_names_job_type(options, words):
     with pytest.raises(ConfigurationError, match=mentioning("tests.wrong", *words)):
         job("tests.wrong", **options)(lambda: None)
 
 
-def test_settings_that_make_no_sense_are_refused():
+def test_invalid_retry_settings_are_rejected():
     with pytest.raises(ConfigurationError, match=mentioning("PGBROKER", "builtins.ValueError")):
         read_settings({"RETRY_ON": [ValueError], "NO_RETRY_ON": ["builtins.ValueError"]}, ["default"])
     with pytest.raises(ConfigurationError, match=mentioning("NO_RETRY_ON", "'ValueError'")):
         read_settings({"NO_RETRY_ON": ["ValueError"]}, ["default"])
 
 
-def test_a_discard_keeps_its_cause_and_can_be_redriven_and_begins_to_count_snoozes_anew(declare, run_until_empty):
+def test_discard_keeps_cause_and_redrive_resets_snooze_count(declare, run_until_empty):
     runs = []
 
     @declare(max_snoozes=1)
@@ -122,7 +122,7 @@ def wait_of(handle):
     return (Job.objects.get(pk=handle.id).available_at - timezone.now()).total_seconds()
 
 
-def test_a_policy_that_is_given_with_one_job_is_stronger_than_that_of_its_type(declare, start):
+def test_per_job_policy_overrides_job_type_policy(declare, start):
     @declare(retry=Constant(600))
     def fail():
         raise ConnectionError
@@ -137,7 +137,7 @@ def test_a_policy_that_is_given_with_one_job_is_stronger_than_that_of_its_type(d
     assert all(least - 60 < wait <= least * 1.2 for wait, least in zip(waits, (5_000, 9_000, 600), strict=True))
 
 
-def test_it_holds_on_an_event_loop_and_by_hand_and_for_the_next_attempt(declare, start, broker_database):
+def test_per_job_policy_applies_to_async_manual_and_later_attempts(declare, start, broker_database):
     @declare(retry=Constant(0))
     async def fail_async():
         raise ValueError
@@ -159,7 +159,7 @@ def test_it_holds_on_an_event_loop_and_by_hand_and_for_the_next_attempt(declare,
     assert 3_900 < wait_of(handle) <= 4_000
 
 
-def test_it_is_kept_with_the_job_and_shown_to_operators_but_not_to_its_handler(declare, run_until_empty):
+def test_per_job_policy_is_shown_by_command_but_hidden_from_handler(declare, run_until_empty):
     seen = []
 
     @declare()
@@ -177,17 +177,17 @@ def test_it_is_kept_with_the_job_and_shown_to_operators_but_not_to_its_handler(d
 
 
 @pytest.mark.parametrize("policy", [lambda attempt: 5, ByError({ValueError: lambda attempt: 5}), 30])
-def test_a_policy_that_cannot_be_kept_is_refused_and_nothing_is_stored(declare, broker_database, policy):
+def test_unserializable_policy_is_rejected_on_enqueue(declare, broker_database, policy):
     @declare()
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     with pytest.raises(InvalidOption, match="retry"):
         noop.using(retry=policy).enqueue()
     assert not Job.objects.exists()
 
 
-def test_one_that_cannot_be_read_any_more_is_replaced_by_that_of_the_type_and_the_reason_says_so(declare, start):
+def test_unreadable_per_job_policy_falls_back_to_job_type_policy(declare, start):
     @declare(retry=Constant(600, jitter=0))
     def fail():
         raise ValueError
@@ -201,7 +201,7 @@ def test_one_that_cannot_be_read_any_more_is_replaced_by_that_of_the_type_and_th
 
 
 class TakesTheHeader:
-    """Middleware that would write what is the broker's own."""
+    """Middleware that tries to set a reserved header."""
 
     def __init__(self, call):
         self.call = call
@@ -214,10 +214,10 @@ class TakesTheHeader:
         return {RETRY_HEADER: {"kind": "constant", "seconds": 0}}
 
 
-def test_middleware_cannot_take_the_name_of_the_header(declare, broker_database, settings):
+def test_middleware_cannot_set_retry_header(declare, broker_database, settings):
     @declare()
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     settings.PGBROKER = {"MIDDLEWARE": [f"{__name__}.TakesTheHeader"]}
     with pytest.raises(InvalidPayload, match=mentioning(RETRY_HEADER)):
@@ -225,10 +225,10 @@ def test_middleware_cannot_take_the_name_of_the_header(declare, broker_database,
 
 
 @pytest.mark.parametrize(("own", "low"), [(None, 600), (Constant(5_000, jitter=0), 5_000)])
-def test_a_lost_job_waits_as_its_type_or_the_job_itself_says(declare, gateway, rows, own, low):
+def test_reclaimed_job_uses_job_or_job_type_retry_policy(declare, gateway, rows, own, low):
     @declare(retry=Constant(600, jitter=0))
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     handle = noop.using(retry=own).enqueue()
     rows.run(
@@ -240,10 +240,10 @@ def test_a_lost_job_waits_as_its_type_or_the_job_itself_says(declare, gateway, r
     assert low - 60 < wait_of(handle) <= low
 
 
-def test_the_json_of_a_job_has_its_policy_and_its_next_waits(declare, broker_database):
+def test_show_json_includes_retry_policy_and_delays(declare, broker_database):
     @declare(retry=Delays([5, 30], jitter=0), max_attempts=3)
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     out = StringIO()
     call_command("pgbroker_jobs", "show", str(noop.enqueue().id), "--json", stdout=out)
@@ -257,12 +257,12 @@ def test_the_json_of_a_job_has_its_policy_and_its_next_waits(declare, broker_dat
     }
 
 
-def test_the_next_waits_are_told_for_each_class_of_errors(declare, broker_database):
+def test_show_lists_retry_delays_per_error_class(declare, broker_database):
     choices = {OSError: Constant(30, jitter=0), KeyError: lambda attempt, error: error.args[0]}
 
     @declare(retry=ByError(choices), max_attempts=2)
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     out = StringIO()
     call_command("pgbroker_jobs", "show", str(noop.enqueue().id), stdout=out)

@@ -1,4 +1,4 @@
-"""How many jobs to claim, and how queues share the room."""
+"""Test how many jobs the fetcher claims and how it divides capacity between queues."""
 
 from collections import Counter
 from unittest.mock import Mock
@@ -29,7 +29,7 @@ def batches(made, held=0, now=0.0):
 
 
 @given(st.integers(0, 2000), weights)
-def test_shares_add_up_to_the_room_and_none_is_negative(room, given_weights):
+def test_shares_sum_to_capacity_and_are_not_negative(room, given_weights):
     shares = share_by_weight(room, given_weights)
     assert sum(shares) == room
     assert len(shares) == len(given_weights)
@@ -37,21 +37,21 @@ def test_shares_add_up_to_the_room_and_none_is_negative(room, given_weights):
 
 
 @given(st.integers(1, 2000), weights)
-def test_a_share_has_at_least_the_whole_part_of_its_due(room, given_weights):
+def test_share_is_at_least_its_weighted_fraction_rounded_down(room, given_weights):
     shares = share_by_weight(room, given_weights)
     for share, weight in zip(shares, given_weights, strict=True):
         assert share >= room * weight // sum(given_weights)
 
 
-def test_no_room_and_no_queue_share_nothing():
+def test_shares_are_empty_without_capacity_or_queues():
     assert share_by_weight(0, [1, 2]) == [0, 0]
     assert share_by_weight(-3, [1, 2]) == [0, 0]
     assert share_by_weight(5, []) == []
 
 
-def test_with_room_for_one_job_every_queue_comes_up_about_as_often_as_its_weight_says():
+def test_single_slot_is_assigned_in_proportion_to_weight():
     drawn = Counter(share_by_weight(1, [1, 3]).index(1) for _ in range(4000))
-    # 1000 is expected; six standard deviations of 27 are allowed
+    # The expected count is 1000. Allow six standard deviations of 27.
     assert 836 <= drawn[0] <= 1164
 
 
@@ -61,7 +61,7 @@ def test_without_a_known_rate_only_the_free_slots_are_filled():
     assert batches(fetcher(concurrency=4), held=4) == {}
 
 
-def test_the_target_is_what_the_slots_finish_in_a_tenth_of_a_second_up_to_the_limit():
+def test_prefetch_target_is_100ms_of_work_up_to_limit():
     made = fetcher(concurrency=4, prefetch_limit=100)
     made.measure(calls=500, run_seconds=4)
     assert made.target == 4 + 50
@@ -73,7 +73,7 @@ def test_the_target_is_what_the_slots_finish_in_a_tenth_of_a_second_up_to_the_li
     assert made.target == 104
 
 
-def test_waiting_claims_are_too_many_when_the_last_one_would_begin_after_a_second():
+def test_backlog_is_too_long_above_one_second_of_work():
     made = fetcher(concurrency=4, prefetch_limit=1000)
     assert not made.is_too_long(4)
     made.measure(calls=500, run_seconds=4)
@@ -91,7 +91,7 @@ def test_slow_handlers_get_no_prefetch():
     assert made.target == 4
 
 
-def test_a_rate_that_falls_takes_the_prefetch_away_again():
+def test_falling_rate_reduces_prefetch():
     made = fetcher(concurrency=4)
     for _ in range(30):
         made.measure(calls=5000, run_seconds=4)
@@ -101,7 +101,7 @@ def test_a_rate_that_falls_takes_the_prefetch_away_again():
     assert made.target == 4
 
 
-def test_a_stalled_backlog_forgets_the_rate():
+def test_forget_rate_resets_prefetch():
     made = fetcher(concurrency=4)
     made.measure(calls=5000, run_seconds=4)
     assert made.target > 4
@@ -109,7 +109,7 @@ def test_a_stalled_backlog_forgets_the_rate():
     assert made.target == 4
 
 
-def test_a_claim_for_a_few_jobs_waits_while_all_slots_have_work():
+def test_small_claim_is_deferred_while_all_slots_are_busy():
     made = fetcher(concurrency=4, prefetch_limit=100)
     for _ in range(30):
         made.measure(calls=5000, run_seconds=4)
@@ -119,7 +119,7 @@ def test_a_claim_for_a_few_jobs_waits_while_all_slots_have_work():
     assert not made.has_room(104)
 
 
-def test_only_queues_that_are_due_share_the_room():
+def test_only_due_queues_share_capacity():
     busy, idle = poller("busy", 1), poller("idle", 1)
     idle.learn(idle.poll(4, now=0.0), [], Promotion(0, None), now=0.0)
     assert idle.next_poll_at > 0
@@ -127,7 +127,7 @@ def test_only_queues_that_are_due_share_the_room():
     assert batches(fetcher(busy, idle), now=60.0) == {"busy": 2, "idle": 2}
 
 
-def test_the_next_look_is_that_of_the_queue_that_is_due_first():
+def test_next_poll_time_is_that_of_earliest_queue():
     first, second = poller("first"), poller("second")
     first.next_poll_at, second.next_poll_at = 12.0, 10.5
     made = fetcher(first, second)
@@ -135,7 +135,7 @@ def test_the_next_look_is_that_of_the_queue_that_is_due_first():
     assert made.seconds_to_next_poll(11.0) == 0.0
 
 
-def test_free_slots_are_given_to_the_looks_in_their_order_and_the_rest_is_claimed_ahead():
+def test_free_slots_go_to_polls_in_order_and_rest_is_prefetched():
     made = fetcher(poller("first"), poller("second"), concurrency=4, prefetch_limit=100)
     for _ in range(40):
         made.measure(calls=100, run_seconds=4)
@@ -145,7 +145,7 @@ def test_free_slots_are_given_to_the_looks_in_their_order_and_the_rest_is_claime
     assert first.batch + second.batch == 13
 
 
-def test_while_a_job_needs_a_free_slot_nothing_is_claimed_ahead():
+def test_no_prefetch_while_a_job_needs_a_free_slot():
     only = poller()
     made = fetcher(only, concurrency=4, prefetch_limit=100)
     for _ in range(30):
@@ -160,7 +160,7 @@ def test_while_a_job_needs_a_free_slot_nothing_is_claimed_ahead():
 
 
 def asked(made, jobs, now=0.0, held=0):
-    """Take one turn in strict order; ``jobs`` says how many jobs each queue still has, and is lowered."""
+    """Run one poll cycle, taking jobs from the per-queue counts in ``jobs``. Return (queue, batch, found) tuples."""
     names = []
     for poll in made.plan(held, now):
         found = min(poll.batch, jobs.get(poll.poller.name, 0))
@@ -174,7 +174,7 @@ def strict(*names, concurrency=4):
     return fetcher(*map(poller, names), concurrency=concurrency, is_strict=True)
 
 
-def test_in_strict_order_the_first_queue_gets_all_the_room_while_it_has_jobs():
+def test_strict_order_gives_first_nonempty_queue_all_capacity():
     made, jobs = strict("first", "second"), {"first": 10, "second": 10}
     assert asked(made, jobs) == [("first", 4, 4)]
     assert asked(made, jobs) == [("first", 4, 4)]
@@ -183,7 +183,7 @@ def test_in_strict_order_the_first_queue_gets_all_the_room_while_it_has_jobs():
     assert asked(made, jobs, held=2) == [("second", 2, 2)]
 
 
-def test_in_strict_order_an_earlier_queue_is_asked_before_each_look_into_a_later_one():
+def test_strict_order_polls_earlier_queues_before_each_later_poll():
     made, jobs = strict("first", "second", "third"), {"third": 12}
     [first, *_] = made.pollers
     one_round = [("first", 4, 0), ("second", 4, 0), ("third", 4, 4)]
@@ -194,28 +194,28 @@ def test_in_strict_order_an_earlier_queue_is_asked_before_each_look_into_a_later
     assert asked(made, jobs) == [("first", 4, 3)]
 
 
-def test_in_strict_order_a_queue_that_is_woken_or_full_begins_a_new_round():
+def test_strict_order_restarts_after_wakeup_or_full_batch():
     made, jobs = strict("first", "second", "third"), {"second": 4, "third": 4}
     assert [asked(made, jobs)[0][0] for _ in range(3)] == ["first", "second", "first"]
     made.pollers[0].wake(0.0)
     assert asked(made, jobs)[0][0] == "first"
 
 
-def test_in_strict_order_a_wait_for_room_begins_a_new_round():
+def test_strict_order_restarts_after_waiting_for_capacity():
     made, jobs = strict("first", "second"), {"second": 8}
     assert asked(made, jobs)[0][0] == "first"
     assert asked(made, jobs, held=4) == []
     assert asked(made, jobs)[0][0] == "first"
 
 
-def test_in_strict_order_nothing_is_asked_while_nothing_is_due():
+def test_strict_order_does_not_poll_until_a_queue_is_due():
     made, jobs = strict("first", "second"), {}
     assert [asked(made, jobs)[0][0] for _ in range(2)] == ["first", "second"]
     assert asked(made, jobs) == []
     assert made.seconds_to_next_poll(0.0) > 0
 
 
-def test_a_backlog_stalls_from_when_it_was_last_empty_and_not_from_the_last_finished_job(monkeypatch):
+def test_stall_is_measured_from_when_backlog_was_last_empty(monkeypatch):
     clock, pool = ManualClock(), Mock(backlog_size=0, take_back=Mock(return_value=[]))
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
     feeder = PoolFeeder(pool, fetcher())
@@ -230,7 +230,7 @@ def test_a_backlog_stalls_from_when_it_was_last_empty_and_not_from_the_last_fini
 
 
 @pytest.mark.parametrize("already_waiting", [0, 1])
-def test_a_slow_poll_counts_as_a_stall_only_for_jobs_that_were_already_waiting(monkeypatch, already_waiting):
+def test_slow_poll_is_a_stall_only_for_jobs_already_waiting(monkeypatch, already_waiting):
     clock, pool = ManualClock(), Mock(backlog_size=already_waiting, take_back=Mock(return_value=[]))
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher.time", Mock(monotonic=clock))
     feeder = PoolFeeder(pool, fetcher())
@@ -256,7 +256,7 @@ def test_strict_order_never_waits_for_a_permit(is_strict):
     assert [poll.needs_permit for poll in made.plan(0, 0.0)] == [not is_strict]
 
 
-def test_one_slow_job_after_a_fast_batch_keeps_the_prefetch_and_a_second_one_ends_it():
+def test_prefetch_survives_one_slow_job_but_not_two():
     made = fetcher()
     made.measure(500, 0.01)
     made.measure(1, 0.5)

@@ -1,4 +1,4 @@
-"""A verb on a run group with very many members is done by a job of the broker: progress, cancel, nothing twice."""
+"""Test the background job that cancels or redrives a large run group."""
 
 import pytest
 from django.contrib.auth import get_user_model
@@ -13,7 +13,7 @@ from tests.operations.verbs.crowd import add_dead_letters, add_waiting_jobs
 
 pytestmark = pytest.mark.slow
 
-#: Where the members are; nobody takes them from there.
+#: The queue of the group's members. No worker serves it.
 MAIL = "mail"
 
 
@@ -23,7 +23,7 @@ def group(start):
 
 
 def join(model, group):
-    """Make all jobs of the queue members, and count them."""
+    """Add all jobs in the queue to the group and return their count."""
     members = model.objects.filter(queue__name=MAIL).update(run_group=group)
     RunGroup.objects.filter(pk=group.pk).update(member_count=members)
     return members
@@ -50,7 +50,7 @@ def test_a_group_with_many_members_is_cancelled_in_the_background(group, start, 
     }
 
 
-def test_what_dies_again_meanwhile_is_not_redriven_twice(group, start, rows):
+def test_job_that_dies_after_redrive_request_is_not_redriven(group, start, rows):
     add_dead_letters(rows, 3, queue=MAIL)
     join(ArchivedJob, group)
 
@@ -64,7 +64,7 @@ def test_what_dies_again_meanwhile_is_not_redriven_twice(group, start, rows):
     assert ArchivedJob.objects.filter(pk=later.pk).exists()
 
 
-def test_it_acts_with_the_permissions_that_its_actor_has_then(group, start, rows):
+def test_permissions_are_checked_when_group_job_runs(group, start, rows):
     add_waiting_jobs(rows, 3, queue=MAIL)
     join(Job, group)
     grace = get_user_model().objects.create_user("grace")

@@ -1,4 +1,4 @@
-"""What /livez and /readyz answer."""
+"""Test the worker's /livez and /readyz endpoints."""
 
 import json
 import socket
@@ -13,7 +13,7 @@ from tests.worker.test_outage import altered, cut
 
 
 class Keeper:
-    """What the vitals ask of the lease keeper."""
+    """A stub with the lease keeper attributes that HealthState reads."""
 
     is_renewal_overdue = False
     seconds_since_renewal = 0.5
@@ -21,7 +21,7 @@ class Keeper:
 
 @pytest.fixture
 def serve():
-    """Starts a server for some vitals and asks it."""
+    """Return a function that starts a health server and returns a client function for it."""
     servers = []
 
     def serve(health):
@@ -54,7 +54,7 @@ def attach(health, running=frozenset(), keeper=None):
     health.attach(3, keeper or Keeper(), lambda: set(running))
 
 
-def test_a_worker_that_works_is_alive_and_ready(serve, health):
+def test_running_worker_is_live_and_ready(serve, health):
     attach(health, {1, 2})
     health.note_cycle()
     ask = serve(health)
@@ -66,7 +66,7 @@ def test_a_worker_that_works_is_alive_and_ready(serve, health):
     assert ask("/livez", "HEAD") == (200, None)
 
 
-def test_one_that_waits_for_its_database_at_the_start_lives_and_is_not_ready(serve, health):
+def test_worker_waiting_for_database_is_live_but_not_ready(serve, health):
     ask = serve(health)
     assert ask("/livez")[0] == 200
     status, body = ask("/readyz")
@@ -74,7 +74,7 @@ def test_one_that_waits_for_its_database_at_the_start_lives_and_is_not_ready(ser
     assert body["reason"] == health.readiness_failure()
 
 
-def test_one_whose_main_loop_is_stuck_is_to_be_killed(serve, health):
+def test_stuck_main_loop_fails_liveness(serve, health):
     attach(health)
     health.loop_limit_seconds = -1.0
     status, body = serve(health)("/livez")
@@ -85,7 +85,7 @@ def test_one_whose_main_loop_is_stuck_is_to_be_killed(serve, health):
     assert health.liveness_failure() is None
 
 
-def test_leases_that_cannot_be_renewed_are_deadly_only_while_something_runs(serve, health):
+def test_overdue_lease_renewal_fails_liveness_only_while_jobs_run(serve, health):
     keeper = Keeper()
     keeper.is_renewal_overdue = True
     attach(health, {1}, keeper)
@@ -98,7 +98,7 @@ def test_leases_that_cannot_be_renewed_are_deadly_only_while_something_runs(serv
     assert (status, body["reason"]) == (503, health.readiness_failure())
 
 
-def test_other_paths_and_methods_are_refused_in_json(serve, health):
+def test_unknown_paths_and_methods_return_json_errors(serve, health):
     ask = serve(health)
     assert ask("/")[0] == 404
     assert ask("/admin")[1] == {"status": "not found", "paths": ["/livez", "/readyz"]}
@@ -106,7 +106,7 @@ def test_other_paths_and_methods_are_refused_in_json(serve, health):
     assert ask("/" + "x" * 70_000)[0] == 414
 
 
-def test_nonsense_and_silence_do_not_hold_the_server_up(serve, health):
+def test_malformed_and_idle_connections_do_not_block_server(serve, health):
     ask = serve(health)
     silent = socket.create_connection(("127.0.0.1", ask.port))
     with socket.create_connection(("127.0.0.1", ask.port)) as rude:
@@ -116,7 +116,7 @@ def test_nonsense_and_silence_do_not_hold_the_server_up(serve, health):
     silent.close()
 
 
-def test_a_real_worker_answers_through_its_whole_drain(declare, start, serve, gate):
+def test_endpoints_respond_while_worker_drains(declare, start, serve, gate):
     @declare()
     def wait():
         gate.wait()
@@ -138,7 +138,7 @@ def test_a_real_worker_answers_through_its_whole_drain(declare, start, serve, ga
     assert handle.status() is JobState.COMPLETED
 
 
-def test_a_lost_database_makes_it_unready_and_not_dead(declare, start, serve, rival, rows):
+def test_database_outage_fails_readiness_but_not_liveness(declare, start, serve, rival, rows):
     worker = start()
     ask = serve(worker.worker.health)
     wait_until(lambda: ask("/readyz")[0] == 200, "it is ready")

@@ -1,4 +1,4 @@
-"""Hooks of a job type: what they are told, once, after the commit, and that a bad one harms nobody."""
+"""Test the on_failure, on_dead and on_lost hooks of a job type."""
 
 import logging
 import threading
@@ -20,7 +20,7 @@ HOOKS = ("on_failure", "on_dead", "on_lost")
 
 
 class Told(list):
-    """(option, failure) in the order in which they came."""
+    """Records hook calls as (option, failure) pairs, in order."""
 
     @property
     def hooks(self):
@@ -36,7 +36,7 @@ def told():
     return Told()
 
 
-def test_a_job_that_fails_and_dies(declare, run_until_empty, told):
+def test_on_failure_is_called_per_attempt_then_on_dead(declare, run_until_empty, told):
     @declare(max_attempts=2, **told.hooks)
     def fail(order: int):
         raise ValueError("wrong")
@@ -56,7 +56,7 @@ def test_a_job_that_fails_and_dies(declare, run_until_empty, told):
     assert first.run_seconds > 0
 
 
-def test_a_hook_finds_the_job_as_it_is_told_and_runs_in_no_slot(declare, run_until_empty):
+def test_hook_runs_after_commit_in_signal_thread(declare, run_until_empty):
     seen = []
 
     def look(failure):
@@ -71,7 +71,7 @@ def test_a_hook_finds_the_job_as_it_is_told_and_runs_in_no_slot(declare, run_unt
     assert seen == [(JobState.DEAD, "pgbroker-signals")]
 
 
-def test_success_snoozes_and_cancels_are_told_to_nobody(declare, run_until_empty, told):
+def test_hooks_are_not_called_for_success_or_snooze(declare, run_until_empty, told):
     runs = []
 
     @declare(**told.hooks)
@@ -86,7 +86,7 @@ def test_success_snoozes_and_cancels_are_told_to_nobody(declare, run_until_empty
     assert not told
 
 
-def test_a_job_that_is_dead_for_too_many_snoozes_has_not_failed(declare, run_until_empty, told):
+def test_exceeding_max_snoozes_calls_only_on_dead(declare, run_until_empty, told):
     @declare(max_snoozes=1, **told.hooks)
     def wait_for_ever():
         raise Snooze(1)
@@ -97,7 +97,7 @@ def test_a_job_that_is_dead_for_too_many_snoozes_has_not_failed(declare, run_unt
     assert numbers_in(told[0][1].reason) == [2, 1]
 
 
-def test_a_job_that_runs_on_an_event_loop(declare, run_until_empty, told):
+def test_hooks_are_called_for_async_handlers(declare, run_until_empty, told):
     @declare(max_attempts=1, **told.hooks)
     async def fail():
         raise ValueError
@@ -108,14 +108,14 @@ def test_a_job_that_runs_on_an_event_loop(declare, run_until_empty, told):
 
 
 def lapse_and_take_back(rival):
-    """In one transaction: the worker renews its leases as ever, and would hold the row just then."""
+    """Expire and reclaim leases in one transaction, so that the worker can't renew or lock them in between."""
     with rival.transaction():
         rival.connection.execute("update pgbroker.job set lease_expires_at = now() - interval '1 s'")
         return [taken.next_state for taken in reclaim_jobs(rival, batch=10)]
 
 
 @pytest.mark.parametrize("ends_well", [True, False])
-def test_a_verdict_that_the_fence_refuses_is_told_to_on_lost_alone(declare, start, *, gate, rival, told, ends_well):
+def test_fenced_off_result_calls_only_on_lost(declare, start, *, gate, rival, told, ends_well):
     @declare(max_attempts=1, **told.hooks)
     def quick():
         gate.wait()
@@ -136,7 +136,7 @@ def test_a_verdict_that_the_fence_refuses_is_told_to_on_lost_alone(declare, star
     assert [each.outcome for each in Execution.objects.filter(job_id=handle.id)] == [Outcome.LOST]
 
 
-def test_a_claim_that_was_made_anew_in_the_same_worker_is_lost_once_and_done_once(declare, start, gate, rival, told):
+def test_job_reclaimed_by_same_worker_is_lost_once_and_completed_once(declare, start, gate, rival, told):
     @declare(**told.hooks)
     def quick():
         gate.wait()
@@ -162,7 +162,7 @@ def take_back(duty, gateway):
 
 @pytest.fixture
 def run_elsewhere(broker_database, rows):
-    """Makes a job look as if a worker far away ran it for an hour."""
+    """Return a function that makes a job look as if another worker has been running it for an hour."""
 
     def run_elsewhere(handle, lease_in):
         rows.run(
@@ -177,10 +177,12 @@ def run_elsewhere(broker_database, rows):
 
 
 @pytest.mark.parametrize(("max_attempts", "names"), [(1, ["on_dead"]), (2, [])])
-def test_the_reclaimer_tells_of_dead_letters(declare, gateway, *, run_elsewhere, told, caplog, max_attempts, names):
+def test_reclaimer_calls_on_dead_for_dead_letters(
+    declare, gateway, *, run_elsewhere, told, caplog, max_attempts, names
+):
     @declare(max_attempts=max_attempts, **told.hooks)
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     handle = noop.enqueue()
     run_elsewhere(handle, -60)
@@ -195,10 +197,10 @@ def test_the_reclaimer_tells_of_dead_letters(declare, gateway, *, run_elsewhere,
     assert [(record.event, record.exc_info) for record in errors] == [("job.dead", None)] * len(names)
 
 
-def test_a_job_long_beyond_its_time_out_has_failed_and_may_be_dead(declare, gateway, run_elsewhere, told, caplog):
+def test_overdue_job_calls_on_failure_and_on_dead(declare, gateway, run_elsewhere, told, caplog):
     @declare(max_attempts=1, timeout=60, **told.hooks)
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     run_elsewhere(noop.enqueue(), 600)
     take_back(Overdue(), gateway)
@@ -209,7 +211,7 @@ def test_a_job_long_beyond_its_time_out_has_failed_and_may_be_dead(declare, gate
 
 
 @pytest.mark.parametrize("error", [RuntimeError("no"), SystemExit()])
-def test_a_hook_that_raises_is_logged_and_the_next_one_is_called(declare, run_until_empty, told, caplog, error):
+def test_hook_exception_is_logged_and_next_hook_runs(declare, run_until_empty, told, caplog, error):
     def fail_too(failure):
         raise error
 
@@ -230,7 +232,7 @@ def make_failure(name="tests.slow"):
     return JobFailure(1, name, "default", None, 1, Outcome.FAILED, JobState.DEAD, None, None, 0.0, None, None)
 
 
-def test_a_hook_that_takes_too_long_is_told_of_once_by_its_name(caplog):
+def test_slow_hook_is_logged_once_with_its_name(caplog):
     release = threading.Event()
     sender = SignalSender(slow_seconds=0.001)
     call = HookCall("on_dead", lambda failure: release.wait(60), make_failure(), JobIdentity.unknown(1))
@@ -245,11 +247,11 @@ def test_a_hook_that_takes_too_long_is_told_of_once_by_its_name(caplog):
 
 
 async def tell_later(failure):
-    """An async function."""
+    """An async function, which isn't a valid hook."""
 
 
 @pytest.mark.parametrize("hook", [5, "path.to.it", lambda: None, lambda failure, more: None, tell_later])
 @pytest.mark.parametrize("option", HOOKS)
-def test_what_cannot_be_a_hook_is_refused_when_it_is_declared(option, hook):
+def test_invalid_hook_is_rejected_on_declaration(option, hook):
     with pytest.raises(ConfigurationError, match=mentioning("tests.hooks", option)):
         job("tests.hooks", **{option: hook})(lambda: None)

@@ -1,6 +1,6 @@
-"""Django's connections between two jobs of one slot: alive before, clean after (B043, B044, B045, B057).
+"""Test that Django connections are checked before each job and cleaned up after it (B043, B044, B045, B057).
 
-Every test runs its jobs in a whole worker with one slot, so that one job follows the other on the same thread.
+The tests use a real worker with one slot, so that consecutive jobs run in the same thread.
 """
 
 import asyncio
@@ -23,7 +23,7 @@ OPEN_TRANSACTION = "django_pgbroker.worker.handlers.hygiene.OpenTransaction"
 
 @pytest.fixture
 def notes(broker_database):
-    """A table that handlers write to, with a key that is checked at the commit."""
+    """Create a table with a deferred unique constraint, and yield a function that reads it."""
     with connection.cursor() as cursor:
         cursor.execute(TABLE)
     yield read_notes
@@ -83,7 +83,7 @@ def raw_begin_and_abort():
 
 @pytest.fixture
 def run_two(declare, run_until_empty, notes):
-    """Run a handler once and then, on the same slot, one that writes; return both jobs of the archive."""
+    """Run a handler, check that the next job in the same slot can write, and return the first archived job."""
 
     def run_two(handler):
         first = declare("tests.first", max_attempts=1)(handler).enqueue()
@@ -101,7 +101,7 @@ def run_two(declare, run_until_empty, notes):
     "handler",
     [raw_begin, enter_atomic, enter_atomic_twice, switch_autocommit_off, swallow_an_abort, raw_begin_and_abort],
 )
-def test_a_transaction_left_open_is_rolled_back_fails_its_job_and_spares_the_next_one(run_two, notes, handler):
+def test_open_transaction_is_rolled_back_and_fails_only_its_job(run_two, notes, handler):
     first = run_two(handler)
     assert (first.state, first.error_class) == (JobState.DEAD, OPEN_TRANSACTION)
     assert mentions(first.error_message, "default")
@@ -126,7 +126,7 @@ def fail_within_atomic():
 
 
 @pytest.mark.parametrize("handler", [fail_within_a_raw_transaction, fail_within_atomic_by_hand, fail_within_atomic])
-def test_an_error_within_a_transaction_is_recorded_as_itself_and_its_writes_are_gone(run_two, notes, handler):
+def test_exception_in_transaction_is_recorded_and_writes_roll_back(run_two, notes, handler):
     first = run_two(handler)
     assert (first.state, first.error_class, first.error_message) == (
         JobState.DEAD, "builtins.ValueError", "after the write",
@@ -134,7 +134,7 @@ def test_an_error_within_a_transaction_is_recorded_as_itself_and_its_writes_are_
     assert notes() == {"second"}
 
 
-def test_an_error_in_autocommit_that_the_handler_swallows_hurts_nobody(run_two):
+def test_swallowed_error_in_autocommit_does_not_fail_job(run_two):
     def handler():
         try:
             ask("select 1/0")
@@ -144,7 +144,7 @@ def test_an_error_in_autocommit_that_the_handler_swallows_hurts_nobody(run_two):
     assert run_two(handler).state == JobState.COMPLETED
 
 
-def test_a_constraint_that_fails_at_the_commit_is_a_failure_of_the_job(run_two):
+def test_deferred_constraint_violation_fails_job(run_two):
     def handler():
         with transaction.atomic():
             write("twice")
@@ -155,7 +155,7 @@ def test_a_constraint_that_fails_at_the_commit_is_a_failure_of_the_job(run_two):
     assert "note_once" in first.error_message
 
 
-def test_an_on_commit_hook_that_raises_is_a_failure_of_the_job_whose_writes_stay(run_two, notes):
+def test_on_commit_exception_fails_job_but_keeps_writes(run_two, notes):
     def handler():
         with transaction.atomic():
             write("first")
@@ -165,7 +165,7 @@ def test_an_on_commit_hook_that_raises_is_a_failure_of_the_job_whose_writes_stay
     assert notes() == {"first", "second"}
 
 
-def test_an_on_commit_hook_of_a_transaction_left_open_never_runs(run_two):
+def test_on_commit_callback_of_open_transaction_never_runs(run_two):
     ran = []
 
     def handler():
@@ -176,7 +176,7 @@ def test_an_on_commit_hook_of_a_transaction_left_open_never_runs(run_two):
     assert ran == []
 
 
-def test_an_async_handler_that_leaves_a_transaction_open_is_found_out_too(run_two, notes):
+def test_open_transaction_is_detected_in_async_handler(run_two, notes):
     from asgiref.sync import sync_to_async
 
     async def handler():
@@ -186,7 +186,7 @@ def test_an_async_handler_that_leaves_a_transaction_open_is_found_out_too(run_tw
     assert notes() == {"second"}
 
 
-def test_no_backend_stays_idle_in_transaction_while_the_worker_lives_on(declare, start, notes, rows):
+def test_no_backend_stays_idle_in_transaction(declare, start, notes, rows):
     jobs = [
         declare(f"tests.{handler.__name__}", max_attempts=1)(handler).enqueue()
         for handler in (raw_begin, enter_atomic, switch_autocommit_off, swallow_an_abort)
@@ -197,7 +197,7 @@ def test_no_backend_stays_idle_in_transaction_while_the_worker_lives_on(declare,
     wait_until(lambda: rows.one(idle) == 0, "no backend is idle in a transaction")
 
 
-def test_handlers_keep_one_connection_between_jobs_whatever_conn_max_age_says(declare, run_until_empty):
+def test_slot_reuses_connection_regardless_of_conn_max_age(declare, run_until_empty):
     backend = declare("tests.backend")(lambda: ask("select pg_backend_pid()")[0][0])
     handles = [backend.enqueue() for _ in range(5)]
     run_until_empty(concurrency=1)
@@ -226,7 +226,7 @@ def backend_of_a_plain_call(declare):
     return declare("tests.plain")(lambda: ask("select pg_backend_pid()")[0][0]).enqueue()
 
 
-def test_a_connection_that_was_killed_between_two_jobs_is_opened_again_before_the_second(declare, start, rows):
+def test_connection_killed_between_jobs_is_reopened(declare, start, rows):
     backend = declare("tests.backend")(lambda: ask("select pg_backend_pid()")[0][0])
     start(concurrency=1)
     first = backend.enqueue()
@@ -241,7 +241,7 @@ def test_a_connection_that_was_killed_between_two_jobs_is_opened_again_before_th
     assert second.result() != first.result()
 
 
-def test_a_handler_whose_own_connection_is_killed_fails_and_the_next_attempt_has_a_new_one(declare, start, notes):
+def test_killed_connection_fails_attempt_and_retry_reconnects(declare, start, notes):
     attempts = []
 
     @declare()
@@ -257,7 +257,7 @@ def test_a_handler_whose_own_connection_is_killed_fails_and_the_next_attempt_has
     assert (handle.status(), len(attempts), notes()) == (JobState.COMPLETED, 2, {"alive"})
 
 
-def test_the_end_of_a_worker_closes_the_connections_of_its_slots(declare, run_until_empty, rows):
+def test_worker_exit_closes_slot_connections(declare, run_until_empty, rows):
     backend = declare("tests.backend")(lambda: ask("select pg_backend_pid()")[0][0]).enqueue()
     run_until_empty()
     gone = "select count(*) from pg_stat_activity where pid = %s"
@@ -265,21 +265,19 @@ def test_the_end_of_a_worker_closes_the_connections_of_its_slots(declare, run_un
 
 
 def run_in_asyncio(function):
-    """As a sync handler does that has some async code."""
+    """Call ``function`` through asyncio.run(), like a sync handler that contains async code."""
     return asyncio.run(sync_to_async(function)())
 
 
 @pytest.fixture
 def close_after(declare, broker_database, run_until_empty):
-    """Closes the connection of that thread at the end."""
+    """At teardown, close the connection of the thread that sync_to_async() uses under asyncio.run()."""
     yield
     declare(name="tests.closes")(lambda: run_in_asyncio(connections.close_all)).enqueue()
     run_until_empty(concurrency=1)
 
 
-def test_a_transaction_that_is_left_open_under_asyncio_run_fails_its_job_and_spares_the_next_one(
-    declare, notes, close_after, run_until_empty
-):
+def test_open_transaction_under_asyncio_run_fails_only_its_job(declare, notes, close_after, run_until_empty):
     @declare(name="tests.opens", max_attempts=1)
     def opens():
         run_in_asyncio(raw_begin)
@@ -295,9 +293,7 @@ def test_a_transaction_that_is_left_open_under_asyncio_run_fails_its_job_and_spa
     assert notes() == {"second"}
 
 
-def test_a_connection_under_asyncio_run_that_the_server_closed_costs_no_later_job_anything(
-    declare, close_after, run_until_empty
-):
+def test_killed_connection_under_asyncio_run_is_reopened(declare, close_after, run_until_empty):
     @declare(max_attempts=1)
     def asks():
         return run_in_asyncio(lambda: ask("select pg_backend_pid()")[0][0])

@@ -1,4 +1,4 @@
-"""A job has one idempotency key for life, also while workers of 0.1.0 and of this version run side by side."""
+"""Test that a job's idempotency key never changes, even while 0.1.0 workers run alongside newer ones."""
 
 import pytest
 
@@ -31,7 +31,7 @@ def test_the_key_is_the_same_after_a_retry_and_a_redrive(declare, run_until_empt
 
 @pytest.fixture
 def upgrade(broker_database, rows):
-    """Return a function that applies the migration to the rows that exist by then."""
+    """Return a function that reapplies the migration to the existing rows."""
 
     def upgrade():
         rows.gateway.connection.execute(f"{IDENTITY.reverse_sql};{IDENTITY.sql}", prepare=False)
@@ -46,7 +46,7 @@ def claim(rows):
 
 
 def has_plain_key(rows, *, created_in=None):
-    """Claim the stored job, or a new one that is created so many seconds from now."""
+    """Claim the stored job, or a new one created ``created_in`` seconds from now, and check for a plain key."""
     if created_in is not None:
         job_id = rows.job(rows.queue())
         rows.run("update pgbroker.job set created_at = now() + %s * interval '1 s' where id = %s", created_in, job_id)
@@ -54,7 +54,7 @@ def has_plain_key(rows, *, created_in=None):
     return make_loose_context(claimed).idempotency_key == f"pgbroker-job-{claimed.id}"
 
 
-def test_only_stored_jobs_keep_the_plain_key(rows, upgrade):
+def test_only_jobs_created_before_migration_keep_the_plain_key(rows, upgrade):
     rows.job(rows.queue())
     upgrade()
 
@@ -76,7 +76,7 @@ def test_new_jobs_get_plain_keys_while_an_old_worker_is_alive(rows, upgrade):
 
 
 @pytest.mark.parametrize("is_upgraded", [False, True])
-def test_an_old_worker_that_starts_late_counts_only_before_the_first_new_worker(rows, upgrade, start, is_upgraded):
+def test_late_old_worker_affects_keys_only_before_first_new_worker(rows, upgrade, start, is_upgraded):
     upgrade()
     if is_upgraded:
         start(until_empty=True).join()
@@ -88,7 +88,7 @@ def test_an_old_worker_that_starts_late_counts_only_before_the_first_new_worker(
     assert has_plain_key(rows, created_in=0) is not is_upgraded
 
 
-def test_tokens_increase_when_old_and_new_workers_take_turns(rows, upgrade):
+def test_tokens_increase_when_old_and_new_workers_alternate(rows, upgrade):
     next_old_token = "select nextval('pgbroker.lease_token_seq')"
     tokens = []
     for _ in range(3):

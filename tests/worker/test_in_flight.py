@@ -1,4 +1,4 @@
-"""A job that is claimed again here while the verdict of its lost claim is on its way: the new claim stays."""
+"""Test InFlightJobs when a worker claims a job again before the result of its lost claim is acknowledged."""
 
 import pytest
 
@@ -26,7 +26,7 @@ def second(first):
 
 @pytest.fixture
 def in_flight(first, second):
-    """The verdict of the first claim is in the turn when the second claim is taken in."""
+    """In-flight jobs where the second claim arrives while the first claim's result is being acknowledged."""
     made = InFlightJobs()
     made.add([first, make_claim(8)])
     made.accept([completed(first)])
@@ -35,7 +35,7 @@ def in_flight(first, second):
     return made
 
 
-def test_the_end_of_the_turn_lets_go_of_the_old_claim_alone(in_flight, second):
+def test_end_cycle_drops_only_the_old_claim(in_flight, second):
     assert len(in_flight) == 2, "the new claim and that of the other job"
     assert in_flight.end_cycle(AckReport(busy=NOTHING, stale=frozenset({7}))) == []
     assert second in in_flight.claims
@@ -46,14 +46,14 @@ def test_the_end_of_the_turn_lets_go_of_the_old_claim_alone(in_flight, second):
     assert [claim for _, claim in in_flight.end_cycle(AckReport(NOTHING, NOTHING))] == [second]
 
 
-def test_a_turn_that_failed_does_not_bring_the_old_verdict_back(in_flight, second):
+def test_abandoned_cycle_does_not_restore_old_result(in_flight, second):
     in_flight.abandon_cycle()
     assert not in_flight.has_verdicts
     assert second in in_flight.claims
     assert len(in_flight) == 2
 
 
-def test_what_was_recorded_before_a_loss_ends_the_claim_that_it_is_of(in_flight, first, second):
+def test_forget_drops_only_claims_that_have_a_result(in_flight, first, second):
     in_flight.abandon_cycle()
     in_flight.forget({7})
     assert second in in_flight.claims
@@ -62,26 +62,26 @@ def test_what_was_recorded_before_a_loss_ends_the_claim_that_it_is_of(in_flight,
     assert [claim.id for claim in in_flight.claims] == [8]
 
 
-def test_a_verdict_of_a_claim_that_was_made_anew_is_handed_out_once_with_that_claim(in_flight, first):
+def test_result_of_replaced_claim_is_reported_as_refused_once(in_flight, first):
     in_flight.end_cycle(AckReport(busy=NOTHING, stale=frozenset({7})))
     assert in_flight.take_refused() == [(completed(first), first)]
     assert in_flight.take_refused() == []
 
 
-def test_one_that_was_recorded_all_the_same_is_not_handed_out(in_flight, first):
+def test_acknowledged_result_is_not_reported_as_refused(in_flight, first):
     in_flight.end_cycle(AckReport(busy=NOTHING, stale=NOTHING))
     in_flight.accept([completed(first)])
     assert in_flight.take_refused() == []
 
 
-def test_one_whose_turn_failed_and_one_that_comes_late_are_handed_out(in_flight, first, second):
+def test_abandoned_and_late_results_are_reported_as_refused(in_flight, first, second):
     in_flight.abandon_cycle()
     in_flight.add([second._replace(lease_token=second.lease_token + 1)])
     in_flight.accept([completed(second)])
     assert [claim.lease_token for _, claim in in_flight.take_refused()] == [first.lease_token, second.lease_token]
 
 
-def test_a_cycle_that_ends_while_a_renewal_reports_its_job_loses_no_lease(first):
+def test_cycle_ending_during_renewal_does_not_mark_lease_lost(first):
     made = InFlightJobs()
     made.add([first])
     made.accept([completed(first)])

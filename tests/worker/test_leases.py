@@ -1,4 +1,4 @@
-"""Leases are kept while a job runs, however long, and a claim that was lost can write nothing (B040, B050, B062)."""
+"""Test that leases are renewed while jobs run and that a lost claim can't write (B040, B050, B062)."""
 
 import logging
 import threading
@@ -31,7 +31,7 @@ def events(caplog, *names):
 
 @pytest.fixture
 def lose(rows):
-    """Has another process take a job back, as if its worker had been silent for too long."""
+    """Return a function that expires a job's lease and reclaims the job from another connection."""
 
     def lose(handle):
         def reclaim():
@@ -48,7 +48,7 @@ def outcomes(handle):
     return [Outcome(execution.outcome) for execution in found]
 
 
-def test_a_job_that_outlives_several_leases_runs_once(declare, start, gate, rows):
+def test_job_that_outlives_several_leases_runs_once(declare, start, gate, rows):
     @declare()
     def slow():
         gate.wait()
@@ -67,7 +67,7 @@ def test_a_job_that_outlives_several_leases_runs_once(declare, start, gate, rows
     assert outcomes(handle) == [Outcome.COMPLETED]
 
 
-def test_claims_that_wait_behind_a_stuck_handler_go_back_uncounted_and_run_elsewhere(declare, start, gate, rows):
+def test_claims_behind_stuck_handler_are_released_without_using_attempt(declare, start, gate, rows):
     @declare()
     def quick(number):
         if number == 300:
@@ -84,7 +84,7 @@ def test_claims_that_wait_behind_a_stuck_handler_go_back_uncounted_and_run_elsew
     assert rows.one("select count(*) from pgbroker.execution where attempt = 1 and outcome = 1") == 399
 
 
-def test_a_renewal_whose_connection_was_cut_is_tried_again_and_the_job_runs_once(declare, start, gate, rows, caplog):
+def test_renewal_resumes_after_connection_loss(declare, start, gate, rows, caplog):
     @declare()
     def slow():
         gate.wait()
@@ -107,7 +107,7 @@ def test_a_renewal_whose_connection_was_cut_is_tried_again_and_the_job_runs_once
     assert events(caplog, "lease.lost") == []
 
 
-def test_one_job_row_that_somebody_holds_does_not_stall_the_other_leases(declare, start, gate, rows, rival):
+def test_locked_job_row_does_not_block_other_renewals(declare, start, gate, rows, rival):
     @declare()
     def slow():
         gate.wait()
@@ -127,7 +127,7 @@ def test_one_job_row_that_somebody_holds_does_not_stall_the_other_leases(declare
     assert outcomes(held) == outcomes(other) == [Outcome.COMPLETED]
 
 
-def test_a_lost_lease_is_told_to_the_handler_whose_verdict_then_changes_nothing(declare, start, gate, lose, caplog):
+def test_lost_lease_stops_handler_and_its_result_is_rejected(declare, start, gate, lose, caplog):
     told = threading.Event()
 
     @declare(queue="lost")
@@ -154,7 +154,7 @@ def test_a_lost_lease_is_told_to_the_handler_whose_verdict_then_changes_nothing(
     assert mentions(lost[-1].getMessage(), Outcome.COMPLETED.label)
 
 
-def test_a_failure_of_a_lost_claim_burns_no_attempt_of_the_next_one(declare, start, gate, lose):
+def test_failure_of_lost_claim_does_not_use_another_attempt(declare, start, gate, lose):
     @declare(queue="lost", max_attempts=2)
     def slow():
         gate.wait()
@@ -171,7 +171,7 @@ def test_a_failure_of_a_lost_claim_burns_no_attempt_of_the_next_one(declare, sta
     assert outcomes(handle) == [Outcome.LOST]
 
 
-def test_a_verdict_that_comes_while_another_worker_runs_the_job_leaves_that_claim_alone(declare, start, lose, caplog):
+def test_late_result_does_not_affect_other_workers_claim(declare, start, lose, caplog):
     runs, let_go = [], [threading.Event(), threading.Event()]
 
     @declare()
@@ -201,10 +201,8 @@ def test_a_verdict_that_comes_while_another_worker_runs_the_job_leaves_that_clai
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-def test_a_worker_that_claims_a_job_again_which_it_lost_itself_takes_the_verdict_of_the_second_run_only(
-    declare, start, lose, caplog, settings
-):
-    # The next heartbeat is far away: only the second claim tells the worker that the first one is lost.
+def test_worker_that_claims_lost_job_again_keeps_only_second_result(declare, start, lose, caplog, settings):
+    # With heartbeats this far apart, the worker only learns of the lost lease from the second claim.
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 600, "HEARTBEAT_SECONDS": 300}
     runs, let_go = [], [threading.Event(), threading.Event()]
     stops = {}
@@ -235,7 +233,7 @@ def test_a_worker_that_claims_a_job_again_which_it_lost_itself_takes_the_verdict
     assert stops == {0: True, 1: False}
 
 
-def test_both_verdicts_of_a_job_that_ran_twice_here_may_come_at_the_same_moment(declare, start, lose, gate):
+def test_results_of_two_claims_of_one_job_can_arrive_together(declare, start, lose, gate):
     runs = []
 
     @declare()
@@ -255,7 +253,7 @@ def test_both_verdicts_of_a_job_that_ran_twice_here_may_come_at_the_same_moment(
     assert outcomes(handle) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-def test_a_verdict_whose_row_somebody_holds_is_recorded_when_the_row_is_free(declare, start, gate, rows, rival):
+def test_result_is_recorded_once_job_row_is_unlocked(declare, start, gate, rows, rival):
     @declare()
     def slow():
         gate.wait()
@@ -274,7 +272,7 @@ def test_a_verdict_whose_row_somebody_holds_is_recorded_when_the_row_is_free(dec
     assert outcomes(handle) == [Outcome.COMPLETED]
 
 
-def test_a_job_that_ends_while_its_interruption_waits_for_its_row_costs_nobody_anything(
+def test_job_finishing_while_interruption_waits_for_lock_is_recorded_once(
     declare, start, gate, rival, *, settings, monkeypatch
 ):
     settings.PGBROKER = {**QUICK_LEASES, "DRAIN_SECONDS": 0.1}
@@ -300,9 +298,7 @@ def test_a_job_that_ends_while_its_interruption_waits_for_its_row_costs_nobody_a
     assert handle.status() in {JobState.PENDING, JobState.COMPLETED}
 
 
-def test_the_worker_survives_the_loss_of_its_connection_for_turns_and_records_what_ended_meanwhile(
-    declare, start, gate, rows, caplog
-):
+def test_worker_reconnects_and_records_results_after_connection_loss(declare, start, gate, rows, caplog):
     @declare()
     def slow():
         gate.wait()

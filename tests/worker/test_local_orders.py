@@ -1,4 +1,4 @@
-"""What operators ask of one worker while it works: another size, and queues to leave and to take up again."""
+"""Test control commands that resize a running worker or pause and resume a queue on it."""
 
 import asyncio
 import logging
@@ -26,7 +26,7 @@ def quick_beats(settings, tolerate_late_heartbeats):
 
 @pytest.fixture
 def arrivals(declare):
-    """Jobs that note their arrival and wait until the test lets one of them go."""
+    """A job type whose handlers record that they started, then block until the test releases them."""
     return Arrivals(declare)
 
 
@@ -63,7 +63,7 @@ class Arrivals:
         wait_until(lambda: len(self.running) == count, f"{count} run at once, not {len(self.running)}")
 
 
-def test_a_worker_grows_while_jobs_run_and_its_row_says_so(arrivals, start):
+def test_resize_up_starts_more_jobs_and_updates_worker_row(arrivals, start):
     arrivals.enqueue(6)
     start(concurrency=1)
     arrivals.wait_for(1)
@@ -75,7 +75,7 @@ def test_a_worker_grows_while_jobs_run_and_its_row_says_so(arrivals, start):
     assert arrivals.most == 4
 
 
-def test_a_worker_shrinks_by_letting_what_runs_finish_and_beginning_nothing(arrivals, start):
+def test_resize_down_lets_running_jobs_finish_before_starting_more(arrivals, start):
     arrivals.enqueue(5)
     start(concurrency=5)
     arrivals.wait_for(5)
@@ -95,7 +95,7 @@ def test_a_worker_shrinks_by_letting_what_runs_finish_and_beginning_nothing(arri
     assert sorted(arrivals.began) == list(range(11)), "each began once"
 
 
-def test_a_worker_can_grow_again_before_it_has_shrunk(arrivals, start):
+def test_worker_can_grow_before_shrinking_has_finished(arrivals, start):
     arrivals.enqueue(8)
     start(concurrency=3)
     arrivals.wait_for(3)
@@ -108,7 +108,7 @@ def test_a_worker_can_grow_again_before_it_has_shrunk(arrivals, start):
     assert arrivals.most == 5
 
 
-def test_a_worker_without_threads_changes_the_tasks_of_its_loop(declare, start):
+def test_resize_applies_to_async_only_worker(declare, start):
     running, most = [], []
     let_go = threading.Event()
 
@@ -132,7 +132,7 @@ def test_a_worker_without_threads_changes_the_tasks_of_its_loop(declare, start):
     assert max(most) == 4
 
 
-def test_what_a_worker_can_not_run_at_once_is_cut_and_told(arrivals, start, caplog, monkeypatch):
+def test_resize_above_maximum_is_capped_and_logged(arrivals, start, caplog, monkeypatch):
     monkeypatch.setitem(MAX_CAPACITY, ExecutorKind.THREAD, 3)
     arrivals.enqueue(5)
     with caplog.at_level(logging.INFO, "django_pgbroker"):
@@ -147,16 +147,16 @@ def test_what_a_worker_can_not_run_at_once_is_cut_and_told(arrivals, start, capl
     arrivals.let_go(5)
 
 
-# ------------------------------------------------------------------------------------------------ queues to leave
+# Pausing a queue on one worker
 
 
-def test_a_worker_that_is_to_leave_a_queue_begins_nothing_of_it_and_takes_it_up_again_at_once(declare, start, settings):
+def test_queue_paused_on_worker_starts_no_jobs_until_resumed(declare, start, settings):
     mail, other = Arrivals(declare, "mail"), Arrivals(declare, "other")
     [running] = mail.enqueue(1)
     start("mail,other", concurrency=2)
     mail.wait_for(1)
     assert pause_queue_on_worker(worker_id(), "mail", actor="ada") is True
-    # the order has come when this is told, for one heartbeat brings both
+    # One heartbeat delivers both commands, so the pause has arrived once the resize is visible.
     resize_worker(worker_id(), 3, actor="ada")
     wait_until(lambda: Worker.objects.get().concurrency == 3, "it has obeyed")
     left = mail.enqueue(3, first=10)
@@ -175,12 +175,10 @@ def test_a_worker_that_is_to_leave_a_queue_begins_nothing_of_it_and_takes_it_up_
     assert sorted(mail.began) == [0, 10, 11, 12]
 
 
-def test_what_it_has_claimed_ahead_of_the_queue_goes_back_uncounted_and_nothing_else_does(
-    declare, start, gate, monkeypatch
-):
-    # Otherwise a backlog in which nothing moves would be handed back after a second, order or not.
+def test_pause_on_worker_releases_only_that_queues_prefetched_jobs(declare, start, gate, monkeypatch):
+    # Otherwise a stalled backlog would be released after a second, even without the pause.
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._STALL_SECONDS", 3600)
-    # All are claimed ahead and kept, however long the first handlers happen to take.
+    # Prefetch and keep all jobs, however long the first handlers take.
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._PREFETCH_SECONDS", 3600)
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._PATIENCE_SECONDS", 3600)
     ran = []
@@ -215,7 +213,7 @@ def test_what_it_has_claimed_ahead_of_the_queue_goes_back_uncounted_and_nothing_
     assert worker.drain() == 0
 
 
-def test_in_strict_order_a_queue_that_is_left_does_not_stand_before_the_next(declare, start):
+def test_strict_order_skips_queue_paused_on_worker(declare, start):
     first, second = Arrivals(declare, "first"), Arrivals(declare, "second")
     start("first,second", concurrency=1, is_strict=True)
     wait_until(lambda: Worker.objects.filter(stopped_at=None).exists(), "it is there")
@@ -233,7 +231,7 @@ def test_in_strict_order_a_queue_that_is_left_does_not_stand_before_the_next(dec
     first.let_go()
 
 
-def test_an_order_is_for_one_process_and_ends_with_it(arrivals, start):
+def test_control_commands_do_not_carry_over_to_next_worker(arrivals, start):
     worker = start(concurrency=1)
     wait_until(lambda: Worker.objects.filter(stopped_at=None).exists(), "it is there")
     pause_queue_on_worker(worker_id(), "default", actor="ada")

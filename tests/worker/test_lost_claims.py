@@ -1,4 +1,4 @@
-"""What a worker does with claims that are not its own any more, and with rows that others hold."""
+"""Test how a worker handles lost claims and job rows that other transactions have locked."""
 
 import logging
 import os
@@ -49,9 +49,7 @@ def wait_for_a_turn_at_a_lock(rows):
     wait_until(lambda: rows.one(waiting), "a turn waits for the lock")
 
 
-def test_a_verdict_that_waits_for_a_lost_claim_does_not_end_the_next_claim_of_the_job(
-    declare, start, gate, rival, rows
-):
+def test_pending_result_of_lost_claim_does_not_finish_next_claim(declare, start, gate, rival, rows):
     @declare()
     def quick():
         gate.wait()
@@ -67,7 +65,7 @@ def test_a_verdict_that_waits_for_a_lost_claim_does_not_end_the_next_claim_of_th
         wait_until(
             lambda: worker._busy_backoff.seconds > 0.1, "turns are so far apart that each looks for jobs as well"
         )
-        # what a turn asks between its acknowledge, which finds the row busy, and its claim, which gets it
+        # A poll cycle reads this table after its acknowledgement finds the row locked and before it claims the job.
         rival.connection.execute("lock table pgbroker.job_dependency in access exclusive mode")
         wait_for_a_turn_at_a_lock(rows)
     wait_until(lambda: handle.status() is JobState.COMPLETED, "the job is done")
@@ -75,7 +73,7 @@ def test_a_verdict_that_waits_for_a_lost_claim_does_not_end_the_next_claim_of_th
     assert list(outcomes) == [Outcome.LOST, Outcome.COMPLETED]
 
 
-def test_the_keeper_tells_which_claim_is_lost_not_only_which_job(declare, gateway, rival, rows):
+def test_lease_keeper_reports_token_of_lost_claim(declare, gateway, rival, rows):
     @declare()
     def slow():
         """Never runs."""
@@ -100,9 +98,7 @@ def test_the_keeper_tells_which_claim_is_lost_not_only_which_job(declare, gatewa
     assert new.lease_token > old.lease_token
 
 
-def test_a_turn_that_goes_on_in_the_server_after_its_connection_was_lost_leaves_no_claim_behind(
-    declare, start, rows, rival, caplog
-):
+def test_cycle_continuing_on_server_after_disconnect_leaks_no_claims(declare, start, rows, rival, caplog):
     ran = []
 
     @declare(max_attempts=1)
@@ -130,9 +126,7 @@ def test_a_turn_that_goes_on_in_the_server_after_its_connection_was_lost_leaves_
     assert lost(caplog) == []
 
 
-def test_a_row_that_somebody_holds_is_not_asked_for_without_pause_nor_waited_for_after_the_drain(
-    declare, start, gate, rival, caplog
-):
+def test_locked_row_is_retried_with_backoff_and_does_not_block_drain(declare, start, gate, rival, caplog):
     @declare()
     def quick():
         gate.wait()

@@ -1,4 +1,4 @@
-"""The chain around handlers: order, errors, async, what cannot be used, and what is ready to use."""
+"""Test job middleware: order, errors, async support, invalid configuration and the built-in classes."""
 
 import asyncio
 import logging
@@ -32,7 +32,7 @@ def _forget():
 
 @pytest.fixture
 def use(settings):
-    """Configures middleware by its names."""
+    """Return a function that sets MIDDLEWARE. Names without a dot refer to ``tests.worker.middleware``."""
 
     def use(*names):
         paths = [name if "." in name else f"{middleware.__name__}.{name}" for name in names]
@@ -44,7 +44,7 @@ def use(settings):
 READY = "django_pgbroker.middleware."
 
 
-def test_the_first_is_the_outermost_and_each_is_built_once(declare, run_until_empty, use):
+def test_first_middleware_is_outermost_and_is_built_once(declare, run_until_empty, use):
     use("outer", "Inner")
 
     @declare()
@@ -61,7 +61,7 @@ def test_the_first_is_the_outermost_and_each_is_built_once(declare, run_until_em
     assert BUILT == ["outer"]
 
 
-def test_what_is_swallowed_is_a_result_and_what_is_raised_is_a_failure(declare, run_until_empty, use):
+def test_middleware_can_swallow_or_raise_exceptions(declare, run_until_empty, use):
     @declare(max_attempts=1)
     def fail():
         raise ValueError("wrong")
@@ -78,7 +78,7 @@ def test_what_is_swallowed_is_a_result_and_what_is_raised_is_a_failure(declare, 
     assert DeadLetter.objects.get(pk=refused.id).error_class == "builtins.PermissionError"
 
 
-def test_an_exception_of_the_handler_passes_through(declare, run_until_empty, use):
+def test_handler_exception_propagates_through_middleware(declare, run_until_empty, use):
     use("outer", "both")
 
     @declare(max_attempts=1)
@@ -110,12 +110,12 @@ def test_async_handlers_run_within_async_middleware(declare, run_until_empty, us
     assert sorted(SEEN) == ["async before", "sync before"]
 
 
-def test_one_that_is_not_used_is_left_out(declare, run_until_empty, use):
+def test_middleware_not_used_is_skipped(declare, run_until_empty, use):
     use("unused", "outer")
 
     @declare()
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     noop.enqueue()
     run_until_empty(types=("tests.*",))
@@ -131,10 +131,10 @@ def test_one_that_is_not_used_is_left_out(declare, run_until_empty, use):
         (["returns_nothing"], mentioning("middleware.returns_nothing", None)),
     ],
 )
-def test_one_that_cannot_be_used_stops_the_start_before_anything_is_registered(declare, start, use, names, message):
+def test_invalid_middleware_fails_startup_before_worker_registers(declare, start, use, names, message):
     @declare()
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     use(*names)
     worker = start("default", types=("tests.noop",))
@@ -155,14 +155,14 @@ def test_one_that_cannot_be_used_stops_the_start_before_anything_is_registered(d
         ("forgetful", mentioning("middleware.forgetful", "async")),
     ],
 )
-def test_one_that_cannot_serve_a_job_type_stops_workers_that_take_it_and_no_others(declare, start, use, name, message):
+def test_sync_only_middleware_fails_startup_only_with_async_job_types(declare, start, use, name, message):
     @declare()
     async def fetch():
-        """Nothing."""
+        """Do nothing."""
 
     @declare()
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     use(name)
     worker = start("default", types=("tests.fetch", "tests.noop"))
@@ -172,16 +172,16 @@ def test_one_that_cannot_serve_a_job_type_stops_workers_that_take_it_and_no_othe
     assert start(types=("tests.noop",), until_empty=True).join() == 0
 
 
-def test_a_check_warns_of_job_types_that_cannot_be_served(declare, use):
+def test_system_check_warns_about_sync_only_middleware_with_async_job(declare, use):
     @declare()
     async def fetch():
-        """Nothing."""
+        """Do nothing."""
 
     use("outer")
     assert "django_pgbroker.W003" in {found.id for found in run_checks()}
 
 
-def test_without_middleware_no_headers_are_stored_and_with_it_they_arrive(declare, run_until_empty, use):
+def test_captured_headers_are_stored_and_passed_to_handler(declare, run_until_empty, use):
     @declare()
     def show(ctx):
         return ctx.headers
@@ -197,10 +197,10 @@ def test_without_middleware_no_headers_are_stored_and_with_it_they_arrive(declar
     assert [handle.result() for handle in (bare, traced, later)] == [{}, {"trace": "t-1"}, {"trace": "t-1"}]
 
 
-# ------------------------------------------------------------------------------------------------ the ready ones
+# Built-in middleware
 
 
-def test_a_handler_runs_in_the_language_and_the_time_zone_of_its_producer(declare, run_until_empty, use, settings):
+def test_locale_middleware_restores_language_and_time_zone(declare, run_until_empty, use, settings):
     use(READY + "LocaleMiddleware")
 
     @declare()
@@ -226,7 +226,7 @@ def test_a_handler_runs_in_the_language_and_the_time_zone_of_its_producer(declar
     assert (usual.result(), after.result()) == (defaults, defaults)
 
 
-def test_a_session_setting_of_one_handler_does_not_reach_the_next(declare, run_until_empty, use):
+def test_connection_hygiene_middleware_resets_session_settings(declare, run_until_empty, use):
     def ask(text):
         with connection.cursor() as cursor:
             cursor.execute(text)
@@ -256,7 +256,7 @@ def test_a_session_setting_of_one_handler_does_not_reach_the_next(declare, run_u
     assert after.result()[1] == "UTC"
 
 
-def test_the_log_says_when_a_handler_begins_and_ends_with_its_ids(declare, run_until_empty, use, caplog):
+def test_logging_middleware_logs_start_and_finish_with_job_id(declare, run_until_empty, use, caplog):
     use(READY + "LoggingMiddleware")
 
     @declare(max_attempts=1)
@@ -274,7 +274,7 @@ def test_the_log_says_when_a_handler_begins_and_ends_with_its_ids(declare, run_u
     assert ended.fields["seconds"] >= 0
 
 
-def test_the_logger_of_the_context_and_the_filter_say_which_job_it_was(declare, run_until_empty, caplog):
+def test_context_logger_and_log_filter_add_job_fields(declare, run_until_empty, caplog):
     caplog.handler.addFilter(ContextLogFilter())
 
     @declare()
@@ -301,7 +301,7 @@ def test_the_logger_of_the_context_and_the_filter_say_which_job_it_was(declare, 
     caplog.handler.filters.clear()
 
 
-def test_on_an_event_loop_the_chain_is_awaited(use):
+def test_middleware_chain_is_awaited_on_event_loop(use):
     use("both", READY + "LocaleMiddleware", READY + "LoggingMiddleware", READY + "ConnectionHygieneMiddleware")
 
     async def fetch(ctx, number: int):

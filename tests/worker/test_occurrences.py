@@ -1,4 +1,4 @@
-"""What a handler knows of the occurrence that its job was made for, from the tick to the running job."""
+"""Test ``ctx.occurrence`` end to end, from the scheduler tick to the running handler."""
 
 from datetime import timedelta
 
@@ -7,7 +7,7 @@ from django_pgbroker.domain.schedules.misfire import Missed
 MINUTE = timedelta(minutes=1)
 
 
-def test_a_handler_sees_its_occurrence_and_what_it_stands_for(schedules, declare, run_until_empty):
+def test_handler_sees_occurrence_cause_and_missed_runs(schedules, declare, run_until_empty):
     seen = {}
 
     @declare()
@@ -48,7 +48,7 @@ def test_a_handler_sees_its_occurrence_and_what_it_stands_for(schedules, declare
     assert schedules.of("archived_job", "state", fresh) == [10]
 
 
-def test_an_occurrence_waits_for_the_run_of_the_one_before_in_a_real_worker(schedules, declare, run_until_empty):
+def test_queue_behind_runs_occurrences_in_order(schedules, declare, run_until_empty):
     order = []
 
     @declare()

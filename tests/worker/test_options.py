@@ -1,4 +1,4 @@
-"""What a worker is told at its start."""
+"""Test parsing and validation of worker options."""
 
 import pytest
 
@@ -18,46 +18,46 @@ from tests.messages import mentioning
         ("a:007", [("a", 7)]),
     ],
 )
-def test_names_with_optional_weights_are_read_in_their_order(text, shares):
+def test_parse_queues_keeps_order_and_reads_weights(text, shares):
     assert parse_queues(text) == tuple(QueueShare(name, weight) for name, weight in shares)
 
 
 @pytest.mark.parametrize("text", ["", " ", ",", " , ,"])
-def test_no_queue_at_all_is_refused_with_an_example(text):
+def test_empty_queue_list_is_rejected(text):
     with pytest.raises(InvalidOption, match=mentioning("--queues")):
         parse_queues(text)
 
 
 @pytest.mark.parametrize("weight", ["0", "-1", "1001", "1.5", "many", "", "٣", "²", "1e2", "99999999999999999999"])
-def test_a_weight_that_is_no_number_from_1_to_1000_is_refused(weight):
+def test_weight_must_be_integer_from_1_to_1000(weight):
     with pytest.raises(InvalidOption, match=mentioning(f"default:{weight}", "1,000")):
         parse_queues(f"default:{weight}")
 
 
 @pytest.mark.parametrize("text", ["mail,b,mail", "mail:2,mail:3", "mail,mail:1"])
-def test_a_queue_that_is_named_twice_is_refused_by_name(text):
+def test_duplicate_queue_is_rejected(text):
     with pytest.raises(InvalidOption, match=mentioning("mail")):
         parse_queues(text)
 
 
 @pytest.mark.parametrize("name", ["Größe", "with space", ":5", "a:b:5", "x" * 500, "*", "a;drop", "\x00"])
-def test_a_name_that_no_queue_can_have_is_refused(name):
+def test_invalid_queue_name_is_rejected(name):
     with pytest.raises(InvalidName):
         parse_queues(name)
 
 
 @pytest.mark.parametrize("concurrency", [0, -1, 1001])
-def test_an_impossible_concurrency_is_refused(concurrency):
+def test_out_of_range_concurrency_is_rejected(concurrency):
     with pytest.raises(InvalidOption, match=mentioning("concurrency", "1,000", concurrency)):
         WorkerOptions(parse_queues("default"), concurrency)
 
 
-def test_a_worker_without_a_queue_is_refused():
+def test_worker_without_queues_is_rejected():
     with pytest.raises(InvalidOption, match=mentioning("--queues")):
         WorkerOptions(())
 
 
-def test_a_queue_that_the_settings_do_not_declare_stops_the_start_with_those_that_they_do(settings, start):
+def test_undeclared_queue_fails_startup_and_lists_declared_queues(settings, start):
     settings.PGBROKER = {"QUEUES": ["default", "mail"]}
     worker = start("default,post")
     with pytest.raises(ConfigurationError, match=mentioning("post", "default", "mail")):
@@ -65,20 +65,20 @@ def test_a_queue_that_the_settings_do_not_declare_stops_the_start_with_those_tha
     worker.error = None
 
 
-def test_weights_and_strict_order_are_refused_together():
+def test_weights_cannot_be_combined_with_strict_order():
     with pytest.raises(InvalidOption, match=mentioning("critical", "--strict")):
         WorkerOptions(parse_queues("default,critical:5"), is_strict=True)
 
 
 @pytest.mark.parametrize("text", ["", " , "])
-def test_no_pattern_at_all_is_refused_with_an_example(text):
+def test_empty_pattern_list_is_rejected_with_example(text):
     with pytest.raises(InvalidOption, match=mentioning(".*")):
         parse_patterns(text)
 
 
 @pytest.fixture
 def shop(declare):
-    """Job types to choose from; the last one has a former name."""
+    """Declare job types to filter. The last has an alias."""
     for name, aliases in [("mail.send", ()), ("mail.bulk", ()), ("shop.charge", ()), ("shop.refund", ("old.refund",))]:
         declare(name, aliases=aliases)(lambda: 1)
     yield
@@ -102,16 +102,16 @@ def chosen(*types, exclude=()):
         ((), ("mail.*", "old.*"), ["shop.charge"]),
     ],
 )
-def test_patterns_choose_job_types_with_all_their_names(shop, types, exclude, names):
+def test_patterns_select_job_types_with_their_aliases(shop, types, exclude, names):
     assert chosen(*types, exclude=exclude) == names
 
 
 @pytest.mark.parametrize("options", [{"types": ("mail.sent",)}, {"exclude_types": ("mail.sent",)}])
-def test_a_pattern_that_fits_nothing_is_refused_with_names_that_resemble_it(shop, options):
+def test_unmatched_pattern_is_rejected_with_suggestions(shop, options):
     with pytest.raises(InvalidOption, match=mentioning("mail.sent", "mail.send")):
         WorkerOptions(parse_queues("default"), **options)
 
 
-def test_a_choice_that_leaves_nothing_is_refused(shop):
+def test_excluding_all_selected_types_is_rejected(shop):
     with pytest.raises(InvalidOption, match=mentioning("mail.*")):
         WorkerOptions(parse_queues("default"), types=("mail.send",), exclude_types=("mail.*",))

@@ -1,4 +1,4 @@
-"""What operators ask of a worker by its row, how it stops, and what its row says meanwhile."""
+"""Test worker registration, heartbeats, and the drain and stop control commands."""
 
 import logging
 import threading
@@ -41,7 +41,7 @@ def order(rows, column):
     rows.run(f"update pgbroker.worker set {column} = now()")
 
 
-def test_a_worker_registers_beats_and_says_good_bye(stuck, start, gate, rows):
+def test_worker_row_records_registration_heartbeats_and_stop(stuck, start, gate, rows):
     handle = stuck.enqueue()
     worker = start("default,mail:5", concurrency=3)
     gate.wait_until_arrived()
@@ -64,14 +64,14 @@ def test_a_worker_registers_beats_and_says_good_bye(stuck, start, gate, rows):
     assert row.stopped_at is not None
 
 
-def test_every_start_has_a_row_of_its_own_whatever_its_name(run_until_empty):
+def test_each_start_creates_a_new_worker_row(run_until_empty):
     run_until_empty()
     run_until_empty()
     assert Worker.objects.count() == 2
     assert Worker.objects.values("name").distinct().count() == 1
 
 
-def test_an_order_to_drain_finishes_what_runs_and_claims_nothing_more(stuck, start, gate, rows, caplog):
+def test_drain_command_finishes_running_jobs_and_claims_no_more(stuck, start, gate, rows, caplog):
     running = stuck.enqueue()
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         worker = start(concurrency=1)
@@ -87,7 +87,7 @@ def test_an_order_to_drain_finishes_what_runs_and_claims_nothing_more(stuck, sta
     assert Worker.objects.get().stop_reason == "stopped"
 
 
-def test_a_worker_that_drains_says_so_at_once_whoever_asked_it(stuck, start, gate, settings, rows):
+def test_draining_is_recorded_before_next_heartbeat(stuck, start, gate, settings, rows):
     settings.PGBROKER = {**QUICK_BEATS, "LEASE_SECONDS": 600, "HEARTBEAT_SECONDS": 300}
     stuck.enqueue()
     worker = start(concurrency=1)
@@ -105,7 +105,7 @@ def test_a_worker_that_drains_says_so_at_once_whoever_asked_it(stuck, start, gat
     assert worker.join() == 0
 
 
-def test_an_order_to_stop_hands_back_what_runs_at_once_and_uncounted(stuck, start, gate, rows):
+def test_stop_command_releases_running_job_without_using_attempt(stuck, start, gate, rows):
     handle = stuck.enqueue()
     worker = start(concurrency=1)
     gate.wait_until_arrived()
@@ -119,7 +119,7 @@ def test_an_order_to_stop_hands_back_what_runs_at_once_and_uncounted(stuck, star
     assert Worker.objects.get().stop_reason == "aborted"
 
 
-def test_a_drain_tells_the_handlers_to_stop(declare, start):
+def test_drain_asks_handlers_to_stop(declare, start):
     begun, told = threading.Event(), []
 
     @declare()
@@ -135,8 +135,8 @@ def test_a_drain_tells_the_handlers_to_stop(declare, start):
     assert (told, handle.status()) == ([1], JobState.COMPLETED)
 
 
-def test_a_drain_hands_back_what_has_not_begun_as_if_it_had_never_been_claimed(declare, start, gate, rows, monkeypatch):
-    # Otherwise a backlog in which nothing moves would be handed back after a second, drain or not.
+def test_drain_releases_unstarted_jobs_unchanged(declare, start, gate, rows, monkeypatch):
+    # Otherwise a stalled backlog would be released after a second, even without the drain.
     monkeypatch.setattr("django_pgbroker.worker.fetching.fetcher._STALL_SECONDS", 3600)
 
     @declare()
@@ -161,9 +161,7 @@ def test_a_drain_hands_back_what_has_not_begun_as_if_it_had_never_been_claimed(d
     assert Execution.objects.count() == 301
 
 
-def test_what_does_not_end_before_the_drain_is_over_is_interrupted_and_may_run_again(
-    stuck, start, gate, settings, rows
-):
+def test_job_running_at_drain_timeout_is_interrupted_and_runs_again(stuck, start, gate, settings, rows):
     settings.PGBROKER = {**QUICK_BEATS, "DRAIN_SECONDS": 0.2}
     handle = stuck.enqueue()
     worker = start(concurrency=1)
@@ -179,7 +177,7 @@ def test_what_does_not_end_before_the_drain_is_over_is_interrupted_and_may_run_a
     assert rows.one("select attempt from pgbroker.archived_job") == 1
 
 
-def test_a_worker_whose_row_was_deleted_works_on(stuck, start, gate, rows):
+def test_worker_continues_after_its_row_is_deleted(stuck, start, gate, rows):
     first = stuck.enqueue()
     worker = start(concurrency=1)
     gate.wait_until_arrived()
@@ -191,9 +189,7 @@ def test_a_worker_whose_row_was_deleted_works_on(stuck, start, gate, rows):
     assert worker.drain() == 0
 
 
-def test_what_a_stopping_worker_hands_back_is_taken_at_once_by_one_that_would_look_much_later(
-    declare, start, settings, gate
-):
+def test_job_released_by_stopping_worker_wakes_other_workers(declare, start, settings, gate):
     settings.PGBROKER = {**QUICK_BEATS, "DRAIN_SECONDS": 0.05}
     runs = []
 
@@ -222,7 +218,7 @@ def worker_id():
     return Worker.objects.get(stopped_at=None).pk
 
 
-def test_the_verbs_drain_and_stop_a_worker(stuck, start, gate):
+def test_drain_worker_action_drains_the_worker(stuck, start, gate):
     first, second = stuck.enqueue(), None
     worker = start(concurrency=1)
     gate.wait_until_arrived()
@@ -235,7 +231,7 @@ def test_the_verbs_drain_and_stop_a_worker(stuck, start, gate):
     assert worker.worker.is_ordered_away
 
 
-def test_the_verb_stop_hands_back_what_runs(stuck, start, gate):
+def test_stop_worker_action_releases_running_jobs(stuck, start, gate):
     handle = stuck.enqueue()
     worker = start(concurrency=1)
     gate.wait_until_arrived()
@@ -244,7 +240,7 @@ def test_the_verb_stop_hands_back_what_runs(stuck, start, gate):
     assert handle.status() is JobState.PENDING
 
 
-def test_an_operator_whose_transaction_stays_open_costs_the_worker_no_lease(stuck, start, gate, rows):
+def test_uncommitted_control_command_does_not_block_lease_renewal(stuck, start, gate, rows):
     handle = stuck.enqueue()
     start(concurrency=1)
     gate.wait_until_arrived()

@@ -1,4 +1,4 @@
-"""A server that is there and refuses to write, as a standby does after a failover."""
+"""Test workers against a read-only server, such as a standby after a failover."""
 
 import logging
 from contextlib import contextmanager
@@ -18,7 +18,7 @@ TURNS = (
 
 @contextmanager
 def altered(rows, setting):
-    """New connections to the test database are different; those that are there stay as they are."""
+    """Change a setting for new connections to the test database. Existing connections aren't affected."""
     name = rows.one("select current_database()")
     rows.run(f'alter database "{name}" set {setting}')
     try:
@@ -36,7 +36,7 @@ def events(caplog):
     return [record.event for record in caplog.records if getattr(record, "event", None) in wanted]
 
 
-def test_a_worker_outlives_a_server_that_is_read_only_for_a_while(declare, start, rows, caplog):
+def test_worker_survives_temporarily_read_only_server(declare, start, rows, caplog):
     noop = declare("tests.noop")(lambda: 1)
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         worker = start(concurrency=1)
@@ -53,9 +53,7 @@ def test_a_worker_outlives_a_server_that_is_read_only_for_a_while(declare, start
     assert events(caplog) == ["worker.database_lost", "worker.database_back"]
 
 
-def test_a_drain_while_the_database_is_away_ends_when_its_time_is_over_and_leaves_the_jobs_to_their_leases(
-    declare, start, gate, rows, settings
-):
+def test_drain_during_outage_times_out_and_leaves_jobs_leased(declare, start, gate, rows, settings):
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 0.5}
 
     @declare()

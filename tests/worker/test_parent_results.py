@@ -1,4 +1,4 @@
-"""What a handler reads of the jobs that its own job waited for."""
+"""Test ``ctx.results`` and ``ctx.signals``, which expose the results of a job's dependencies."""
 
 from datetime import timedelta
 
@@ -36,7 +36,7 @@ def group(broker_database):
 CHILD = 2**40
 
 
-def test_results_come_in_the_order_of_the_edges_and_a_group_gives_its_members_by_id(group):
+def test_results_follow_dependency_order_and_group_members_by_id(group):
     first, second = completed({"a": 1}), completed(2)
     members = [completed(number, run_group=group) for number in (30, 31)]
     depend(CHILD, job=second)
@@ -51,7 +51,7 @@ def test_results_come_in_the_order_of_the_edges_and_a_group_gives_its_members_by
     assert results.by_id == {second.pk: 2, members[0].pk: 30, members[1].pk: 31, first.pk: {"a": 1}}
 
 
-def test_only_completed_parents_give_a_result_and_one_that_kept_none_gives_none(group):
+def test_only_completed_parents_have_results_including_none(group):
     ArchivedJobFactory(dead=True, run_group=group)
     kept_none = completed(None, run_group=group)
     depend(CHILD, group=group)
@@ -63,7 +63,7 @@ def test_only_completed_parents_give_a_result_and_one_that_kept_none_gives_none(
     assert list(results.by_id) == [kept_none.pk]
 
 
-def test_groups_within_a_group_answer_where_they_were_made(group):
+def test_nested_group_results_are_ordered_by_creation_time(group):
     def nest(parent, minute, **more):
         made = group.created_at + timedelta(minutes=minute)
         return RunGroup.objects.create(
@@ -91,7 +91,7 @@ def test_groups_within_a_group_answer_where_they_were_made(group):
     assert read_parent_results("default", CHILD) == ["first", "inner", "deep", "step 2", "last", "job"]
 
 
-def test_a_result_that_could_not_be_stored_is_no_none(group):
+def test_unstored_parent_result_raises(group):
     lost = completed(None, run_group=group, reason="its result could not be stored: a set has no JSON form")
     depend(CHILD, group=group)
 
@@ -99,7 +99,7 @@ def test_a_result_that_could_not_be_stored_is_no_none(group):
         read_parent_results("default", CHILD)
 
 
-def test_results_are_found_by_the_name_in_the_group_and_by_the_key(group):
+def test_by_name_uses_member_names_and_job_keys(group):
     member, other = completed("fetched", run_group=group), completed("sent")
     JobName.objects.create(tenant=group.tenant, run_group=group, name="fetch", job_id=member.pk)
     JobName.objects.create(tenant=group.tenant, name="order-7", job_id=other.pk)
@@ -113,7 +113,7 @@ def test_a_job_without_parents_has_no_results():
     assert not read_parent_results("default", CHILD)
 
 
-def test_more_than_can_be_given_are_refused_with_the_next_step(group, monkeypatch):
+def test_too_many_results_raises_with_hint(group, monkeypatch):
     monkeypatch.setattr(parent_results, "MOST_RESULTS", 2)
     for number in range(3):
         completed(number, run_group=group)
@@ -123,7 +123,7 @@ def test_more_than_can_be_given_are_refused_with_the_next_step(group, monkeypatc
         read_parent_results("default", CHILD)
 
 
-def test_a_handler_reads_them_from_its_context_once(declare, run_until_empty):
+def test_ctx_results_is_cached(declare, run_until_empty):
     parent = completed({"rows": 3})
 
     @declare()
@@ -139,7 +139,7 @@ def test_a_handler_reads_them_from_its_context_once(declare, run_until_empty):
     assert handle.result() == [{"rows": 3}, True]
 
 
-def test_an_async_handler_awaits_them(declare, run_until_empty):
+def test_async_handler_awaits_aresults(declare, run_until_empty):
     parent = completed("done")
 
     @declare()
@@ -154,7 +154,7 @@ def test_an_async_handler_awaits_them(declare, run_until_empty):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-def test_a_handler_reads_the_payloads_of_the_signals_it_waited_for(declare, run_until_empty, is_async):
+def test_handler_reads_signal_payloads(declare, run_until_empty, is_async):
     @declare("tests.publish")
     def publish(ctx):
         return ctx.signals
@@ -172,7 +172,7 @@ def test_a_handler_reads_the_payloads_of_the_signals_it_waited_for(declare, run_
     assert handle.result() == {"approved": {"by": "ada"}, "paid": None}
 
 
-def test_a_handler_may_return_the_results_by_name_as_they_are(declare, run_until_empty):
+def test_handler_can_return_results_by_name_directly(declare, run_until_empty):
     @declare()
     def report(ctx):
         return {"parts": ctx.results.by_name}
@@ -184,7 +184,7 @@ def test_a_handler_may_return_the_results_by_name_as_they_are(declare, run_until
 
 
 @pytest.mark.parametrize("name", ["results", "signals"])
-def test_an_async_handler_that_does_not_await_them_is_told_how_to(declare, run_until_empty, name):
+def test_sync_access_in_async_handler_suggests_async_method(declare, run_until_empty, name):
     @declare(max_attempts=1)
     async def report(ctx):
         return getattr(ctx, name)

@@ -1,4 +1,4 @@
-"""How the progress of running jobs gets to the database: the newest, seldom, fenced, the last with the verdict."""
+"""Test how workers save job progress: rate-limited, fenced by lease token, and flushed with the result."""
 
 import logging
 import threading
@@ -22,7 +22,7 @@ from tests.worker.links import LooseLink
 
 pytestmark = pytest.mark.slow
 
-#: Writes down when the progress of a job is written.
+#: A trigger that records each statement that writes progress.
 COUNTER = [
     "create table progress_write (at timestamptz not null default clock_timestamp())",
     "create function note_progress_write() returns trigger language plpgsql"
@@ -38,7 +38,7 @@ NO_COUNTER = [
 
 @pytest.fixture
 def count_writes(rows):
-    """Answers how many statements have written progress."""
+    """Yield a function that returns the number of statements that have written progress."""
     for statement in COUNTER:
         rows.run(statement)
     yield lambda: rows.one("select count(*) from progress_write")
@@ -47,7 +47,7 @@ def count_writes(rows):
 
 
 def told(job_id):
-    """The stored progress of a live job."""
+    """Return the stored progress of an unfinished job."""
     found = JobProgress.objects.filter(pk=job_id).first()
     return found and found.told
 
@@ -56,10 +56,10 @@ def archived(job_id):
     return ArchivedJob.objects.get(pk=job_id).progress
 
 
-# ------------------------------------------------------------------------------------------------ in a worker
+# With a real worker
 
 
-def test_progress_is_seen_while_the_handler_runs_and_a_completed_job_is_at_its_total(declare, start, gate):
+def test_progress_is_visible_while_running_and_full_on_completion(declare, start, gate):
     @declare()
     def load(ctx):
         ctx.progress(3, 10, "read")
@@ -74,7 +74,7 @@ def test_progress_is_seen_while_the_handler_runs_and_a_completed_job_is_at_its_t
     assert not JobProgress.objects.exists()
 
 
-def test_the_last_progress_of_a_job_that_has_just_ended_is_kept(declare, run_until_empty):
+def test_final_progress_is_archived(declare, run_until_empty):
     @declare()
     def count(ctx, to):
         for number in range(to + 1):
@@ -86,7 +86,7 @@ def test_the_last_progress_of_a_job_that_has_just_ended_is_kept(declare, run_unt
         assert archived(handle.id)["done"] == to
 
 
-def test_however_often_it_is_told_progress_is_written_once_a_second(declare, start, count_writes, clock, monkeypatch):
+def test_progress_is_written_at_most_once_per_second(declare, start, count_writes, clock, monkeypatch):
     monkeypatch.setattr(ProgressBuffer.__init__, "__defaults__", (clock,))
     finish = threading.Event()
     noop = declare("tests.noop")(lambda: 1)
@@ -112,7 +112,7 @@ def test_however_often_it_is_told_progress_is_written_once_a_second(declare, sta
     assert [archived(handle.id)["done"] for handle in handles] == [handle.result() for handle in handles]
 
 
-def test_a_job_that_tells_no_progress_costs_no_statement(declare, run_until_empty, count_writes):
+def test_job_without_progress_causes_no_writes(declare, run_until_empty, count_writes):
     @declare()
     def plain():
         return None
@@ -125,7 +125,7 @@ def test_a_job_that_tells_no_progress_costs_no_statement(declare, run_until_empt
 
 
 @pytest.mark.parametrize("value", [float("nan"), float("inf"), -1, True, "5", 10**400])
-def test_an_impossible_amount_fails_the_job_with_a_clear_error_and_the_worker_goes_on(declare, run_until_empty, value):
+def test_invalid_progress_value_fails_only_its_job(declare, run_until_empty, value):
     @declare(max_attempts=1)
     def load(ctx):
         ctx.progress(value, 10)
@@ -142,7 +142,7 @@ def test_an_impossible_amount_fails_the_job_with_a_clear_error_and_the_worker_go
     assert mentions(dead.error_message, "progress", "done")
 
 
-def test_a_stage_that_cannot_be_stored_is_shown_as_escapes(declare, run_until_empty):
+def test_unstorable_stage_is_escaped_and_truncated(declare, run_until_empty):
     @declare()
     def load(ctx):
         ctx.progress(1, 2, "NUL \x00, half \ud800" + "x" * 500)
@@ -155,7 +155,7 @@ def test_a_stage_that_cannot_be_stored_is_shown_as_escapes(declare, run_until_em
     assert len(stage) <= 200
 
 
-def test_telling_progress_ends_a_handler_that_has_timed_out(declare, run_until_empty):
+def test_progress_call_stops_timed_out_handler(declare, run_until_empty):
     @declare(timeout=1, max_attempts=1)
     def endless(ctx):
         while True:
@@ -167,7 +167,7 @@ def test_telling_progress_ends_a_handler_that_has_timed_out(declare, run_until_e
     assert Execution.objects.get(job_id=handle.id).outcome == Outcome.TIMED_OUT
 
 
-def test_progress_of_a_lost_claim_changes_nothing_and_is_told_once(declare, start, gate, rows, caplog):
+def test_progress_of_lost_claim_is_rejected_and_logged_once(declare, start, gate, rows, caplog):
     caplog.set_level(logging.INFO)
 
     @declare()
@@ -190,7 +190,7 @@ def test_progress_of_a_lost_claim_changes_nothing_and_is_told_once(declare, star
     assert sum(getattr(record, "event", None) == "progress.refused" for record in caplog.records) == 1
 
 
-# ------------------------------------------------------------------------------------------------ the context
+# JobContext.progress()
 
 
 def context(link):
@@ -210,7 +210,7 @@ def test_progress_is_a_heartbeat_and_runs_no_sql():
 
 
 @pytest.mark.parametrize("kind", [StopKind.CANCELLED, StopKind.TIMED_OUT])
-def test_a_cancelled_or_timed_out_job_ends_where_it_tells_its_progress(kind):
+def test_progress_raises_for_cancelled_or_timed_out_job(kind):
     link = LooseLink([70], Stop(kind, "because"))
     with pytest.raises(JobStopped) as caught:
         context(link).progress(1)
@@ -218,11 +218,11 @@ def test_a_cancelled_or_timed_out_job_ends_where_it_tells_its_progress(kind):
     assert link.reports, "the last progress counts"
 
 
-def test_a_draining_worker_lets_a_job_go_on_that_only_tells_its_progress():
+def test_progress_does_not_raise_while_worker_drains():
     context(LooseLink([70])).progress(1)
 
 
-# ------------------------------------------------------------------------------------------------ the board
+# ProgressBuffer
 
 
 class Clock:
@@ -250,7 +250,7 @@ def test_only_the_newest_report_of_a_claim_is_taken(board):
     assert board.take([]) == [ProgressReport(1, 10, Progress(4)), ProgressReport(2, 20, Progress(7))]
 
 
-def test_between_two_seconds_only_what_has_ended_is_taken(board, clock):
+def test_only_finished_jobs_are_flushed_between_intervals(board, clock):
     board.report(1, 10, Progress(1))
     board.take([])
     board.settle(AckReport(frozenset(), frozenset()), InFlightJobs().identify)
@@ -262,7 +262,7 @@ def test_between_two_seconds_only_what_has_ended_is_taken(board, clock):
     assert board.take([]) == [ProgressReport(1, 10, Progress(2))]
 
 
-def test_what_a_failed_turn_took_is_taken_again_unless_there_is_something_newer(board, clock):
+def test_put_back_restores_reports_unless_newer_ones_exist(board, clock):
     board.report(1, 10, Progress(1))
     board.report(2, 20, Progress(1))
     board.take([])
@@ -272,7 +272,7 @@ def test_what_a_failed_turn_took_is_taken_again_unless_there_is_something_newer(
     assert set(board.take([])) == {ProgressReport(1, 10, Progress(1)), ProgressReport(2, 20, Progress(2))}
 
 
-def test_what_was_busy_is_kept_and_what_was_stale_is_not_taken_again(board, clock):
+def test_busy_reports_are_retried_and_stale_ones_dropped(board, clock):
     board.report(1, 10, Progress(1))
     board.report(2, 20, Progress(1))
     board.take([])
@@ -282,13 +282,13 @@ def test_what_was_busy_is_kept_and_what_was_stale_is_not_taken_again(board, cloc
     assert board.take([]) == [ProgressReport(1, 10, Progress(1))]
 
 
-def test_of_two_claims_of_one_job_the_later_one_counts(board):
+def test_report_with_later_lease_token_wins(board):
     board.report(1, 11, Progress(2))
     board.report(1, 10, Progress(9))
     assert board.take([]) == [ProgressReport(1, 11, Progress(2))]
 
 
-def test_a_mark_waits_with_the_progress_and_never_replaces_it(board, clock):
+def test_mark_is_buffered_but_never_replaces_progress(board, clock):
     board.mark(1, 10)
     assert board.take([]) == [ProgressReport(1, 10, None)]
     board.settle(AckReport(busy=frozenset({1}), stale=frozenset()), InFlightJobs().identify)

@@ -1,4 +1,4 @@
-"""After a commit in doubt: what was recorded is not recorded twice, what was granted is given back."""
+"""Test recovery when the connection is lost during a commit and its outcome is unknown."""
 
 import pytest
 
@@ -36,7 +36,7 @@ def completed(claimed, **columns):
     return Verdict(claimed.id, claimed.lease_token, Outcome.COMPLETED, JobState.COMPLETED, **columns)
 
 
-def test_verdicts_that_were_recorded_before_the_loss_are_known_and_others_are_not(session, noop):
+def test_recover_commit_returns_only_recorded_results(session, noop):
     handles = [noop.enqueue() for _ in range(2)]
     first, second = claim(session)
     run_cycle(session, [completed(first)], ())
@@ -49,7 +49,7 @@ def test_verdicts_that_were_recorded_before_the_loss_are_known_and_others_are_no
     assert Execution.objects.count() == 1
 
 
-def test_claims_that_were_granted_and_never_heard_of_go_back_uncounted(session, noop):
+def test_claims_worker_never_received_are_released_without_using_attempt(session, noop):
     handles = [noop.enqueue() for _ in range(3)]
     heard, *unheard = claim(session)
     session.reconnect()
@@ -72,7 +72,7 @@ def test_the_claims_of_another_worker_are_not_touched(session, noop):
     other.end("test")
 
 
-def test_one_verdict_that_cannot_be_stored_is_recorded_bare_and_its_neighbours_whole(session, noop, caplog):
+def test_unstorable_result_is_dropped_without_affecting_rest_of_batch(session, noop, caplog):
     handles = [noop.enqueue() for _ in range(5)]
     claims = claim(session)
     verdicts = [completed(each, result='"fine"') for each in claims]

@@ -1,4 +1,4 @@
-"""When a worker makes room for a fresh one."""
+"""Test when a worker exits to be replaced: job limit, memory limit and hung handlers."""
 
 import threading
 
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 MEBIBYTE = 1_048_576
 
 
-def test_without_limits_nothing_is_ever_enough():
+def test_worker_without_limits_is_not_recycled():
     recycling = Recycler(None, None, most_hung=5)
     assert all(recycling.may_begin() for _ in range(1000))
     recycling.note_ended(1000)
@@ -26,7 +26,7 @@ def test_without_limits_nothing_is_ever_enough():
     assert not recycling.check(4, holds_nothing=True)
 
 
-def test_no_more_begin_than_are_allowed_and_it_is_enough_when_all_of_them_are_recorded():
+def test_max_jobs_limits_starts_and_recycles_once_all_are_recorded():
     recycling = Recycler(2, None, most_hung=5)
     assert [recycling.may_begin() for _ in range(3)] == [True, True, False]
     assert recycling.is_exhausted
@@ -36,7 +36,7 @@ def test_no_more_begin_than_are_allowed_and_it_is_enough_when_all_of_them_are_re
     assert not recycling.check(0, holds_nothing=True)
 
 
-def test_memory_counts_after_the_first_job():
+def test_memory_limit_applies_only_after_first_job():
     recycling = Recycler(None, 100, most_hung=5, measure=lambda: 101 * MEBIBYTE)
     assert not recycling.check(0, holds_nothing=True)
     recycling.note_ended(1)
@@ -44,20 +44,20 @@ def test_memory_counts_after_the_first_job():
     assert 101 in numbers_in(recycling.reason)
 
 
-def test_memory_below_the_limit_is_fine():
+def test_memory_below_limit_does_not_recycle():
     recycling = Recycler(None, 100, most_hung=5, measure=lambda: 99 * MEBIBYTE)
     recycling.note_ended(1)
     assert not recycling.check(0, holds_nothing=True)
 
 
-def test_the_memory_of_this_process_is_measured():
+def test_measure_resident_bytes_reflects_allocation():
     before = measure_resident_bytes()
     held = bytearray(64 * MEBIBYTE)
     held[::4096] = b"x" * len(held[::4096])
     assert 60 * MEBIBYTE < measure_resident_bytes() - before < 100 * MEBIBYTE
 
 
-def test_too_many_hanging_handlers_are_enough_once_they_have_been_too_many_for_a_while(caplog):
+def test_too_many_hung_handlers_recycle_after_a_delay(caplog):
     now = 100.0
     recycling = Recycler(None, None, most_hung=2, clock=lambda: now)
     assert not recycling.check(1, holds_nothing=True)
@@ -73,13 +73,13 @@ def test_too_many_hanging_handlers_are_enough_once_they_have_been_too_many_for_a
 
 
 @pytest.mark.parametrize("limits", [{"max_jobs": 0}, {"max_memory_mb": -1}])
-def test_limits_that_make_no_sense_are_refused(limits):
+def test_invalid_limits_are_rejected(limits):
     with pytest.raises(InvalidOption, match=mentioning(*limits.values())):
         WorkerOptions(parse_queues("default"), **limits)
 
 
-def test_b059_each_job_once(declare, broker_database):
-    """Worker after worker in four threads; processes would take minutes to start. ``tests/scenarios`` has those."""
+def test_b059_each_job_runs_once_across_recycled_workers(declare, broker_database):
+    """Workers run in four threads because processes would take minutes to start. ``tests/scenarios`` uses processes."""
     ran, statuses = [], []
 
     @declare()

@@ -1,4 +1,4 @@
-"""Renewals that fail, handlers that show no progress, and jobs that are interrupted again and again (B062)."""
+"""Test failed lease renewals, stalled handlers and repeatedly interrupted jobs (B062)."""
 
 import logging
 import threading
@@ -18,7 +18,7 @@ from tests.worker.timing import ManualClock
 
 pytestmark = pytest.mark.slow
 
-#: No heartbeat comes due by itself during a test.
+#: Long enough that no heartbeat is due during a test.
 HEARTBEAT_SECONDS = 800
 LEASE_SECONDS = 5 * HEARTBEAT_SECONDS
 
@@ -44,7 +44,7 @@ def backdate_failure(worker, seconds):
 
 @pytest.fixture
 def break_renewals(rows, monkeypatch):
-    """Has every renewal fail from now on, until ``monkeypatch.undo()``."""
+    """Return a function that makes every renewal fail until ``monkeypatch.undo()`` is called."""
     params = DatabaseWrapper.get_connection_params
 
     def fail_for_the_keeper(wrapper):
@@ -60,7 +60,7 @@ def break_renewals(rows, monkeypatch):
     return break_renewals
 
 
-def test_after_three_failed_renewals_handlers_are_told_while_their_lease_holds_and_the_worker_ends(
+def test_three_failed_renewals_stop_handlers_and_worker_before_expiry(
     declare, start, gate, rows, break_renewals, *, caplog
 ):
     told, seen = [], []
@@ -87,9 +87,7 @@ def test_after_three_failed_renewals_handlers_are_told_while_their_lease_holds_a
     assert rows.one("select stop_reason from pgbroker.worker") == "stopped"
 
 
-def test_a_handler_that_does_not_stop_is_handed_back_before_its_lease_lapses_and_the_worker_ends(
-    declare, start, gate, rows, break_renewals
-):
+def test_unresponsive_job_is_released_before_lease_expires(declare, start, gate, rows, break_renewals):
     @declare()
     def deaf():
         gate.wait()
@@ -98,21 +96,21 @@ def test_a_handler_that_does_not_stop_is_handed_back_before_its_lease_lapses_and
     worker = start(concurrency=1)
     gate.wait_until_arrived()
     break_renewals()
-    backdate_failure(worker.worker, 4 * HEARTBEAT_SECONDS)  # one heartbeat interval is left of the lease
+    backdate_failure(worker.worker, 4 * HEARTBEAT_SECONDS)  # the lease has one heartbeat interval left
     assert worker.join() == LEASES_NOT_KEPT
     assert worker.worker.left_running == 1
     assert handle.status() is JobState.PENDING
     assert outcomes(handle) == [Outcome.INTERRUPTED]
 
 
-def test_a_worker_without_jobs_ends_too_when_only_its_renewals_fail(start, rows, break_renewals, settings):
+def test_idle_worker_exits_when_renewals_fail(start, rows, break_renewals, settings):
     settings.PGBROKER = QUICK_LEASES
     worker = start(concurrency=1)
     break_renewals()
     assert worker.join() == LEASES_NOT_KEPT
 
 
-def test_renewals_that_fail_twice_end_nothing(declare, start, gate, break_renewals, monkeypatch, caplog):  # noqa: PLR0917
+def test_worker_survives_two_failed_renewals(declare, start, gate, break_renewals, monkeypatch, caplog):  # noqa: PLR0917
     @declare()
     def slow():
         gate.wait()
@@ -131,10 +129,8 @@ def test_renewals_that_fail_twice_end_nothing(declare, start, gate, break_renewa
     assert worker.drain() == 0
 
 
-def test_handlers_that_burn_the_processor_do_not_starve_the_renewals(
-    declare, start, rows, settings, tolerate_late_heartbeats
-):
-    # ten of them, and this thread: each hand-over of the interpreter takes a twentieth of a second
+def test_cpu_bound_handlers_do_not_starve_renewals(declare, start, rows, settings, tolerate_late_heartbeats):
+    # With ten busy threads besides this one, getting the GIL takes about 50 ms each time.
     settings.PGBROKER = QUICK_LEASES
     let_go = threading.Event()
 
@@ -157,7 +153,7 @@ def test_handlers_that_burn_the_processor_do_not_starve_the_renewals(
     assert {tuple(outcomes(handle)) for handle in handles} == {(Outcome.COMPLETED,)}
 
 
-def test_a_handler_that_shows_progress_keeps_its_lease_and_one_that_stalls_loses_it_and_is_told(
+def test_heartbeat_keeps_lease_and_stalled_handler_loses_it(
     declare, start, rows, caplog, *, settings, monkeypatch, tolerate_late_heartbeats
 ):
     settings.PGBROKER = QUICK_LEASES
@@ -208,7 +204,7 @@ def test_a_handler_that_shows_progress_keeps_its_lease_and_one_that_stalls_loses
     assert outcomes(kept) == [Outcome.COMPLETED]
 
 
-def test_a_job_is_a_dead_letter_when_it_was_interrupted_more_often_than_its_type_allows(declare, start, gate, settings):
+def test_exceeding_max_interruptions_makes_dead_letter(declare, start, gate, settings):
     settings.PGBROKER = {**settings.PGBROKER, "DRAIN_SECONDS": 0.05}
 
     @declare(max_interruptions=1)

@@ -1,4 +1,4 @@
-"""A queue's ageing is changed again and again while jobs are enqueued, run and retried: none is lost or misplaced."""
+"""Test changing a queue's ageing while jobs are enqueued, run and retried."""
 
 import threading
 
@@ -15,7 +15,7 @@ pytestmark = pytest.mark.slow
 JOBS = 400
 
 
-def test_workers_and_producers_go_on_while_the_order_changes(declare, start):
+def test_no_job_is_lost_or_repeated_while_ageing_changes(declare, start):
     ran = []
 
     @declare(max_attempts=2)
@@ -48,7 +48,7 @@ def test_workers_and_producers_go_on_while_the_order_changes(declare, start):
     assert [worker.drain() for worker in workers] == [0, 0]
 
 
-def test_the_new_order_is_the_order_of_the_claims(declare, start, gate):
+def test_claims_follow_the_new_ageing(declare, start, gate):
     ran = []
 
     @declare()

@@ -1,4 +1,4 @@
-"""A restore or a failover gives IDs out again while a worker keeps its connections, as it does behind a pooler."""
+"""Test ID reuse after a restore or failover while a worker stays connected, as it does behind a pooler."""
 
 import threading
 from uuid import uuid4
@@ -18,7 +18,7 @@ def quick_beats(settings, tolerate_late_heartbeats):
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "LEASE_SECONDS": 120, "HEARTBEAT_SECONDS": 0.5, "DRAIN_SECONDS": 10}
 
 
-def test_a_handler_from_before_cannot_write_to_the_job_that_got_its_id(declare, start, gate, rows):
+def test_old_handler_cannot_write_to_new_job_with_same_id(declare, start, gate, rows):
     release_old, keys, tokens = threading.Event(), {}, {}
 
     @declare()
@@ -85,7 +85,7 @@ def test_a_worker_whose_id_was_taken_registers_again(declare, start, rows):
 
 
 @pytest.mark.parametrize("table", ["job_type", "queue"])
-def test_a_worker_exits_without_claiming_when_an_id_has_a_new_meaning(declare, start, rows, table):
+def test_worker_exits_without_claiming_when_type_or_queue_id_is_reused(declare, start, rows, table):
     runs = []
     declare("tests.ping")(lambda **_: runs.append("ping"))
     worker = start()
@@ -101,7 +101,7 @@ def test_a_worker_exits_without_claiming_when_an_id_has_a_new_meaning(declare, s
     assert (runs, Job.objects.get().attempt) == ([], 0)
 
 
-def test_a_job_gets_the_name_of_the_tenant_that_has_the_id_now(declare, start, rows):
+def test_reused_tenant_id_resolves_to_current_name(declare, start, rows):
     tenants = []
     declare("tests.note")(lambda ctx: tenants.append(ctx.tenant))
     start()

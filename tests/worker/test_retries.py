@@ -1,4 +1,4 @@
-"""From the first failure to the archive or the dead letters, with the history of every attempt."""
+"""Test retries from the first failure to completion or dead letter, including the execution history."""
 
 from datetime import timedelta
 
@@ -20,9 +20,7 @@ def history(handle):
     ]
 
 
-def test_a_job_that_fails_for_ever_is_a_dead_letter_with_its_error_and_an_execution_for_each_attempt(
-    declare, run_until_empty
-):
+def test_always_failing_job_becomes_dead_letter_with_full_history(declare, run_until_empty):
     @declare(max_attempts=3)
     def fail(order):
         raise ValueError(f"no such order {order}")
@@ -46,7 +44,7 @@ def test_a_job_that_fails_for_ever_is_a_dead_letter_with_its_error_and_an_execut
     assert not Job.objects.exists()
 
 
-def test_a_job_that_succeeds_at_its_second_attempt_is_completed_with_its_result(declare, run_until_empty):
+def test_job_succeeding_on_second_attempt_completes_with_result(declare, run_until_empty):
     attempts = []
 
     @declare()
@@ -63,7 +61,7 @@ def test_a_job_that_succeeds_at_its_second_attempt_is_completed_with_its_result(
     assert history(handle) == [(1, Outcome.FAILED), (2, Outcome.COMPLETED)]
 
 
-def test_a_failed_job_waits_as_its_retry_policy_says(declare, start):
+def test_failed_job_is_delayed_by_retry_policy(declare, start):
     @declare(retry=Constant(600, jitter=0))
     def fail():
         raise ValueError("later")
@@ -77,7 +75,7 @@ def test_a_failed_job_waits_as_its_retry_policy_says(declare, start):
     assert (job.attempt, job.lease_token, job.worker_id) == (1, None, None)
 
 
-def test_a_job_that_waits_runs_again_as_soon_as_it_is_due(declare, start, settings):
+def test_retry_runs_when_due_without_waiting_for_poll(declare, start, settings):
     settings.PGBROKER = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     attempts = []
 
@@ -92,7 +90,7 @@ def test_a_job_that_waits_runs_again_as_soon_as_it_is_due(declare, start, settin
     wait_until(lambda: handle.status() is JobState.COMPLETED, "two waits of 0.3 s are over", seconds=30)
 
 
-def test_a_snooze_counts_no_attempt_and_leaves_an_execution(declare, run_until_empty):
+def test_snooze_is_recorded_but_does_not_use_an_attempt(declare, run_until_empty):
     runs = []
 
     @declare(max_attempts=1)
@@ -108,7 +106,7 @@ def test_a_snooze_counts_no_attempt_and_leaves_an_execution(declare, run_until_e
     assert history(handle) == [(1, Outcome.SNOOZED)] * 2 + [(1, Outcome.COMPLETED)]
 
 
-def test_a_cancel_by_the_handler_ends_the_job_with_its_reason(declare, run_until_empty):
+def test_cancel_exception_cancels_job_with_reason(declare, run_until_empty):
     @declare()
     def withdraw():
         raise Cancel("order withdrawn")
@@ -120,7 +118,7 @@ def test_a_cancel_by_the_handler_ends_the_job_with_its_reason(declare, run_until
     assert history(handle) == [(1, Outcome.CANCELLED)]
 
 
-def test_a_retry_by_the_handler_counts_and_ends_in_the_dead_letters(declare, run_until_empty):
+def test_retry_exception_uses_attempts_until_job_is_dead(declare, run_until_empty):
     @declare(max_attempts=2)
     def limited():
         raise Retry(0, "rate limit")
@@ -160,7 +158,7 @@ def endless_text():
     raise ValueError("x" * 1_000_000)
 
 
-def test_errors_that_are_hard_to_store_are_stored_and_the_worker_lives(declare, run_until_empty):
+def test_unusual_exceptions_are_stored_and_worker_survives(declare, run_until_empty):
     handlers = [exit_quietly, exhaust_memory, nul_in_text, surrogate_in_text, no_text, endless_text]
     handles = {handler.__name__: declare(max_attempts=1)(handler).enqueue() for handler in handlers}
     good = [declare(f"tests.good{number}")(lambda: "done").enqueue() for number in range(4)]
@@ -176,7 +174,7 @@ def test_errors_that_are_hard_to_store_are_stored_and_the_worker_lives(declare, 
     assert [handle.result() for handle in good] == ["done"] * 4
 
 
-def test_a_result_that_cannot_be_stored_completes_the_job_and_says_so(declare, run_until_empty):
+def test_unstorable_result_completes_job_and_raises_on_read(declare, run_until_empty):
     handle = declare("tests.odd")(lambda: {1, 2}).enqueue()
     run_until_empty()
     done = ArchivedJob.objects.get(pk=handle.id)
@@ -185,7 +183,7 @@ def test_a_result_that_cannot_be_stored_completes_the_job_and_says_so(declare, r
         handle.result()
 
 
-def test_a_changed_signature_fails_clearly_and_burns_no_other_job(declare, run_until_empty):
+def test_changed_signature_fails_job_with_type_error(declare, run_until_empty):
     renamed = declare("tests.renamed", max_attempts=1)(lambda order: None)
     handle = renamed.enqueue(order=7)
     object.__setattr__(renamed, "handler", lambda order_id: None)
@@ -195,7 +193,7 @@ def test_a_changed_signature_fails_clearly_and_burns_no_other_job(declare, run_u
     assert "unexpected keyword argument 'order'" in dead.error_message
 
 
-def test_a_job_that_died_of_a_changed_signature_is_redriven_after_the_next_deploy(declare, run_until_empty):
+def test_job_failed_by_changed_signature_can_be_redriven_after_fix(declare, run_until_empty):
     renamed = declare("tests.renamed", max_attempts=1)(lambda order: order)
     handle = renamed.enqueue(order=7)
     object.__setattr__(renamed, "handler", lambda order_id: None)
@@ -208,13 +206,13 @@ def test_a_job_that_died_of_a_changed_signature_is_redriven_after_the_next_deplo
 
 
 class BrokenPolicy:
-    """As one of the host's may be."""
+    """A custom retry policy with a bug."""
 
     def delay_seconds(self, attempt, random):
         raise ZeroDivisionError
 
 
-def test_a_retry_policy_that_raises_is_replaced_and_does_not_hide_the_error_of_the_handler(declare, start):
+def test_broken_retry_policy_is_replaced_and_handler_error_is_kept(declare, start):
     @declare(max_attempts=2, retry=BrokenPolicy())
     def fail():
         raise ValueError("no such order")

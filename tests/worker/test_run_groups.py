@@ -1,4 +1,4 @@
-"""Between two turns: at a pace while the worker is busy, at once when it is not, and never in its way."""
+"""Test RunGroupUpdater, which updates run groups and dependents between a worker's poll cycles."""
 
 import logging
 
@@ -19,7 +19,7 @@ def flow(rows) -> Workflow:
 
 
 class Clock:
-    """Stands still until it is moved."""
+    """A clock that only moves when you change ``now``."""
 
     now = 100.0
 
@@ -35,7 +35,7 @@ def clock(monkeypatch) -> Clock:
 
 
 def end(flow, gateway, state=JobState.COMPLETED):
-    """One job is claimed and acknowledged; what its worker knows of it."""
+    """Claim and acknowledge one job, and return its result and claim."""
     [claim] = flow.claim(gateway, 1)
     outcome = Outcome.COMPLETED if state is JobState.COMPLETED else Outcome.FAILED
     said = completed(claim) if state is JobState.COMPLETED else verdict(claim, outcome, state)
@@ -43,21 +43,21 @@ def end(flow, gateway, state=JobState.COMPLETED):
     return said, claim
 
 
-def test_there_is_nothing_to_do_after_jobs_without_groups_that_went_well(gateway, flow):
+def test_completed_job_without_group_needs_no_update(gateway, flow):
     flow.job()
     endings = RunGroupUpdater()
     endings.note([end(flow, gateway)])
     assert endings.seconds_left is None
 
 
-def test_a_retry_is_no_ending(gateway, flow):
+def test_retried_member_needs_no_update(gateway, flow):
     flow.member(flow.group())
     endings = RunGroupUpdater()
     endings.note([end(flow, gateway, JobState.SCHEDULED)])
     assert endings.seconds_left is None
 
 
-def test_an_idle_worker_folds_at_once_and_a_busy_one_keeps_its_pace(gateway, flow, clock):
+def test_idle_worker_updates_immediately_and_busy_worker_waits(gateway, flow, clock):
     group = flow.group()
     for _ in range(3):
         flow.member(group)
@@ -76,7 +76,7 @@ def test_an_idle_worker_folds_at_once_and_a_busy_one_keeps_its_pace(gateway, flo
     assert flow.group_state(group) is GroupState.COMPLETED
 
 
-def test_a_busy_group_is_tried_again_less_and_less_often_and_then_left_to_the_duty(gateway, rival, flow, clock):
+def test_locked_group_is_retried_with_backoff_then_left_to_maintenance(gateway, rival, flow, clock):
     group = flow.group()
     flow.member(group)
     endings = RunGroupUpdater()
@@ -93,7 +93,7 @@ def test_a_busy_group_is_tried_again_less_and_less_often_and_then_left_to_the_du
     assert flow.deltas() == 3
 
 
-def test_an_error_is_told_and_left_to_the_duties_and_the_connection_goes_on(gateway, rival, flow, caplog):
+def test_database_error_is_logged_and_connection_stays_usable(gateway, rival, flow, caplog):
     flow.member(flow.group())
     endings = RunGroupUpdater()
     endings.note([end(flow, gateway)])
@@ -107,7 +107,7 @@ def test_an_error_is_told_and_left_to_the_duties_and_the_connection_goes_on(gate
     assert gateway.fetch_one("find_uncounted_groups", {"after": 0, "batch": 5})
 
 
-def test_a_failure_is_told_to_the_end_of_a_chain_over_several_looks(gateway, flow):
+def test_failure_propagates_along_chain_over_several_updates(gateway, flow):
     chain = [flow.job()]
     for _ in range(10):
         chain.append(flow.child(chain[-1]))

@@ -1,4 +1,4 @@
-"""What a worker does before its first turn, and that it minds nobody else's connection (B057)."""
+"""Test opening a worker session, and that it doesn't use the caller's connection (B057)."""
 
 from django.db import connection, transaction
 
@@ -14,7 +14,7 @@ def options(queues="default"):
     return WorkerOptions(parse_queues(queues), 2, until_empty=True)
 
 
-def test_the_rows_of_its_queues_and_job_types_are_there_before_it_registers(declare, broker_database):
+def test_open_session_creates_queue_and_job_type_rows(declare, broker_database):
     declare("tests.never_enqueued")(lambda: 1)
     session = open_session(options("mail:3,default"))
     try:
@@ -26,7 +26,7 @@ def test_the_rows_of_its_queues_and_job_types_are_there_before_it_registers(decl
         session.end("test")
 
 
-def test_a_worker_that_runs_within_a_transaction_of_its_caller_leaves_that_one_alone(declare, broker_database):
+def test_worker_does_not_touch_callers_transaction(declare, broker_database):
     noop = declare("tests.noop")(lambda: 1)
     handle = noop.enqueue()
     with transaction.atomic():

@@ -1,4 +1,4 @@
-"""``statement_timeout`` and ``lock_timeout`` of a job type: on the handler's connections, told apart, put back."""
+"""Test the ``statement_timeout`` and ``lock_timeout`` options of a job type."""
 
 import asyncio
 
@@ -28,7 +28,7 @@ def sleep(seconds):
 
 @pytest.fixture
 def run_in_turn(run_until_empty):
-    """Runs jobs one after the other in one slot."""
+    """Return a function that runs one job of each type, in order, in a single slot."""
 
     def run_in_turn(*job_types):
         handles = [each.enqueue() for each in job_types]
@@ -42,7 +42,7 @@ def outcome_of(handle):
     return Outcome(Execution.objects.get(job_id=handle.id).outcome)
 
 
-def test_the_limits_hold_in_the_handler_and_are_put_back_after_it(declare, run_in_turn):
+def test_limits_apply_during_handler_and_are_restored(declare, run_in_turn):
     before = declare(name="tests.before")(read_limits)
     limited = declare(name="tests.limited", statement_timeout=7, lock_timeout=0.25)(read_limits)
     after = declare(name="tests.after")(read_limits)
@@ -53,7 +53,7 @@ def test_the_limits_hold_in_the_handler_and_are_put_back_after_it(declare, run_i
     assert third.result() == first.result() != second.result()
 
 
-def test_they_hold_on_a_connection_that_the_handler_opens(declare, run_in_turn):
+def test_limits_apply_to_connection_opened_by_handler(declare, run_in_turn):
     @declare(statement_timeout=7)
     def reopens():
         connection.close()
@@ -62,7 +62,7 @@ def test_they_hold_on_a_connection_that_the_handler_opens(declare, run_in_turn):
     assert run_in_turn(reopens)[0].result() == "7s"
 
 
-def test_what_the_host_set_when_the_connection_was_created_is_what_comes_back(declare, run_in_turn):
+def test_previous_session_value_is_restored(declare, run_in_turn):
     def sets():
         with connection.cursor() as cursor:
             cursor.execute("set statement_timeout = '9s'")
@@ -73,7 +73,7 @@ def test_what_the_host_set_when_the_connection_was_created_is_what_comes_back(de
     assert run_in_turn(own, limited, after)[2].result()[0] == "9s"
 
 
-def test_a_statement_that_takes_too_long_is_a_time_out(declare, run_in_turn):
+def test_statement_timeout_is_recorded_as_timed_out(declare, run_in_turn):
     @declare(statement_timeout=0.1, max_attempts=1)
     def slow():
         sleep(10)
@@ -84,7 +84,7 @@ def test_a_statement_that_takes_too_long_is_a_time_out(declare, run_in_turn):
     assert mentions(ArchivedJob.objects.get().reason, "statement_timeout")
 
 
-def test_a_lock_that_is_waited_for_too_long_is_a_time_out(declare, run_in_turn, rival):
+def test_lock_timeout_is_recorded_as_timed_out(declare, run_in_turn, rival):
     @declare(lock_timeout=0.1, max_attempts=1)
     def waits():
         with transaction.atomic(), connection.cursor() as cursor:
@@ -97,7 +97,7 @@ def test_a_lock_that_is_waited_for_too_long_is_a_time_out(declare, run_in_turn, 
     assert mentions(ArchivedJob.objects.get().reason, "lock_timeout")
 
 
-def test_a_handler_that_catches_the_error_decides_for_itself(declare, run_in_turn):
+def test_handler_can_catch_statement_timeout(declare, run_in_turn):
     @declare(statement_timeout=0.1)
     def catches():
         try:
@@ -118,7 +118,7 @@ def test_a_cancelled_statement_without_a_limit_is_a_failure(declare, run_in_turn
     assert outcome_of(run_in_turn(ends_itself)[0]) is Outcome.FAILED
 
 
-def test_after_a_transaction_that_is_left_open_the_next_job_has_the_limits_of_a_new_connection(declare, run_in_turn):
+def test_limits_are_reset_after_transaction_is_left_open(declare, run_in_turn):
     def leaves_open():
         with connection.cursor() as cursor:
             cursor.execute("begin")
@@ -131,28 +131,28 @@ def test_after_a_transaction_that_is_left_open_the_next_job_has_the_limits_of_a_
 
 @pytest.mark.parametrize("name", NAMES)
 @pytest.mark.parametrize("value", [0, -1, 0.0001, 2_592_001, "5s", True, float("nan")])
-def test_a_limit_that_no_server_can_have_is_refused_at_the_declaration(name, value):
+def test_invalid_limit_is_rejected_on_declaration(name, value):
     with pytest.raises(ConfigurationError, match=f"tests.bad.*{name}"):
         job("tests.bad", **{name: value})(read_limits)
 
 
 @pytest.mark.parametrize("name", NAMES)
-def test_a_handler_on_the_event_loop_cannot_have_one(name):
+def test_limits_are_rejected_for_event_loop_handlers(name):
     async def handler():
-        """Shares its connections."""
+        """An async handler, which shares connections with other jobs."""
 
     with pytest.raises(ConfigurationError, match=mentioning("tests.bad", name)):
         job("tests.bad", **{name: 5})(handler)
 
 
-def test_behind_a_pooler_a_worker_with_such_a_type_does_not_start(declare, settings):
+def test_limits_fail_worker_startup_behind_transaction_pooler(declare, settings):
     settings.PGBROKER = {**settings.PGBROKER, "TRANSACTION_POOLER": True}
     declare(statement_timeout=5)(read_limits)
     with pytest.raises(ConfigurationError, match=mentioning("tests.read_limits", "statement_timeout")):
         open_session(WorkerOptions((QueueShare("default"),)))
 
 
-def test_a_connection_that_the_handler_opened_in_another_thread_costs_it_nothing(declare, run_in_turn):
+def test_limits_apply_to_connection_opened_in_another_thread(declare, run_in_turn):
     limits, wrappers = [], []
 
     def ask():

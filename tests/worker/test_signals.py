@@ -1,4 +1,4 @@
-"""What receivers of the job signals hear, when, and that a bad one harms nobody."""
+"""Test the job lifecycle signals: order, arguments, and isolation from faulty receivers."""
 
 import asyncio
 import threading
@@ -24,7 +24,7 @@ NAMES = [name for name in vars(signals) if name.startswith("job_")]
 
 
 class Heard(list):
-    """(signal, kwargs) in the order in which they came."""
+    """Records signals as (name, kwargs) pairs, in order."""
 
     @property
     def names(self):
@@ -51,13 +51,13 @@ def heard():
 
 
 def state_of(job_id):
-    """As another session sees it."""
+    """Return the job's state as seen from the current connection."""
     row = Job.objects.filter(pk=job_id).values_list("state").first()
     row = row or ArchivedJob.objects.filter(pk=job_id).values_list("state").first()
     return JobState(row[0]) if row else None
 
 
-def test_a_job_that_succeeds(declare, run_until_empty, heard):
+def test_signals_for_successful_job(declare, run_until_empty, heard):
     @declare()
     def noop(ctx):
         return threading.get_ident()
@@ -78,7 +78,7 @@ def test_a_job_that_succeeds(declare, run_until_empty, heard):
     }  # fmt: skip
 
 
-def test_a_job_that_fails_and_is_retried_and_dies(declare, run_until_empty, heard):
+def test_signals_for_failed_retried_and_dead_job(declare, run_until_empty, heard):
     @declare(max_attempts=2)
     def fail():
         raise ValueError("wrong")
@@ -86,7 +86,7 @@ def test_a_job_that_fails_and_is_retried_and_dies(declare, run_until_empty, hear
     fail.enqueue()
     run_until_empty()
 
-    # the next attempt may begin before the receivers have heard of the one before
+    # The next attempt may start before the signals for the previous one are sent.
     after = [name for name in heard.names if name not in ("job_enqueued", "job_started")]
     assert after == ["job_failed", "job_retried", "job_failed", "job_dead"]
     assert [told["attempt"] for told in heard.of("job_started")] == [1, 2]
@@ -95,7 +95,7 @@ def test_a_job_that_fails_and_is_retried_and_dies(declare, run_until_empty, hear
     assert heard.of("job_dead")[0]["state"] is JobState.DEAD
 
 
-def test_directives(declare, run_until_empty, heard):
+def test_signals_for_cancel_and_snooze(declare, run_until_empty, heard):
     @declare()
     def decide(ctx, how: str):
         if how == "cancel":
@@ -115,7 +115,9 @@ def test_directives(declare, run_until_empty, heard):
     assert heard.of("job_cancelled")[0]["reason"] == "not wanted"
 
 
-def test_a_job_that_is_cancelled_while_it_runs(declare, start, heard, gate, rows, *, tolerate_late_heartbeats):
+def test_cancelling_running_job_sends_job_cancelled_once(
+    declare, start, heard, gate, rows, *, tolerate_late_heartbeats
+):
     @declare()
     def wait(ctx):
         gate.wait()
@@ -138,24 +140,24 @@ def quick_heartbeats():
     return replace(get_settings(), heartbeat_seconds=0.5, lease_seconds=120.0)
 
 
-def test_an_async_handler_is_told_too(declare, run_until_empty, heard):
+def test_signals_for_async_handler(declare, run_until_empty, heard):
     @declare()
     async def noop():
-        """Nothing."""
+        """Do nothing."""
 
     noop.enqueue()
     run_until_empty()
     assert heard.names == ["job_enqueued", "job_started", "job_succeeded"]
 
 
-def test_on_an_event_loop_started_is_awaited():
+def test_job_started_awaits_async_receivers_on_event_loop():
     heard = []
 
     async def receive(sender, **kwargs):
         heard.append((sender, kwargs["job_id"], kwargs["tenant"]))
 
     async def fetch():
-        """Nothing."""
+        """Do nothing."""
 
     signals.job_started.connect(receive)
     ctx = make_loose_context(make_claim(number=8))
@@ -164,10 +166,10 @@ def test_on_an_event_loop_started_is_awaited():
     assert heard == [(job_type, 8, "acme")]
 
 
-def test_enqueued_is_part_of_the_callers_transaction(declare, broker_database, heard):
+def test_job_enqueued_is_sent_in_callers_transaction(declare, broker_database, heard):
     @declare()
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     with transaction.atomic():
         handle = noop.enqueue()
@@ -176,16 +178,16 @@ def test_enqueued_is_part_of_the_callers_transaction(declare, broker_database, h
     assert state_of(handle.id) is None
 
 
-def test_a_receiver_for_one_job_type_hears_of_no_other(declare, run_until_empty):
+def test_receiver_can_filter_by_job_type_sender(declare, run_until_empty):
     heard = []
 
     @declare()
     def one():
-        """Nothing."""
+        """Do nothing."""
 
     @declare()
     def other():
-        """Nothing."""
+        """Do nothing."""
 
     def receive(job_id, **kwargs):
         heard.append(job_id)
@@ -197,10 +199,10 @@ def test_a_receiver_for_one_job_type_hears_of_no_other(declare, run_until_empty)
     assert heard == [wanted.id]
 
 
-def test_receivers_that_raise_or_leave_a_transaction_open_harm_nobody(declare, run_until_empty, heard, caplog):
+def test_faulty_receivers_do_not_affect_jobs_or_other_receivers(declare, run_until_empty, heard, caplog):
     @declare()
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     def bad(signal, **kwargs):
         if signal is signals.job_succeeded:
@@ -224,13 +226,13 @@ def test_receivers_that_raise_or_leave_a_transaction_open_harm_nobody(declare, r
     assert caplog.text.count("Error calling") == 9
 
 
-def test_a_slow_receiver_does_not_hold_up_the_jobs(declare, run_until_empty, start):
+def test_slow_receiver_does_not_block_jobs(declare, run_until_empty, start):
     release = threading.Event()
     heard = []
 
     @declare()
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     def slow(job_id, **kwargs):
         assert release.wait(60)
@@ -246,7 +248,7 @@ def test_a_slow_receiver_does_not_hold_up_the_jobs(declare, run_until_empty, sta
     assert sorted(heard) == [handle.id for handle in handles]
 
 
-def test_what_finds_the_queue_full_is_dropped_and_told_once(caplog):
+def test_signals_are_dropped_and_logged_once_when_buffer_is_full(caplog):
     release, heard = threading.Event(), []
 
     def slow(number, **kwargs):
@@ -266,10 +268,10 @@ def test_what_finds_the_queue_full_is_dropped_and_told_once(caplog):
     assert caplog.text.count("signals.dropped") == 1
 
 
-def test_a_lapsed_lease(broker_database, gateway, rows, declare, heard):
+def test_signals_for_expired_lease(broker_database, gateway, rows, declare, heard):
     @declare(max_attempts=1)
     def noop():
-        """Nothing."""
+        """Do nothing."""
 
     handle = noop.enqueue()
     rows.run(

@@ -1,4 +1,4 @@
-"""Failures that the worker reports keep the fingerprints of release 0.1.0, whatever their messages say."""
+"""Test that failures detected by the worker keep their 0.1.0 fingerprints, even if the messages change."""
 
 import asyncio
 from importlib.util import find_spec

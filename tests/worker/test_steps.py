@@ -1,4 +1,4 @@
-"""Jobs that go on where an earlier attempt ended: steps that run once, and the cursor of a long loop."""
+"""Test resumable jobs: steps that run once across attempts, and cursors for long loops."""
 
 import asyncio
 import contextlib
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 
 
 class Log:
-    """What handlers did, in order."""
+    """Records the calls that handlers make, in order."""
 
     def __init__(self):
         self.entries = []
@@ -39,10 +39,10 @@ def log():
     return Log()
 
 
-# ------------------------------------------------------------------------------------------------ over attempts
+# Across attempts
 
 
-def test_a_step_runs_once_over_retries_and_its_result_is_remembered(declare, run_until_empty, log):
+def test_step_runs_once_across_retries_and_keeps_its_result(declare, run_until_empty, log):
     @declare(max_attempts=3)
     def load(ctx):
         with ctx.step("download") as step:
@@ -60,7 +60,7 @@ def test_a_step_runs_once_over_retries_and_its_result_is_remembered(declare, run
     assert not JobStep.objects.exists()
 
 
-def test_a_step_that_raises_is_not_remembered_and_runs_again(declare, run_until_empty, log):
+def test_failed_step_is_not_saved_and_runs_again(declare, run_until_empty, log):
     @declare(max_attempts=2)
     def load(ctx):
         ctx.run_step("first", log.fetch, "first")
@@ -75,7 +75,7 @@ def test_a_step_that_raises_is_not_remembered_and_runs_again(declare, run_until_
     assert log.entries == ["first", "second", "second"]
 
 
-def test_a_step_that_has_failed_may_be_tried_again_in_the_same_attempt(declare, run_until_empty, log):
+def test_failed_step_can_be_retried_in_same_attempt(declare, run_until_empty, log):
     @declare(max_attempts=1)
     def load(ctx):
         with contextlib.suppress(ZeroDivisionError):
@@ -87,7 +87,7 @@ def test_a_step_that_has_failed_may_be_tried_again_in_the_same_attempt(declare, 
     assert handle.result() == {"what": "again", "call": 1}
 
 
-def test_a_step_without_a_result_and_nested_steps_are_remembered_too(declare, run_until_empty, log):
+def test_nested_steps_and_steps_without_result_are_saved(declare, run_until_empty, log):
     @declare(max_attempts=2)
     def load(ctx):
         with ctx.step("outer") as outer:
@@ -123,7 +123,7 @@ def test_steps_and_cursor_work_in_async_handlers(declare, run_until_empty, log):
     assert log.entries == ["download", "count"]
 
 
-def test_a_loop_goes_on_behind_its_cursor(declare, run_until_empty, log):
+def test_loop_resumes_from_saved_cursor(declare, run_until_empty, log):
     @declare(max_attempts=5)
     def load(ctx):
         for number in range(ctx.cursor or 0, 10):
@@ -138,7 +138,7 @@ def test_a_loop_goes_on_behind_its_cursor(declare, run_until_empty, log):
     assert log.entries == list(range(10))
 
 
-def test_a_dead_letter_keeps_what_it_remembers(declare, run_until_empty):
+def test_dead_letter_keeps_steps_and_cursor(declare, run_until_empty):
     @declare(max_attempts=1)
     def load(ctx):
         ctx.run_step("download", dict, rows=3)
@@ -153,7 +153,7 @@ def test_a_dead_letter_keeps_what_it_remembers(declare, run_until_empty):
     }  # fmt: skip
 
 
-def test_inside_a_transaction_a_step_is_remembered_with_its_effects_or_not_at_all(declare, run_until_empty, log):
+def test_step_in_transaction_is_rolled_back_with_it(declare, run_until_empty, log):
     @declare(max_attempts=2)
     def load(ctx):
         with transaction.atomic():
@@ -171,7 +171,7 @@ def test_inside_a_transaction_a_step_is_remembered_with_its_effects_or_not_at_al
     assert log.entries == ["kept", "undone", "undone"]
 
 
-def test_an_attempt_reads_its_memory_once(declare, run_until_empty):
+def test_saved_steps_are_read_once_per_attempt(declare, run_until_empty):
     statements = []
 
     def note(execute, sql, params, many, context):
@@ -190,10 +190,10 @@ def test_an_attempt_reads_its_memory_once(declare, run_until_empty):
     assert [sql.split()[0] for sql in statements] == ["select", "with", "with", "with", "with"]
 
 
-# ------------------------------------------------------------------------------------------------ stops
+# Stopping
 
 
-def test_a_draining_worker_ends_a_job_between_two_steps_and_the_next_worker_goes_on(declare, start, gate, log):
+def test_drain_stops_job_between_steps_and_next_worker_resumes(declare, start, gate, log):
     @declare(max_attempts=1)
     def load(ctx):
         for number in range(4):
@@ -219,7 +219,7 @@ def test_a_draining_worker_ends_a_job_between_two_steps_and_the_next_worker_goes
     assert log.entries == [0, 1, 2, 3]
 
 
-def test_saving_the_cursor_ends_the_job_of_a_draining_worker_after_the_save(declare, start, gate, log):
+def test_save_cursor_saves_then_stops_job_during_drain(declare, start, gate, log):
     @declare()
     def load(ctx):
         for number in range(ctx.cursor or 0, 5):
@@ -242,7 +242,7 @@ def test_saving_the_cursor_ends_the_job_of_a_draining_worker_after_the_save(decl
     assert log.entries == list(range(5))
 
 
-def test_saving_the_cursor_ends_an_async_job_of_a_draining_worker_too(declare, start, gate):
+def test_asave_cursor_saves_then_stops_job_during_drain(declare, start, gate):
     ended = []
 
     @declare()
@@ -266,7 +266,7 @@ def test_saving_the_cursor_ends_an_async_job_of_a_draining_worker_too(declare, s
     assert (job.state, job.attempt) == (JobState.PENDING, 0)
 
 
-def test_a_drain_undoes_no_save_inside_a_transaction(declare, start, gate, log):
+def test_drain_does_not_roll_back_cursor_saved_in_transaction(declare, start, gate, log):
     @declare()
     def load(ctx):
         for number in range(ctx.cursor or 0, 5):
@@ -289,7 +289,7 @@ def test_a_drain_undoes_no_save_inside_a_transaction(declare, start, gate, log):
 
 
 @pytest.mark.parametrize("remember", ["step", "cursor"])
-def test_a_claim_that_is_lost_remembers_nothing_and_its_handler_ends(declare, start, gate, rows, remember):
+def test_lost_claim_cannot_save_and_handler_is_stopped(declare, start, gate, rows, remember):
     ended = []
 
     @declare()
@@ -316,7 +316,7 @@ def test_a_claim_that_is_lost_remembers_nothing_and_its_handler_ends(declare, st
     assert Job.objects.get(pk=handle.id).state == JobState.RUNNING
 
 
-# ------------------------------------------------------------------------------------------------ misuse
+# Invalid use
 
 
 @pytest.mark.parametrize(
@@ -325,9 +325,7 @@ def test_a_claim_that_is_lost_remembers_nothing_and_its_handler_ends(declare, st
     ids=["nan", "infinity", "1e400", "NUL", "surrogate", "tuple", "bytes", "key", "object", "too large"],
 )
 @pytest.mark.parametrize("remember", ["step", "cursor"])
-def test_what_cannot_be_remembered_fails_the_job_with_its_path_and_the_worker_goes_on(
-    declare, run_until_empty, remember, value
-):
+def test_unstorable_value_fails_only_its_job_and_error_names_path(declare, run_until_empty, remember, value):
     @declare(max_attempts=1)
     def load(ctx):
         if remember == "step":
@@ -360,7 +358,7 @@ def test_a_step_entered_twice_in_one_attempt_is_an_error(declare, run_until_empt
     assert log.entries == [1]
 
 
-def test_the_result_of_a_step_that_is_done_cannot_be_set(declare, run_until_empty):
+def test_result_of_finished_step_cannot_be_set(declare, run_until_empty):
     seen = []
 
     @declare(max_attempts=2)
@@ -389,7 +387,7 @@ def test_a_step_needs_a_printable_name(name):
 
 
 @pytest.mark.parametrize("kind", list(StopKind))
-def test_entering_a_step_ends_a_job_that_should_stop(kind):
+def test_entering_step_raises_if_job_should_stop(kind):
     memory = JobMemory(7, 70, LooseLink([70], Stop(kind, "because")), "default", 1000)
     with pytest.raises(JobStopped) as caught:
         memory.enter("download")

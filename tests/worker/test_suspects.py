@@ -1,4 +1,7 @@
-"""Each crash halves how many of its jobs run together, and only a job that is lost alone is charged."""
+"""Test crash isolation for jobs that were running when their worker died (suspects).
+
+Each crash halves how many suspects run together. Only a job that is lost while running alone uses up an attempt.
+"""
 
 import asyncio
 import threading
@@ -32,7 +35,7 @@ def shop(broker_database, rows):
 
 @pytest.fixture(autouse=True)
 def clock(monkeypatch):
-    """The time that suspects wait and run for."""
+    """Replace the clock that measures how long suspects wait and run."""
     clock = ManualClock()
     monkeypatch.setattr(Suspects.__init__, "__defaults__", (clock,))
     return clock
@@ -91,7 +94,7 @@ def claim(gateway, shop, batch, worker_id=1, **options):
     return read_claimed_jobs(send_claim_jobs(gateway, batch=batch, begin=batch, worker_id=worker_id, **given))
 
 
-def test_workers_that_claim_at_the_same_time_each_get_as_many_suspects_as_they_have_room_for(gateway, rival, shop):
+def test_concurrent_claims_each_respect_their_suspect_limit(gateway, rival, shop):
     shop.fill(20)
     shop.rows.run("update pgbroker.job set lapses = 1, suspicion = 2")
     with ThreadPoolExecutor() as pool:
@@ -214,7 +217,7 @@ def test_suspects_fill_every_pool_after_one_crash(declare, start, gate, rows, op
     assert Job.objects.filter(started_at__isnull=False).count() == 8
 
 
-def test_suspects_of_two_crashes_get_half_of_a_pool_across_its_queues_while_other_jobs_flow(declare, start, gate, rows):
+def test_two_crash_suspects_get_half_the_pool_while_other_jobs_run(declare, start, gate, rows):
     seen = []
 
     @declare()
@@ -267,7 +270,7 @@ def test_a_suspect_runs_alone_when_its_group_cannot_be_halved(isolated, gate):
     assert company == [(True, 1)]
 
 
-def test_a_worker_with_a_long_job_leaves_the_suspect_for_later_and_works_on(isolated, gate, clock):
+def test_worker_with_long_job_releases_suspect_and_continues(isolated, gate, clock):
     _, handle, ordinary, company = isolated
     clock.now += 11
     wait_until(lambda: handle.status() is JobState.PENDING, "it is released")
@@ -296,7 +299,7 @@ def test_a_waiting_suspect_can_be_cancelled(isolated):
     assert company == []
 
 
-def test_a_suspect_that_runs_to_its_end_is_cleared(declare, run_until_empty, rows):
+def test_suspicion_is_cleared_when_attempt_finishes(declare, run_until_empty, rows):
     seen = []
 
     @declare(max_attempts=2)

@@ -1,4 +1,4 @@
-"""The threads that run handlers, and the claims that wait for one."""
+"""Test the thread pool: running claims, taking back waiting claims, closing and resizing."""
 
 import threading
 from queue import SimpleQueue
@@ -19,7 +19,7 @@ def done(claim):
 
 
 class Trial:
-    """Slots whose handlers note what they run and wait at a gate if there is one."""
+    """A thread pool whose handlers record their job IDs and wait at the gate, if there is one."""
 
     def __init__(self, concurrency, gate=None):
         self.gate = gate
@@ -64,7 +64,7 @@ def test_one_slot_runs_claims_in_their_order(make_trial):
     assert trial.take(4) == [5, 3, 9, 1]
 
 
-def test_all_slots_work_at_once(make_trial, gate):
+def test_all_slots_run_concurrently(make_trial, gate):
     trial = make_trial(4, gate)
     trial.slots.give([make_claim(number) for number in range(4)])
     gate.wait_until_arrived(4)
@@ -72,7 +72,7 @@ def test_all_slots_work_at_once(make_trial, gate):
     assert len(trial.threads) == 4
 
 
-def test_a_verdict_is_delivered_for_every_claim_of_many_batches(make_trial):
+def test_result_is_delivered_for_every_claim(make_trial):
     trial = make_trial(16)
     for start in range(0, 3000, 30):
         trial.slots.give([make_claim(number) for number in range(start, start + 30)])
@@ -81,7 +81,7 @@ def test_a_verdict_is_delivered_for_every_claim_of_many_batches(make_trial):
     wait_until(lambda: not trial.slots.running_ids(), "nothing runs")
 
 
-def test_what_waits_can_be_taken_back_and_what_runs_cannot(make_trial, gate):
+def test_take_back_returns_waiting_jobs_but_not_running_ones(make_trial, gate):
     trial = make_trial(2, gate)
     trial.slots.give([make_claim(number) for number in range(10)])
     gate.wait_until_arrived(2)
@@ -96,7 +96,7 @@ def test_what_waits_can_be_taken_back_and_what_runs_cannot(make_trial, gate):
     assert sorted(trial.ran) == [0, 1]
 
 
-def test_a_claim_is_either_taken_back_or_run_never_both_and_never_neither(make_trial):
+def test_claim_is_either_taken_back_or_run_exactly_once(make_trial):
     trial = make_trial(8)
     back = []
     for start in range(0, 4000, 40):
@@ -106,7 +106,7 @@ def test_a_claim_is_either_taken_back_or_run_never_both_and_never_neither(make_t
     assert sorted(ran + back) == list(range(4000))
 
 
-def test_slots_go_on_after_all_was_taken_back(make_trial):
+def test_pool_keeps_working_after_take_back(make_trial):
     trial = make_trial(3)
     trial.slots.give([make_claim(number) for number in range(50)])
     trial.take(50 - len(trial.slots.take_back()))
@@ -114,7 +114,7 @@ def test_slots_go_on_after_all_was_taken_back(make_trial):
     assert trial.take(1) == [99]
 
 
-def test_a_closed_set_of_idle_slots_has_no_thread_left(make_trial):
+def test_closing_idle_pool_stops_all_threads(make_trial):
     trial = make_trial(5)
     trial.slots.give([make_claim(1)])
     trial.take(1)
@@ -122,7 +122,7 @@ def test_a_closed_set_of_idle_slots_has_no_thread_left(make_trial):
     assert trial.alive() == []
 
 
-def test_closing_gives_up_on_handlers_that_do_not_end_after_the_time_of_one_wait(make_trial, gate, monkeypatch):
+def test_close_shares_one_timeout_between_hung_handlers(make_trial, gate, monkeypatch):
     trial = make_trial(6, gate)
     trial.slots.give([make_claim(number) for number in range(6)])
     gate.wait_until_arrived(6)
@@ -141,11 +141,11 @@ def test_closing_gives_up_on_handlers_that_do_not_end_after_the_time_of_one_wait
     assert len(trial.alive()) == 6
 
 
-def test_a_thread_that_was_given_up_on_does_not_keep_the_process(make_trial):
+def test_slot_threads_are_daemons(make_trial):
     assert all(thread.daemon for thread in make_trial(3).slots._threads.values())
 
 
-def test_more_slots_take_what_waits_and_fewer_let_what_runs_finish(make_trial, gate):
+def test_growing_starts_waiting_jobs_and_shrinking_lets_jobs_finish(make_trial, gate):
     trial = make_trial(2, gate)
     trial.slots.give([make_claim(number) for number in range(6)])
     gate.wait_until_arrived(2)
@@ -160,7 +160,7 @@ def test_more_slots_take_what_waits_and_fewer_let_what_runs_finish(make_trial, g
     wait_until(lambda: len(trial.alive()) == 1, "three slots have gone")
 
 
-def test_idle_slots_go_at_once_and_the_one_that_is_left_misses_nothing(make_trial):
+def test_shrinking_stops_idle_slots_and_remaining_slot_runs_all_jobs(make_trial):
     trial = make_trial(8)
     trial.slots.resize(1)
     wait_until(lambda: len(trial.alive()) == 1, "seven slots have gone")
@@ -169,7 +169,7 @@ def test_idle_slots_go_at_once_and_the_one_that_is_left_misses_nothing(make_tria
         assert trial.take(1) == [number]
 
 
-def test_a_pool_that_changes_its_size_all_the_time_runs_every_claim_once(make_trial):
+def test_constant_resizing_runs_every_claim_once(make_trial):
     trial = make_trial(1)
     for number in range(2000):
         trial.slots.resize(1 + number * 7 % 5)
@@ -181,7 +181,7 @@ def test_a_pool_that_changes_its_size_all_the_time_runs_every_claim_once(make_tr
     wait_until(lambda: len(trial.alive()) == 3, "as many as were asked for last")
 
 
-def test_a_slot_that_hangs_while_the_pool_shrinks_leaves_as_many_as_were_asked_for(make_trial, gate):
+def test_abandoning_slots_while_shrinking_keeps_requested_size(make_trial, gate):
     trial = make_trial(3, gate)
     trial.slots.give([make_claim(number) for number in range(3)])
     gate.wait_until_arrived(3)

@@ -1,4 +1,4 @@
-"""Time-outs: told apart from all else, retried by policy, and never before their time."""
+"""Test job timeouts, deadlines and heartbeat timeouts."""
 
 import time
 from datetime import timedelta
@@ -26,9 +26,7 @@ def outcomes(handle):
     return [Outcome(execution.outcome) for execution in found]
 
 
-def test_an_attempt_that_takes_too_long_is_tried_again_and_then_dead_with_the_reason(
-    declare, run_until_empty, prompt_interrupts
-):
+def test_timed_out_job_is_retried_then_dead_with_reason(declare, run_until_empty, prompt_interrupts):
     attempts = []
 
     @declare(timeout=1, max_attempts=2)
@@ -45,7 +43,7 @@ def test_an_attempt_that_takes_too_long_is_tried_again_and_then_dead_with_the_re
     assert set(numbers_in(ArchivedJob.objects.get().reason)) == {1}
 
 
-def test_the_context_says_when_the_time_is_over_and_the_kind_of_the_stop(declare, run_until_empty):
+def test_context_exposes_deadline_and_timed_out_stop(declare, run_until_empty):
     seen = []
 
     @declare(timeout=1, max_attempts=1)
@@ -63,7 +61,7 @@ def test_the_context_says_when_the_time_is_over_and_the_kind_of_the_stop(declare
     assert outcomes(handle) == [Outcome.TIMED_OUT]
 
 
-def test_a_handler_that_ends_within_the_grace_has_done_its_work(declare, run_until_empty):
+def test_handler_returning_within_grace_period_completes(declare, run_until_empty):
     @declare(timeout=1, max_attempts=1)
     def late(ctx):
         wait_until(ctx.should_stop, "it is told")
@@ -74,7 +72,7 @@ def test_a_handler_that_ends_within_the_grace_has_done_its_work(declare, run_unt
     assert (handle.status(), handle.result()) == (JobState.COMPLETED, "just in time")
 
 
-def test_an_error_after_the_time_is_kept_with_the_time_out(declare, run_until_empty):
+def test_exception_after_timeout_is_recorded_as_timed_out(declare, run_until_empty):
     @declare(timeout=1, max_attempts=1)
     def failing(ctx):
         wait_until(ctx.should_stop, "it is told")
@@ -86,7 +84,7 @@ def test_an_error_after_the_time_is_kept_with_the_time_out(declare, run_until_em
     assert ArchivedJob.objects.get().error_message == "broken by the stop"
 
 
-def test_a_deadline_ends_a_running_job_too(declare, start, gate, monkeypatch):
+def test_deadline_stops_running_job(declare, start, gate, monkeypatch):
     @declare(max_attempts=1)
     def slow(ctx):
         gate.wait()
@@ -109,7 +107,7 @@ def test_a_deadline_ends_a_running_job_too(declare, start, gate, monkeypatch):
     assert mentions(ArchivedJob.objects.get(pk=handle.id).reason, "deadline")
 
 
-def test_time_that_a_claim_waits_for_a_slot_does_not_count(declare, start, gate):
+def test_waiting_for_slot_does_not_count_towards_timeout(declare, start, gate):
     @declare(timeout=1, max_attempts=1)
     def quick():
         return 1
@@ -127,7 +125,7 @@ def test_time_that_a_claim_waits_for_a_slot_does_not_count(declare, start, gate)
     wait_until(lambda: handle.status() is JobState.COMPLETED, "it runs")
 
 
-def test_a_handler_that_obeys_when_it_has_stalled_has_timed_out_and_spent_an_attempt(
+def test_heartbeat_timeout_is_recorded_as_timed_out_attempt(
     declare, run_until_empty, settings, tolerate_late_heartbeats
 ):
     settings.PGBROKER = {**settings.PGBROKER, "HEARTBEAT_SECONDS": 0.5, "LEASE_SECONDS": 120}

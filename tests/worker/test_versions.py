@@ -20,7 +20,7 @@ def forget(name):
 
 
 @pytest.mark.parametrize("options", [{}, {"atomic": True}, {"aliases": ["tests.old_name"]}])
-def test_a_job_with_a_newer_version_waits_at_no_cost_for_a_worker_that_knows_it(declare, run_until_empty, options):
+def test_newer_job_version_waits_for_newer_worker_without_using_attempt(declare, run_until_empty, options):
     def old(order):
         return "old"
 
@@ -59,14 +59,14 @@ def test_the_doctor_reports_a_newer_version_and_the_run_command_refuses_it(decla
     assert (handle.status(), Job.objects.get().attempt) == (JobState.PENDING, 0)
 
 
-def test_a_new_worker_takes_parked_jobs_of_its_types_without_waiting_for_maintenance(declare, run_until_empty, rows):
+def test_new_worker_unparks_its_job_types_without_maintenance(declare, run_until_empty, rows):
     handle = declare("tests.new")(lambda: 1).enqueue()
     rows.run("update pgbroker.job set state = 4, parked_reason = 4, parked_on = -job_type_id")
     run_until_empty()
     assert handle.status() is JobState.COMPLETED
 
 
-def test_a_process_that_knows_the_job_type_enqueues_a_run_that_an_older_one_could_not(schedules, gateway):
+def test_newer_process_enqueues_scheduled_run_that_older_one_could_not(schedules, gateway):
     schedules.set_clock(NOON)
     schedule = schedules.add(job="tests.new", cron="0 * * * *")
     old = ScheduleRetrier()

@@ -43,7 +43,7 @@ def test_async_code_can_wait(flaky, start):
 
 
 @pytest.mark.parametrize(("timeout", "error"), [(0, WaitTimeout), (0.02, TimeoutError), (-1, InvalidOption)])
-def test_a_timeout_leaves_the_job_alone(flaky, timeout, error):
+def test_wait_timeout_does_not_affect_job(flaky, timeout, error):
     handle = flaky.enqueue()
 
     with pytest.raises(error):
@@ -66,7 +66,7 @@ def test_a_transaction_can_only_wait_for_committed_jobs(flaky, start):
     assert own.wait(60) == 6
 
 
-def test_a_snapshot_cannot_wait(flaky):
+def test_wait_raises_in_repeatable_read_transaction(flaky):
     handle = flaky.enqueue()
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute("set transaction isolation level repeatable read")

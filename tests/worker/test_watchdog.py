@@ -1,4 +1,4 @@
-"""What a worker does when its leases are about to expire in an outage, and when it is stuck."""
+"""Test the watchdog, which acts when leases are about to expire during an outage or the main loop is stuck."""
 
 import asyncio
 import logging
@@ -30,7 +30,7 @@ __all__ = ["long_leases"]
 
 @contextmanager
 def outage(rows, worker):
-    """The worker's connections are cut, and new ones cannot write."""
+    """Terminate the worker's connections and make new connections read-only."""
     wait_until(lambda: worker.worker._keeper._gateway, "the heartbeat is connected")
     with altered(rows, "default_transaction_read_only = on"):
         rows.run(
@@ -42,7 +42,7 @@ def outage(rows, worker):
 
 
 @pytest.mark.slow
-def test_a_worker_keeps_finished_results_through_an_outage_and_stops_only_what_still_runs(declare, start, gate, rows):
+def test_outage_keeps_finished_results_and_stops_running_jobs(declare, start, gate, rows):
     let_go, runs = threading.Event(), []
 
     @declare(max_attempts=1)
@@ -86,9 +86,7 @@ def test_a_worker_keeps_finished_results_through_an_outage_and_stops_only_what_s
 
 
 @pytest.mark.slow
-def test_a_worker_without_results_exits_before_the_lease_of_a_handler_that_cannot_be_stopped(
-    declare, start, gate, rows
-):
+def test_worker_exits_before_lease_of_unstoppable_handler_expires(declare, start, gate, rows):
     @declare()
     def blocked_in_c():
         gate.wait()
@@ -129,7 +127,7 @@ def assert_exits_as_stuck(worker, is_blocked, caplog):
 @pytest.mark.extended(except_ids=["worker.draining"])
 @pytest.mark.slow
 @pytest.mark.parametrize("event", ["worker.draining", "worker.stopped"])
-def test_a_worker_that_is_stuck_in_logging_while_it_shuts_down_exits(declare, start, gate, caplog, event):
+def test_worker_stuck_in_logging_during_shutdown_exits(declare, start, gate, caplog, event):
     @declare()
     def running():
         gate.wait()
@@ -145,7 +143,7 @@ def test_a_worker_that_is_stuck_in_logging_while_it_shuts_down_exits(declare, st
 
 
 @pytest.mark.slow
-def test_a_worker_that_is_stuck_in_logging_before_an_outage_has_ended_exits(start, rows, caplog):
+def test_worker_stuck_in_logging_after_reconnect_exits(start, rows, caplog):
     worker = start(concurrency=1)
     wait_until(lambda: worker.worker.health.readiness_failure() is None, "it is ready")
     with blocked_logging(caplog, "worker.database_back") as is_blocked:
@@ -208,7 +206,7 @@ def test_an_interrupted_handler_leaves_no_logging_lock_held():
         handler.release()
 
 
-def test_time_in_which_the_process_could_not_run_is_not_counted(monkeypatch):
+def test_awake_clock_ignores_time_while_process_was_suspended(monkeypatch):
     time = ManualClock()
     monkeypatch.setattr(awake_clock, "time", type("Time", (), {"monotonic": time}))
     clock = awake_clock.AwakeClock(longest_step=2.0)

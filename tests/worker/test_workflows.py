@@ -1,4 +1,4 @@
-"""Real workers run chains, fan-ins and callbacks to their ends, without any duty."""
+"""Test that real workers finish chains, fan-ins and callbacks without any maintenance task."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from tests.store.workflow_scene import Workflow
 
 
 class Flow(Workflow):
-    """Jobs of the handlers of a test, that wait for each other."""
+    """Builds dependencies between jobs that run real handlers. Queues stay paused until ``begin()``."""
 
     def __init__(self, rows: Rows) -> None:
         super().__init__(rows)
@@ -26,7 +26,7 @@ class Flow(Workflow):
         return job_id
 
     def begin(self) -> None:
-        """From now on workers find the jobs: all edges are there."""
+        """Resume the queues. Call this after adding all dependencies."""
         self.rows.run("update pgbroker.queue set paused_at = null")
 
 
@@ -37,7 +37,7 @@ def flow(rows) -> Flow:
 
 @pytest.fixture
 def handlers(declare):
-    """A handler that goes well, one that fails for good, and who ran in which order."""
+    """Return a handler that succeeds and a handler that fails permanently."""
 
     @declare(max_attempts=1)
     def good() -> None: ...
@@ -53,7 +53,7 @@ def ends(flow, *ids):
     return all((state := flow.state(job_id)) is not None and state.is_finished for job_id in ids)
 
 
-def test_a_chain_that_breaks_is_cancelled_behind_the_break_without_a_duty(start, flow, handlers):
+def test_failure_in_chain_cancels_later_jobs_without_maintenance(start, flow, handlers):
     good, bad = handlers
     chain = [flow.ask(good)]
     for handler in (good, bad, *[good] * 12):
@@ -73,7 +73,7 @@ def test_a_chain_that_breaks_is_cancelled_behind_the_break_without_a_duty(start,
     assert flow.state(saved) is JobState.COMPLETED
 
 
-def test_a_fan_in_of_a_group_runs_its_callback_once_after_the_last_member(start, flow, handlers):
+def test_group_callback_runs_once_after_last_member(start, flow, handlers):
     good, _ = handlers
     group = flow.group()
     members = [flow.ask(good, group=group) for _ in range(200)]
@@ -93,7 +93,7 @@ def test_a_fan_in_of_a_group_runs_its_callback_once_after_the_last_member(start,
     assert flow.rows.one("select count(*) from pgbroker.execution where job_id = %s", callback) == 1
 
 
-def test_a_group_with_a_dead_member_runs_what_waits_for_its_failure_and_cancels_the_other(start, flow, handlers):
+def test_dead_member_runs_failure_callbacks_and_cancels_success_callback(start, flow, handlers):
     good, bad = handlers
     group = flow.group()
     members = [flow.ask(handler, group=group) for handler in (good, bad, good)]
@@ -110,7 +110,7 @@ def test_a_group_with_a_dead_member_runs_what_waits_for_its_failure_and_cancels_
     assert flow.group_row(group)["culprit_id"] == members[1]
 
 
-def test_nested_groups_end_from_the_inside_out(start, flow, handlers):
+def test_nested_groups_complete_and_run_outer_callback(start, flow, handlers):
     good, _ = handlers
     outer = flow.group("outer")
     inner = [flow.group(f"inner {number}", parent=outer) for number in range(3)]
@@ -128,7 +128,7 @@ def test_nested_groups_end_from_the_inside_out(start, flow, handlers):
     assert {flow.group_state(each) for each in (outer, *inner)} == {GroupState.COMPLETED}
 
 
-def test_a_worker_that_runs_until_empty_runs_the_callbacks_too(run_until_empty, flow, handlers):
+def test_until_empty_also_runs_callbacks(run_until_empty, flow, handlers):
     good, _ = handlers
     group = flow.group()
     flow.ask(good, group=group)
@@ -139,8 +139,8 @@ def test_a_worker_that_runs_until_empty_runs_the_callbacks_too(run_until_empty, 
     assert flow.state(callback) is JobState.COMPLETED
 
 
-def test_a_group_that_somebody_holds_for_a_moment_is_folded_when_it_is_free(start, rival, flow, handlers, monkeypatch):
-    # however long the moment is on a busy machine: there is no duty here to which the group could be left
+def test_locked_group_is_updated_once_unlocked(start, rival, flow, handlers, monkeypatch):
+    # Keep retrying on a slow machine, because no maintenance task is running to take over.
     monkeypatch.setattr("django_pgbroker.worker.run_groups._MOST_TRIES", 100)
     good, _ = handlers
     group = flow.group()
@@ -157,7 +157,7 @@ def test_a_group_that_somebody_holds_for_a_moment_is_folded_when_it_is_free(star
     worker.drain()
 
 
-def test_jobs_without_groups_that_go_well_ask_nothing_more_of_the_database(start, flow, handlers, monkeypatch):
+def test_successful_jobs_without_groups_run_no_group_statements(start, flow, handlers, monkeypatch):
     from django_pgbroker.store.gateway import Gateway
 
     asked: list[str] = []

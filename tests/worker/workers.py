@@ -1,4 +1,4 @@
-"""Workers in threads of the test's process, without signals."""
+"""Run workers in threads of the test process, without signal handlers."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -12,18 +12,18 @@ from tests.worker.handlers import Gate
 
 LIMIT_SECONDS = 60
 
-#: Every look comes soon, so that no test depends on a notification unless it says so.
+#: Poll frequently, so that tests don't depend on notifications unless they mean to.
 QUICK = {"POLL_MAX_SECONDS": 0.1, "DRAIN_SECONDS": 10}
 
 
 @pytest.fixture(autouse=True)
 def quick_settings(settings: Any) -> None:
-    """Workers that look often."""
+    """Make workers poll frequently."""
     settings.PGBROKER = QUICK
 
 
 class WorkerThread:
-    """One worker, and how it ended."""
+    """A worker running in a thread, with its exit status or exception."""
 
     def __init__(self, queues: str, concurrency: int, *, until_empty: bool, **more: Any) -> None:
         options = WorkerOptions(parse_queues(queues), concurrency, until_empty=until_empty, **more)
@@ -49,7 +49,7 @@ class WorkerThread:
         return self._thread.is_alive()
 
     def join(self) -> int | None:
-        """Wait for the end, raise what the worker raised, and return its exit status."""
+        """Wait for the worker to exit, then return its exit status or raise its exception."""
         self._thread.join(LIMIT_SECONDS)
         assert not self.lives, f"the worker did not end within {LIMIT_SECONDS} s"
         if self.error:
@@ -57,14 +57,14 @@ class WorkerThread:
         return self.status
 
     def drain(self) -> int | None:
-        """Ask it to drain and wait for its end."""
+        """Ask the worker to drain and wait for it to exit."""
         self.worker.stopping.request_drain()
         return self.join()
 
 
 @pytest.fixture
 def start(broker_database: None, gate: Gate) -> Iterator[Callable[..., WorkerThread]]:
-    """Starts workers; those that still run at the end of the test are stopped, and none of them may have crashed."""
+    """Yield a function that starts a worker. Teardown drains the workers and raises if any crashed."""
     started: list[WorkerThread] = []
 
     def start(queues: str = "default", concurrency: int = 2, *, until_empty: bool = False, **more: Any) -> WorkerThread:
@@ -81,7 +81,7 @@ def start(broker_database: None, gate: Gate) -> Iterator[Callable[..., WorkerThr
 
 @pytest.fixture
 def run_until_empty(start: Callable[..., WorkerThread]) -> Callable[..., int | None]:
-    """Runs a worker until its queues are empty and returns its exit status."""
+    """Return a function that runs a worker until its queues are empty and returns its exit status."""
 
     def run_until_empty(queues: str = "default", concurrency: int = 2, **more: Any) -> int | None:
         return start(queues, concurrency, until_empty=True, **more).join()
