@@ -1,1 +1,1 @@
-"""The duties, each on a real PostgreSQL and beside rivals on connections of their own."""
+"""Tests for the maintenance tasks against PostgreSQL, including races with other connections."""

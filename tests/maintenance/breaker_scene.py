@@ -1,4 +1,4 @@
-"""A queue, a guarded job type and its breaker, for the tests of the gatekeeper."""
+"""A harness for testing the circuit breaker maintenance task."""
 
 from django_pgbroker.domain.failures.breaker_states import BreakerState
 from django_pgbroker.domain.failures.breakers import CircuitBreaker, DeclaredBreaker
@@ -10,7 +10,7 @@ FAILED, SNOOZED, LOST, INTERRUPTED = 2, 4, 6, 7
 
 
 class Scene:
-    """One queue, one guarded job type and its breaker, which is open and due for a trial."""
+    """A queue, a job type with a circuit breaker, and a live worker that serves them."""
 
     def __init__(self, gateway, rows: Rows) -> None:
         self.gateway = gateway
@@ -26,12 +26,12 @@ class Scene:
         return stored.id
 
     def serve(self, queue: str) -> int:
-        """Have the worker serve one more queue."""
+        """Add a queue to those that the worker serves, and return its ID."""
         self.rows.run("update pgbroker.worker set queues = queues || jsonb_build_object(%s::text, 1)", queue)
         return self.rows.queue(queue)
 
     def guard(self, queue: str) -> int:
-        """The breaker of a queue."""
+        """Declare a breaker for the queue and return its ID."""
         [stored] = declare_breakers(self.gateway, [DeclaredBreaker(f"queue:{queue}", CircuitBreaker(), queue=queue)])
         return stored.id
 
@@ -42,7 +42,7 @@ class Scene:
         return self.rows.one("select probe_ids from pgbroker.breaker where id = %s", breaker)
 
     def pass_time(self) -> None:
-        """The probes were chosen long ago."""
+        """Backdate the time when the probes were chosen by just over a minute."""
         self.rows.run("update pgbroker.breaker set window_began_at = now() - interval '61 s'")
 
     def open(self) -> None:
@@ -53,7 +53,7 @@ class Scene:
         self.rows.run("update pgbroker.breaker set probes_at = now() - interval '1 s' where id = %s", self.id)
 
     def half_open(self) -> int:
-        """The only probe."""
+        """Move the breaker to half-open and return the ID of its only probe."""
         self.open()
         self.make_due()
         self.tick()
@@ -75,7 +75,7 @@ class Scene:
         return self.rows.one("select probe_ids from pgbroker.breaker where id = %s", self.id)
 
     def execute(self, job: int, outcome: int) -> None:
-        """An execution of the job that has just ended; the job is as it was."""
+        """Record a finished execution of the job without changing the job."""
         self.rows.run(
             "insert into pgbroker.execution (job_id, lease_token, tenant_id, queue_id, job_type_id, leased_at,"
             " finished_at, attempt, outcome)"

@@ -1,4 +1,4 @@
-"""What the tests of the duties have at hand."""
+"""Fixtures for the maintenance tests."""
 
 from tests.maintenance.connections import gateway, heard, rival, rows
 

@@ -1,4 +1,4 @@
-"""Connections of the broker's own, as two processes would have them."""
+"""Fixtures that open separate internal connections, to simulate separate processes."""
 
 import threading
 from collections.abc import Callable, Iterator
@@ -22,7 +22,7 @@ def gateway(broker_database: None) -> Iterator[Gateway]:
 
 @pytest.fixture
 def rival(broker_database: None) -> Iterator[Gateway]:
-    """The connection of another process."""
+    """A second connection, which plays the part of a concurrent process."""
     opened = open_gateway("default", "test rival")
     yield opened
     opened.connection.close()
@@ -30,7 +30,7 @@ def rival(broker_database: None) -> Iterator[Gateway]:
 
 @pytest.fixture
 def rows(broker_database: None) -> Iterator[Rows]:
-    """Writes and reads rows beside both of them."""
+    """A helper that reads and writes rows on a third connection."""
     # Inserting a million rows can exceed the 30 seconds that a worker allows.
     opened = open_gateway("default", "test rows", enable_seqscan="on", enable_sort="on", statement_timeout="10min")
     yield Rows(opened)
@@ -39,9 +39,9 @@ def rows(broker_database: None) -> Iterator[Rows]:
 
 @contextmanager
 def stopped_in_mid_statement(rows: Rows, run: Callable[[], object]) -> Iterator[list[object]]:
-    """Within the block the statement stands at the clock, after its snapshot and before its locks.
+    """Run a statement in a thread and pause it in ``pgbroker.clock()``, after its snapshot and before its locks.
 
-    After the block it has gone on, and its answer is in the list.
+    The statement resumes when the block exits, and its result is appended to the yielded list.
     """
     answers: list[object] = []
     thread = threading.Thread(target=lambda: answers.append(run()))
@@ -66,7 +66,7 @@ def stopped_in_mid_statement(rows: Rows, run: Callable[[], object]) -> Iterator[
 
 @pytest.fixture
 def heard(broker_database: None) -> Iterator[object]:
-    """Answers the names of queues that were announced, waiting for the first one."""
+    """Yield a function that waits for wake-up notifications and returns their queue names."""
     connection = open_connection("default", "test listener")
     connection.execute("listen pgbroker_wake")
 

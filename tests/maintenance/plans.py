@@ -1,4 +1,4 @@
-"""What the planner does with a statement, in the states of a table that have led planners astray."""
+"""Check the query plans of maintenance statements in table states that can mislead the planner."""
 
 import re
 from collections.abc import Callable, Iterator, Mapping
@@ -15,7 +15,7 @@ from tests.maintenance.rows import Rows
 
 BATCH = 100
 
-#: The statements, their parameters, and how many rows of ``job`` they may read.
+#: The parameters of each statement, and the maximum number of ``job`` rows that it may read.
 STATEMENTS: dict[str, tuple[dict[str, Any], int]] = {
     "expire_jobs": ({"batch": BATCH}, 4 * BATCH),
     "find_due_queues": ({}, 20),
@@ -40,7 +40,7 @@ _PARAMETER = re.compile(r"%\((\w+)\)s")
 
 @dataclass
 class Plan:
-    """The indexes that were used, the tables that were scanned whole, and the rows read of each table."""
+    """The indexes used, the tables scanned sequentially, and the number of rows read per table."""
 
     indexes: set[str] = field(default_factory=set)
     scanned: set[str] = field(default_factory=set)
@@ -48,12 +48,12 @@ class Plan:
 
 
 def plan_of(gateway: Gateway, name: str, params: Mapping[str, Any], cache_mode: str) -> Plan:
-    """Run a statement and take it back, and say what the planner did.
+    """Run a statement, roll it back and return its plan.
 
     Args:
-        gateway: its session settings count.
-        name: of the statement.
-        params: all of its parameters.
+        gateway: The connection. Its session settings apply.
+        name: The statement's name.
+        params: All of the statement's parameters.
         cache_mode: ``force_custom_plan`` or ``force_generic_plan``.
     """
     order = list(dict.fromkeys(_PARAMETER.findall(statement(name).text)))
@@ -90,7 +90,7 @@ def _note(plan: Plan, node: dict[str, Any]) -> None:
 
 
 def fill(rows: Rows, size: int) -> None:
-    """``size`` jobs of each live state in three queues, a hundredth of them overdue, and counters of a month."""
+    """Create ``size`` jobs per live state in three queues, 1% of them expired, plus statistics and workers."""
     queues = [rows.queue(name) for name in ("first", "second", "third")]
     job_type = rows.job_type()
     rows.run(
@@ -134,12 +134,12 @@ def fill(rows: Rows, size: int) -> None:
 
 
 def run_all(rows: Rows) -> None:
-    """Every job is running."""
+    """Mark every job as running."""
     rows.run("update pgbroker.job set state = 1, lease_token = id, lease_expires_at = now() where state <> 1")
 
 
 def drain(rows: Rows) -> None:
-    """Everything is done; the tables keep their pages."""
+    """Delete all rows and vacuum, keeping the tables' pages."""
     for table in ("job", "job_payload", "stat_minute", "worker"):
         rows.run(f"delete from pgbroker.{table}")
         rows.run(f"vacuum (truncate off, analyze) pgbroker.{table}")
@@ -177,7 +177,7 @@ def many(rows: Rows, size: int) -> None:
     statistics.analyse_broker_tables()
 
 
-#: Each makes ``size`` jobs of every live state, the last one four times as many.
+#: Each function creates ``size`` jobs per live state, except the last, which creates four times as many.
 STATES: list[Callable[[Rows, int], None]] = [
     never_analysed,
     analysed_while_empty,
@@ -189,7 +189,7 @@ STATES: list[Callable[[Rows, int], None]] = [
 
 
 def check_statements(gateway: Gateway) -> None:
-    """Each statement uses the index of its header and reads few rows, with custom and with generic plans."""
+    """Check that each statement uses the indexes in its header and reads few rows, with custom and generic plans."""
     for name, (params, readable) in STATEMENTS.items():
         for cache_mode in ("force_custom_plan", "force_generic_plan"):
             plan = plan_of(gateway, name, params, cache_mode)

@@ -1,4 +1,4 @@
-"""Rows for the tests of the duties, written by plain SQL: these tests are about single columns and moments."""
+"""Create and read test rows with plain SQL, for precise control over columns and times."""
 
 from typing import Any
 
@@ -7,13 +7,13 @@ from django_pgbroker.store.gateway import Gateway
 
 
 class Rows:
-    """Writes and reads rows on a connection of its own, so that what a duty has not committed is not seen."""
+    """Reads and writes rows on a separate connection, so it only sees what the code under test has committed."""
 
     def __init__(self, gateway: Gateway) -> None:
         self.gateway = gateway
 
     def one(self, text: str, *params: Any) -> Any:
-        """The first column of the first row, or None."""
+        """Return the first column of the first row, or None."""
         row = self.gateway.connection.execute(text, params).fetchone()
         return row[0] if row else None
 
@@ -47,7 +47,7 @@ class Rows:
         max_attempts: int = 3,
         worker_id: int | None = None,
     ) -> int:
-        """A job and its payload; times are seconds from now."""
+        """Insert a job with its payload and return its ID. Times are in seconds from now."""
         is_running = state is JobState.RUNNING
         return int(
             self.one(
@@ -113,7 +113,7 @@ class Rows:
         )
 
     def state_of(self, job_id: int) -> JobState | None:
-        """Where the job stands, live or archived; None when it is nowhere."""
+        """Return the state of a live or archived job, or None if it doesn't exist."""
         found = self.one(
             "select state from pgbroker.job where id = %s"
             " union all select state from pgbroker.archived_job where id = %s",

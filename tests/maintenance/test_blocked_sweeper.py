@@ -1,4 +1,4 @@
-"""What older code or a lost write left behind is mended, and said; what is right is left alone."""
+"""Test BlockedSweeper, which repairs and logs inconsistent blocked jobs and run groups."""
 
 import logging
 
@@ -21,7 +21,7 @@ def tick(gateway, duty=None, batch=100):
         return (duty or BlockedSweeper()).tick(gateway, batch)
 
 
-def test_blocked_jobs_that_wait_for_live_ones_are_left_alone(gateway, flow):
+def test_correctly_blocked_jobs_are_unchanged(gateway, flow):
     parent, group = flow.job(), flow.group()
     flow.member(group)
     flow.fold(gateway, group)
@@ -34,7 +34,7 @@ def test_blocked_jobs_that_wait_for_live_ones_are_left_alone(gateway, flow):
 
 
 @pytest.mark.parametrize(("due_in", "state"), [(-60, JobState.PENDING), (3600, JobState.SCHEDULED)])
-def test_a_job_whose_edges_are_all_satisfied_is_blocked_no_longer(gateway, flow, due_in, state):
+def test_job_with_all_dependencies_satisfied_is_unblocked(gateway, flow, due_in, state):
     parent = flow.job()
     child = flow.child(parent, due_in=due_in)
     flow.rows.run("update pgbroker.job_dependency set satisfied = true")
@@ -43,7 +43,7 @@ def test_a_job_whose_edges_are_all_satisfied_is_blocked_no_longer(gateway, flow,
     assert (flow.state(child), flow.unmet(child)) == (state, 0)
 
 
-def test_a_wrong_count_is_put_right(gateway, flow):
+def test_wrong_unmet_count_is_corrected(gateway, flow):
     child = flow.child(flow.job(), flow.job())
     flow.rows.run("update pgbroker.job set unmet = 5 where id = %s", child)
     assert tick(gateway).moved == 1
@@ -51,7 +51,7 @@ def test_a_wrong_count_is_put_right(gateway, flow):
 
 
 @pytest.mark.parametrize("ending", [JobState.COMPLETED, JobState.DEAD, JobState.CANCELLED, JobState.EXPIRED])
-def test_an_ending_that_nobody_tells_of_is_told(gateway, flow, ending):
+def test_missing_parent_ending_is_recreated(gateway, flow, ending):
     parent = flow.job()
     child = flow.child(parent)
     flow.end(parent, ending, told=False)
@@ -61,7 +61,7 @@ def test_an_ending_that_nobody_tells_of_is_told(gateway, flow, ending):
     assert flow.state(child) is (JobState.PENDING if ending is JobState.COMPLETED else JobState.CANCELLED)
 
 
-def test_a_parent_that_is_nowhere_fails_its_edge(gateway, flow):
+def test_missing_parent_fails_its_dependency(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.rows.run("delete from pgbroker.job where id = %s", parent)
@@ -71,7 +71,7 @@ def test_a_parent_that_is_nowhere_fails_its_edge(gateway, flow):
     assert mentions(flow.archived(child)["reason"], parent)
 
 
-def test_a_group_that_was_decided_or_is_nowhere_is_told_of(gateway, flow):
+def test_dependents_of_finished_or_missing_group_are_updated(gateway, flow):
     group = flow.group()
     first, second, third = flow.job(), flow.job(), flow.job()
     flow.edge(first, group=group)
@@ -84,7 +84,7 @@ def test_a_group_that_was_decided_or_is_nowhere_is_told_of(gateway, flow):
     assert flow.states(first, second, third) == [JobState.PENDING, JobState.PENDING, JobState.CANCELLED]
 
 
-def test_a_sealed_group_that_nobody_decided_is_decided(gateway, flow, caplog):
+def test_stalled_sealed_group_is_completed_and_logged(gateway, flow, caplog):
     group = flow.group()
     flow.rows.run("delete from pgbroker.run_group_delta")
     swept = tick(gateway)
@@ -95,13 +95,13 @@ def test_a_sealed_group_that_nobody_decided_is_decided(gateway, flow, caplog):
     assert "workflow.mended" in caplog.text
 
 
-def test_a_group_that_is_about_to_be_folded_is_no_fault(gateway, flow):
+def test_group_with_pending_deltas_is_not_reported(gateway, flow):
     flow.group()
     assert flow.deltas() == 1
     assert not tick(gateway).reports
 
 
-def test_it_goes_round_in_windows(gateway, flow):
+def test_sweeper_cycles_through_jobs_in_batches(gateway, flow):
     parent = flow.job()
     children = [flow.child(parent) for _ in range(5)]
     flow.rows.run("update pgbroker.job set unmet = 9 where id = any(%s)", [children[1], children[4]])
@@ -109,7 +109,7 @@ def test_it_goes_round_in_windows(gateway, flow):
     assert [tick(gateway, duty, 2).moved for _ in range(4)] == [1, 0, 1, 0]
 
 
-def test_a_job_that_somebody_holds_is_left_for_the_next_round(gateway, rival, flow):
+def test_locked_job_is_repaired_on_later_tick(gateway, rival, flow):
     child = flow.child(flow.job())
     flow.rows.run("update pgbroker.job set unmet = 9 where id = %s", child)
     with rival.transaction():

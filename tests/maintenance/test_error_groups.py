@@ -1,4 +1,4 @@
-"""Groups of errors hold exactly what happened, whoever counts at the same time and whatever is in between."""
+"""Test that error group counts stay exact under concurrency, and that old groups are pruned."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -24,7 +24,7 @@ def shop(rows):
 
 
 def fail(gateway, shop, fingerprint=FAULT, *, next_state=JobState.DEAD, count=1, **fields):
-    """Jobs that fail with this fingerprint; their ids."""
+    """Create and fail jobs with this fingerprint, and return their IDs."""
     for _ in range(count):
         shop.job()
     claims = shop.claim(gateway, count)
@@ -61,14 +61,14 @@ def group(rows, fingerprint=FAULT):
 
 
 def counts(rows):
-    """Seen and dead by fingerprint, as the groups have them."""
+    """Return [seen, dead] by fingerprint, as stored in the error groups."""
     return rows.one(
         "select coalesce(jsonb_object_agg(fingerprint, array[seen_count, dead_count]), '{}') from pgbroker.error_group"
     )
 
 
 def truth(rows):
-    """The same, counted from the history and the dead letters; and by members."""
+    """Return [seen, dead] by fingerprint, computed from executions and dead letters."""
     return rows.one(
         """
         select coalesce(jsonb_object_agg(fingerprint, array[seen, (
@@ -93,7 +93,7 @@ def assert_true(rows):
     assert counts(rows) == member_counts(rows) == truth(rows)
 
 
-def test_a_group_tells_what_happened_how_often_and_since_when(gateway, rows, shop):
+def test_group_records_error_counts_and_first_and_last_seen(gateway, rows, shop):
     first = fail(gateway, shop, next_state=JobState.SCHEDULED)[0]
     last = fail(gateway, shop, count=2, message="the bank refused 7")[-1]
 
@@ -110,7 +110,7 @@ def test_a_group_tells_what_happened_how_often_and_since_when(gateway, rows, sho
     assert_true(rows)
 
 
-def test_members_are_told_apart_by_queue(gateway, rows, shop):
+def test_members_are_counted_per_queue(gateway, rows, shop):
     fail(gateway, shop)
     other = Shop(rows)
     other.queue = rows.queue("other")
@@ -121,7 +121,7 @@ def test_members_are_told_apart_by_queue(gateway, rows, shop):
     assert_true(rows)
 
 
-def test_what_goes_back_or_is_discarded_is_dead_no_more(gateway, rows, shop):
+def test_redrive_and_discard_reduce_dead_count(gateway, rows, shop):
     first, second, *_ = fail(gateway, shop, count=4)
     fold(gateway)
     redrive(gateway, [first])
@@ -131,14 +131,14 @@ def test_what_goes_back_or_is_discarded_is_dead_no_more(gateway, rows, shop):
     assert_true(rows)
 
 
-def test_what_dies_and_goes_back_between_two_ticks_is_counted_once(gateway, rows, shop):
+def test_job_that_dies_and_is_redriven_between_ticks_is_counted_once(gateway, rows, shop):
     redrive(gateway, fail(gateway, shop, count=3))
     fold(gateway)
     assert counts(rows) == {str(FAULT): [3, 0]}
 
 
 @pytest.mark.parametrize("batch", [1, 2, 1000])
-def test_the_size_of_the_batches_does_not_matter(gateway, rows, shop, batch):
+def test_counts_do_not_depend_on_batch_size(gateway, rows, shop, batch):
     ids = fail(gateway, shop, count=3) + fail(gateway, shop, OTHER, count=2)
     redrive(gateway, ids[:2])
     discard(gateway, ids[-1:])
@@ -148,7 +148,7 @@ def test_the_size_of_the_batches_does_not_matter(gateway, rows, shop, batch):
     assert_true(rows)
 
 
-def test_a_dead_letter_from_before_there_were_groups_makes_no_group_when_it_goes_back(gateway, rows, shop):
+def test_redriving_uncounted_dead_letter_creates_no_group(gateway, rows, shop):
     ids = fail(gateway, shop)
     rows.run("delete from pgbroker.error_delta")
     redrive(gateway, ids)
@@ -158,7 +158,7 @@ def test_a_dead_letter_from_before_there_were_groups_makes_no_group_when_it_goes
     assert rows.one("select count(*) from pgbroker.error_delta") == 0
 
 
-def test_what_is_taken_back_of_a_member_that_is_not_there_makes_none(gateway, rows, shop):
+def test_negative_delta_does_not_create_missing_member(gateway, rows, shop):
     ids = fail(gateway, shop)
     fold(gateway)
     rows.run("delete from pgbroker.error_group_member")
@@ -168,7 +168,7 @@ def test_what_is_taken_back_of_a_member_that_is_not_there_makes_none(gateway, ro
     assert member_counts(rows) == {}
 
 
-def test_a_group_never_has_fewer_dead_letters_than_none(gateway, rows, shop):
+def test_dead_count_is_never_negative(gateway, rows, shop):
     before = fail(gateway, shop)
     rows.run("delete from pgbroker.error_delta")
     fail(gateway, shop, next_state=JobState.SCHEDULED)
@@ -196,7 +196,7 @@ LARGEST = 2**63 - 1
         (OTHER, LARGEST, LARGEST), (OTHER, LARGEST, -LARGEST),
     ],
 )  # fmt: skip
-def test_no_delta_stops_the_counting_of_the_others(gateway, rows, shop, delta):
+def test_extreme_delta_does_not_stop_other_counts(gateway, rows, shop, delta):
     fingerprint, seen, died = delta
     for _ in range(2):
         add_delta(rows, shop, fingerprint, seen=seen, died=died)
@@ -208,7 +208,7 @@ def test_no_delta_stops_the_counting_of_the_others(gateway, rows, shop, delta):
     assert rows.one("select count(*) from pgbroker.error_delta") == 0
 
 
-def test_an_error_whose_execution_is_gone_is_counted_all_the_same(gateway, rows, shop):
+def test_error_is_counted_without_its_execution(gateway, rows, shop):
     add_delta(rows, shop, seen=2, job_id=4711)
     fold(gateway)
     held = group(rows)
@@ -219,7 +219,7 @@ def test_an_error_whose_execution_is_gone_is_counted_all_the_same(gateway, rows,
     assert group(rows)["traceback"] == "Traceback …"
 
 
-def test_the_traceback_is_renewed_once_an_hour_and_the_message_always(gateway, rows, shop):
+def test_traceback_is_updated_hourly_and_message_always(gateway, rows, shop):
     fail(gateway, shop)
     fold(gateway)
     fail(gateway, shop, message="later", traceback="a later one")
@@ -231,7 +231,7 @@ def test_the_traceback_is_renewed_once_an_hour_and_the_message_always(gateway, r
     assert group(rows)["traceback"] == "much later"
 
 
-def test_a_failure_without_an_error_is_no_sample_and_takes_none_away(gateway, rows, shop):
+def test_failure_without_traceback_keeps_previous_sample(gateway, rows, shop):
     fail(gateway, shop)
     fold(gateway)
     rows.run("update pgbroker.error_group set sampled_at = sampled_at - interval '61 minutes'")
@@ -240,8 +240,8 @@ def test_a_failure_without_an_error_is_no_sample_and_takes_none_away(gateway, ro
     assert (group(rows)["traceback"], group(rows)["seen_count"]) == ("Traceback …", 2)
 
 
-def test_what_was_not_committed_is_counted_later(gateway, rows, shop):
-    """The process is killed between the counting and its commit."""
+def test_uncommitted_aggregation_is_repeated_later(gateway, rows, shop):
+    """The connection is terminated between aggregating and committing."""
     fail(gateway, shop)
     with pytest.raises(psycopg.OperationalError), gateway.transaction():  # noqa: PT012
         assert fold_error_deltas(gateway, 10) == 1
@@ -252,14 +252,14 @@ def test_what_was_not_committed_is_counted_later(gateway, rows, shop):
     assert_true(rows)
 
 
-def test_two_folds_at_once_count_everything_once(gateway, rival, rows, shop):
+def test_concurrent_aggregations_count_everything_once(gateway, rival, rows, shop):
     redrive(rival, fail(rival, shop, count=3)[:1])
     with ThreadPoolExecutor(1) as pool:
         with gateway.transaction():
             assert fold_error_deltas(gateway, 1) == 1
             other = pool.submit(fold, rival)
             wait_until(lambda: is_waiting(rows, rival), "the second fold waits for the first")
-        # what takes one back is counted after what it takes back
+        # The redrive's negative delta is applied after the failure that it offsets.
         assert other.result(60) == 1
     assert counts(rows) == {str(FAULT): [3, 2]}
     assert_true(rows)
@@ -271,7 +271,7 @@ def is_waiting(rows, gateway):
 
 
 @pytest.mark.parametrize("act", [fail, redrive, discard], ids=lambda act: act.__name__)
-def test_what_happens_beside_a_fold_waits_for_nothing_and_is_counted_next_time(gateway, rival, rows, shop, act):
+def test_changes_during_aggregation_do_not_wait_and_are_counted_later(gateway, rival, rows, shop, act):
     ids = fail(gateway, shop, count=3)
     rival.connection.execute("set lock_timeout = '2s'")
     with gateway.transaction():
@@ -283,7 +283,7 @@ def test_what_happens_beside_a_fold_waits_for_nothing_and_is_counted_next_time(g
 
 
 @pytest.mark.parametrize("batch", [1, 2, 1000])
-def test_a_group_that_an_operator_holds_waits_with_all_its_errors_and_no_other_does(gateway, rival, rows, shop, batch):
+def test_locked_group_is_skipped_without_delaying_other_groups(gateway, rival, rows, shop, batch):
     fail(gateway, shop), fail(gateway, shop, OTHER)
     fold(gateway)
     held = fail(gateway, shop, count=2)
@@ -300,7 +300,7 @@ def test_a_group_that_an_operator_holds_waits_with_all_its_errors_and_no_other_d
     assert_true(rows)
 
 
-def test_who_holds_two_groups_one_after_the_other_never_meets_the_counting(gateway, rival, rows, shop):
+def test_aggregation_does_not_deadlock_with_transaction_locking_two_groups(gateway, rival, rows, shop):
     fail(gateway, shop, 1), fail(gateway, shop, 2)
     fold(gateway)
     fail(gateway, shop, 1), fail(gateway, shop, 2)
@@ -313,7 +313,7 @@ def test_who_holds_two_groups_one_after_the_other_never_meets_the_counting(gatew
     assert_true(rows)
 
 
-def test_many_at_once_end_with_the_truth(rows, shop, broker_database):
+def test_counts_are_exact_after_concurrent_load(rows, shop, broker_database):
     gateways = [open_gateway("default", f"test worker {number}") for number in range(4)]
     shops = [Shop(Rows(gateway)) for gateway in gateways]
     for number, own in enumerate(shops):
@@ -341,7 +341,7 @@ def age(rows, days=100):
     rows.run("update pgbroker.error_group set last_seen_at = last_seen_at - %s * interval '1 day'", days)
 
 
-def test_what_nobody_has_seen_for_long_is_forgotten_with_its_members(gateway, rows, shop):
+def test_old_group_is_pruned_with_its_members(gateway, rows, shop):
     fail(gateway, shop, next_state=JobState.SCHEDULED)
     fold(gateway)
     assert ErrorPruner().tick(gateway, 10).moved == 0
@@ -351,7 +351,7 @@ def test_what_nobody_has_seen_for_long_is_forgotten_with_its_members(gateway, ro
 
 
 @pytest.mark.parametrize("mark", ["dead_count = 1", "muted_at = now()", "note = 'known'", "quarantined_at = now()"])
-def test_what_people_have_marked_or_must_still_decide_about_stays(gateway, rows, shop, mark):
+def test_groups_with_dead_letters_or_operator_marks_are_not_pruned(gateway, rows, shop, mark):
     fail(gateway, shop, next_state=JobState.SCHEDULED)
     fold(gateway)
     age(rows)
@@ -359,7 +359,7 @@ def test_what_people_have_marked_or_must_still_decide_about_stays(gateway, rows,
     assert ErrorPruner().tick(gateway, 10).moved == 0
 
 
-def test_what_jobs_are_parked_on_stays_until_they_are_released(gateway, rows, shop):
+def test_group_with_parked_jobs_is_not_pruned(gateway, rows, shop):
     fail(gateway, shop, next_state=JobState.PARKED)
     fail(gateway, shop, OTHER, next_state=JobState.SCHEDULED)
     fold(gateway)
@@ -379,7 +379,7 @@ def test_pruning_is_bounded(gateway, rows, shop):
     assert [(each.moved, each.has_more) for each in swept] == [(2, True), (2, True), (1, False)]
 
 
-def test_with_a_history_without_end_groups_have_none(gateway, rows, shop, settings):
+def test_groups_are_not_pruned_without_retention_limit(gateway, rows, shop, settings):
     settings.PGBROKER = {**settings.PGBROKER, "RETENTION_DAYS": None}
     fail(gateway, shop, next_state=JobState.SCHEDULED)
     fold(gateway)
@@ -387,7 +387,7 @@ def test_with_a_history_without_end_groups_have_none(gateway, rows, shop, settin
     assert ErrorPruner().tick(gateway, 10).moved == 0
 
 
-def test_a_group_that_is_seen_while_it_would_be_forgotten_is_there_with_what_was_seen(gateway, rival, rows, shop):
+def test_group_seen_again_during_pruning_is_recreated(gateway, rival, rows, shop):
     fail(gateway, shop, next_state=JobState.SCHEDULED)
     fold(gateway)
     age(rows)

@@ -1,4 +1,4 @@
-"""Breakers let probes through and are judged by them; barred jobs stand aside and come back."""
+"""Test the circuit breaker maintenance task: probing, state changes, and parking and unparking jobs."""
 
 import pytest
 
@@ -15,7 +15,7 @@ def scene(gateway, rows):
     return Scene(gateway, rows)
 
 
-def test_jobs_behind_an_open_breaker_are_parked_with_their_reason_and_others_stay(scene, rows):
+def test_open_breaker_parks_only_its_jobs(scene, rows):
     barred, other = scene.job(), rows.job(scene.queue, job_type_id=rows.job_type("shop.other"))
     scene.open()
     scene.tick()
@@ -24,7 +24,7 @@ def test_jobs_behind_an_open_breaker_are_parked_with_their_reason_and_others_sta
     assert rows.state_of(other) is JobState.PENDING
 
 
-def test_an_open_breaker_waits_for_its_time_and_then_lets_the_oldest_job_through_at_no_cost(scene, rows):
+def test_due_breaker_half_opens_with_oldest_job_as_free_probe(scene, rows):
     first, second = scene.job(), scene.job()
     scene.open()
     scene.tick()
@@ -39,7 +39,7 @@ def test_an_open_breaker_waits_for_its_time_and_then_lets_the_oldest_job_through
     assert swept.woken_queues == {"default"}
 
 
-def test_a_probe_that_completes_closes_the_breaker_and_wakes_the_others(scene, rows):
+def test_completed_probe_closes_breaker_and_unparks_jobs(scene, rows):
     probe, other = scene.job(), scene.job()
     assert scene.half_open() == probe
     scene.complete(probe)
@@ -50,7 +50,7 @@ def test_a_probe_that_completes_closes_the_breaker_and_wakes_the_others(scene, r
 
 
 @pytest.mark.parametrize("outcome", [FAILED, 3, LOST])
-def test_a_probe_that_fails_opens_the_breaker_for_as_long_again(scene, rows, outcome):
+def test_failed_probe_reopens_breaker(scene, rows, outcome):
     probe = scene.job()
     scene.half_open()
     scene.execute(probe, outcome)
@@ -64,7 +64,7 @@ def test_a_probe_that_fails_opens_the_breaker_for_as_long_again(scene, rows, out
 
 
 @pytest.mark.parametrize("outcome", [SNOOZED, INTERRUPTED])
-def test_a_probe_that_says_nothing_is_waited_for(scene, outcome):
+def test_snoozed_or_interrupted_probe_keeps_breaker_half_open(scene, outcome):
     probe = scene.job()
     scene.half_open()
     scene.execute(probe, outcome)
@@ -72,7 +72,7 @@ def test_a_probe_that_says_nothing_is_waited_for(scene, outcome):
     assert (scene.state, scene.probes) == (BreakerState.HALF_OPEN, [probe])
 
 
-def test_a_probe_that_vanishes_or_is_put_off_is_replaced(scene, rows):
+def test_deleted_or_rescheduled_probe_is_replaced(scene, rows):
     first, second, third = scene.job(), scene.job(), scene.job()
     assert scene.half_open() == first
     rows.run("delete from pgbroker.job where id = %s", first)
@@ -84,7 +84,7 @@ def test_a_probe_that_vanishes_or_is_put_off_is_replaced(scene, rows):
     assert scene.state is BreakerState.HALF_OPEN
 
 
-def test_with_nothing_to_try_the_next_job_becomes_the_probe(scene, rows):
+def test_next_job_becomes_probe_if_none_is_waiting(scene, rows):
     scene.open()
     scene.make_due()
     scene.tick()
@@ -95,7 +95,7 @@ def test_with_nothing_to_try_the_next_job_becomes_the_probe(scene, rows):
     assert rows.state_of(job) is JobState.PENDING
 
 
-def test_a_breaker_that_wants_more_probes_than_there_are_jobs_closes_by_those_there_are(scene):
+def test_breaker_closes_with_fewer_jobs_than_configured_probes(scene):
     scene.declare(CircuitBreaker(failures=2, probes=3))
     first, second = scene.job(), scene.job()
     scene.open()
@@ -110,7 +110,7 @@ def test_a_breaker_that_wants_more_probes_than_there_are_jobs_closes_by_those_th
     assert scene.state is BreakerState.CLOSED
 
 
-def test_a_breaker_that_an_operator_opened_stays_open(scene, rows):
+def test_manually_opened_breaker_stays_open(scene, rows):
     scene.open()
     rows.run("update pgbroker.breaker set probes_at = null")
     scene.job()
@@ -118,7 +118,7 @@ def test_a_breaker_that_an_operator_opened_stays_open(scene, rows):
     assert scene.state is BreakerState.OPEN
 
 
-def test_the_jobs_of_a_queue_whose_breaker_is_open_stay_pending_and_one_of_them_is_the_probe(scene, rows, gateway):
+def test_queue_breaker_leaves_jobs_pending_and_picks_a_probe(scene, rows, gateway):
     job = rows.job(scene.serve("mail"), job_type_id=scene.type)
     [stored] = declare_breakers(gateway, [DeclaredBreaker("queue:mail", CircuitBreaker(failures=1), queue="mail")])
     note_results(gateway, {stored.id: Counts(1, 0)})
@@ -132,7 +132,7 @@ def test_the_jobs_of_a_queue_whose_breaker_is_open_stay_pending_and_one_of_them_
     assert rows.one("select state from pgbroker.breaker where id = %s", stored.id) == 0
 
 
-def test_a_quarantined_type_is_parked_gives_no_probe_and_wakes_when_it_is_released(scene, rows):
+def test_quarantined_type_is_parked_without_probe_until_released(scene, rows):
     job = scene.job()
     scene.open()
     rows.run("update pgbroker.job_type set quarantined_at = now() where id = %s", scene.type)
@@ -146,7 +146,7 @@ def test_a_quarantined_type_is_parked_gives_no_probe_and_wakes_when_it_is_releas
     assert rows.state_of(job) is JobState.PENDING
 
 
-def test_jobs_of_a_quarantined_error_wake_when_it_is_released_and_those_that_killed_workers_do_not(scene, rows):
+def test_releasing_error_unparks_its_jobs_except_worker_crashes(scene, rows):
     by_error, by_death = scene.job(state=JobState.PARKED), scene.job(state=JobState.PARKED)
     for job, fingerprint, error in ((by_error, 7_000_000, "ValueError"), (by_death, 9_000_000, "WorkerLost")):
         rows.run(
@@ -161,7 +161,7 @@ def test_jobs_of_a_quarantined_error_wake_when_it_is_released_and_those_that_kil
     assert (rows.state_of(by_error), rows.state_of(by_death)) == (JobState.PENDING, JobState.PARKED)
 
 
-def test_jobs_of_a_type_that_no_live_worker_knows_are_not_woken_to_be_parked_again(scene, rows):
+def test_jobs_are_not_unparked_if_no_live_worker_knows_their_type(scene, rows):
     job = scene.job(state=JobState.PARKED)
     rows.run("update pgbroker.job set parked_reason = 5, parked_on = -job_type_id")
     rows.run("update pgbroker.worker set stopped_at = now()")
@@ -169,7 +169,7 @@ def test_jobs_of_a_type_that_no_live_worker_knows_are_not_woken_to_be_parked_aga
     assert rows.state_of(job) is JobState.PARKED
 
 
-def test_a_breaker_that_no_code_declares_any_more_is_closed_and_forgotten_after_a_day(scene, rows):
+def test_undeclared_breaker_is_closed_then_deleted_after_a_day(scene, rows):
     scene.open()
     rows.run("update pgbroker.breaker set declared_at = now() - interval '4 h'")
     scene.tick()
@@ -180,7 +180,7 @@ def test_a_breaker_that_no_code_declares_any_more_is_closed_and_forgotten_after_
     assert rows.one("select count(*) from pgbroker.breaker_change") == 0
 
 
-def test_what_is_done_is_told_by_name(scene, caplog):
+def test_state_change_is_logged_with_breaker_name(scene, caplog):
     scene.job()
     scene.open()
     scene.make_due()
@@ -192,7 +192,7 @@ def test_what_is_done_is_told_by_name(scene, caplog):
     assert record.fields["breaker"] == "type:shop.charge"
 
 
-def test_a_tick_decides_about_a_few_breakers_and_says_that_there_are_more(scene, rows):
+def test_tick_processes_limited_breakers_and_sets_has_more(scene, rows):
     rows.run(
         "insert into pgbroker.breaker (name, failure_count, failure_share, window_seconds, open_seconds, probe_count,"
         " state, probes_at) select 'resource:' || n, 5, 0.5, 60, 60, 1, 1, now() from generate_series(1, 15) as n"
@@ -205,7 +205,7 @@ def test_a_tick_decides_about_a_few_breakers_and_says_that_there_are_more(scene,
     assert not scene.tick().has_more
 
 
-def test_jobs_that_stay_at_the_head_do_not_slow_the_parking_of_those_behind_them(scene, rows, monkeypatch):
+def test_unaffected_jobs_at_queue_head_do_not_slow_parking(scene, rows, monkeypatch):
     monkeypatch.setattr("django_pgbroker.store.failures.barred_jobs._HEAD", 10)
     rows.job(scene.queue, job_type_id=rows.job_type("shop.other"), due_in=-1000)
     for _ in range(12):

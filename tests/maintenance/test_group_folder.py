@@ -1,4 +1,4 @@
-"""The folder counts what no worker has counted, and tells those who wait for the groups it decides."""
+"""Test the maintenance task that aggregates leftover run group deltas and updates the groups' dependents."""
 
 import pytest
 
@@ -19,7 +19,7 @@ def tick(gateway, duty, batch=100):
         return duty.tick(gateway, batch)
 
 
-def test_members_that_expired_are_counted_and_the_callback_of_the_failure_runs(gateway, flow):
+def test_expired_members_are_counted_and_failure_callback_is_unblocked(gateway, flow):
     group = flow.group()
     flow.member(group, expires_in=-1)
     callback = flow.job()
@@ -33,7 +33,7 @@ def test_members_that_expired_are_counted_and_the_callback_of_the_failure_runs(g
     assert flow.state(callback) is JobState.PENDING
 
 
-def test_groups_are_taken_in_batches_and_a_held_one_is_counted_later(gateway, rival, flow):
+def test_groups_are_batched_and_locked_group_is_counted_later(gateway, rival, flow):
     groups = [flow.group(f"g{number}", sealed=False) for number in range(5)]
     for group in groups:
         flow.member(group)
@@ -49,7 +49,7 @@ def test_groups_are_taken_in_batches_and_a_held_one_is_counted_later(gateway, ri
     assert flow.group_row(groups[0])["member_count"] == 1
 
 
-def test_it_has_nothing_to_do_when_nothing_was_appended(gateway, flow):
+def test_tick_does_nothing_without_deltas(gateway, flow):
     flow.rows.run("delete from pgbroker.run_group_delta")
     swept = tick(gateway, GroupFolder())
     assert (swept.moved, swept.has_more) == (0, False)

@@ -1,4 +1,4 @@
-"""Run groups that nobody seals in time end all the same: sealed, or with their waiting members cancelled."""
+"""Test GroupSealer, which seals or cancels run groups that aren't sealed by their deadline."""
 
 from datetime import timedelta
 
@@ -36,7 +36,7 @@ def tick(gateway, batch=100):
         return GroupSealer().tick(gateway, batch)
 
 
-def test_a_group_is_sealed_and_says_by_whom_and_its_members_run_on(gateway):
+def test_overdue_group_is_sealed_with_reason_and_members_are_kept(gateway):
     group = overdue("seal", 2)
     swept = tick(gateway)
     row = RunGroup.objects.get()
@@ -47,7 +47,7 @@ def test_a_group_is_sealed_and_says_by_whom_and_its_members_run_on(gateway):
     assert tick(gateway).moved == 0
 
 
-def test_the_members_of_a_cancelled_group_that_wait_are_cancelled_in_batches_and_then_it_is_sealed(gateway):
+def test_cancel_policy_cancels_waiting_members_in_batches_then_seals(gateway):
     overdue("cancel", 5)
     running = Job.objects.earliest("id")
     Job.objects.filter(id=running.id).update(state=JobState.RUNNING, lease_token=7)
@@ -65,7 +65,7 @@ def test_the_members_of_a_cancelled_group_that_wait_are_cancelled_in_batches_and
     assert sum(RunGroupDelta.objects.values_list("cancelled", flat=True)) == 4
 
 
-def test_a_group_whose_time_has_not_come_or_that_is_sealed_stays_as_it_is(gateway):
+def test_sealed_or_not_yet_due_group_is_unchanged(gateway):
     open_group("later")
     sealed = overdue("cancel", 1)
     sealed.seal()
@@ -73,7 +73,7 @@ def test_a_group_whose_time_has_not_come_or_that_is_sealed_stays_as_it_is(gatewa
     assert Job.objects.count() == 1
 
 
-def test_a_group_that_takes_a_member_just_now_is_left_for_the_next_tick(gateway, rival):
+def test_group_locked_by_enqueue_is_handled_on_next_tick(gateway, rival):
     group = overdue("cancel", 1)
     with rival.transaction():
         rival.connection.execute("select from pgbroker.run_group where id = %s for key share", [group.id])
@@ -81,7 +81,7 @@ def test_a_group_that_takes_a_member_just_now_is_left_for_the_next_tick(gateway,
     assert tick(gateway).moved == 2
 
 
-def test_a_busy_member_keeps_the_group_open(gateway, rival):
+def test_locked_member_keeps_group_open(gateway, rival):
     group = overdue("cancel", 2)
     with rival.transaction():
         rival.connection.execute(
@@ -93,7 +93,7 @@ def test_a_busy_member_keeps_the_group_open(gateway, rival):
     assert (Job.objects.count(), RunGroup.objects.get().sealed_at is None) == (0, False)
 
 
-def test_it_is_told_after_the_commit(gateway, caplog):
+def test_overdue_group_is_logged_after_commit(gateway, caplog):
     overdue("seal")
     swept = tick(gateway)
     assert not caplog.records
@@ -103,7 +103,7 @@ def test_it_is_told_after_the_commit(gateway, caplog):
     assert (record.event, record.fields) == ("group.overdue", {"run_group": "stream"})
 
 
-def test_the_groups_within_one_that_is_cancelled_are_sealed_and_cancelled_with_it(gateway):
+def test_nested_groups_are_sealed_and_cancelled_with_parent(gateway):
     outer = open_group("outer")
     inner = open_group("inner", parent=outer, seal_by=timedelta(days=9))
     for group in (outer, inner):

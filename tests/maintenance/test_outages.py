@@ -1,4 +1,4 @@
-"""Maintenance after an outage, on a standby, and beside a frozen process."""
+"""Test maintenance after an outage, on a standby, and when another process is frozen."""
 
 import threading
 from itertools import chain, repeat
@@ -28,7 +28,7 @@ from tests.worker.timing import ManualClock
 
 @pytest.fixture
 def clock(monkeypatch):
-    """The time that grace periods see."""
+    """Replace the clock that grace periods use."""
     clock = ManualClock()
     monkeypatch.setattr(grace_period, "time", type("Time", (), {"monotonic": clock}))
     return clock
@@ -39,7 +39,7 @@ def lapsed_job(rows, **worker):
 
 
 @pytest.mark.parametrize("task", [Reclaimer, Overdue])
-def test_a_worker_gets_two_heartbeats_to_report_before_its_job_is_taken(gateway, rows, clock, task):
+def test_worker_gets_two_heartbeats_of_grace_before_reclaim(gateway, rows, clock, task):
     lapsed_job(rows, silent_for=120)
     rows.run("update pgbroker.job set timeout_seconds = 1, started_at = now() - interval '120 s'")
     duty = task()
@@ -51,7 +51,7 @@ def test_a_worker_gets_two_heartbeats_to_report_before_its_job_is_taken(gateway,
 
 
 @pytest.mark.parametrize(("reason", "stopped_for", "moved"), [("stopped", 0, 1), ("lost", 21, 1), ("lost", 0, 0)])
-def test_a_new_process_does_not_wait_for_a_worker_that_is_known_to_be_gone(gateway, rows, reason, stopped_for, moved):
+def test_new_process_gives_no_grace_to_stopped_worker(gateway, rows, reason, stopped_for, moved):
     lapsed_job(rows, stopped_for=stopped_for)
     rows.run("update pgbroker.worker set stop_reason = %s", reason)
     duty = Reclaimer()
@@ -60,7 +60,7 @@ def test_a_new_process_does_not_wait_for_a_worker_that_is_known_to_be_gone(gatew
 
 
 @pytest.mark.parametrize(("started_ago", "moved"), [(5, 0), (25, 1), (45, 0)])
-def test_a_worker_is_gone_if_it_stayed_silent_while_another_could_start(gateway, rows, started_ago, moved):
+def test_no_grace_if_worker_stayed_silent_while_another_started(gateway, rows, started_ago, moved):
     lapsed_job(rows, silent_for=55)
     rows.run("update pgbroker.worker set started_at = now() - interval '1 hour'")
     other = rows.worker()
@@ -90,7 +90,7 @@ def test_workers_are_not_marked_as_lost_just_after_an_outage(gateway, rows, cloc
 
 
 @pytest.mark.parametrize(("late", "left"), [(9, 0), (11, 20)])
-def test_a_stall_of_the_server_or_of_the_process_starts_a_grace_period(clock, late, left):
+def test_server_or_process_stall_starts_grace_period(clock, late, left):
     grace = grace_period.GracePeriod()
     grace.expect(5)
     clock.now += 5 + late
@@ -130,7 +130,7 @@ class QuickReclaimer(Reclaimer):
         self.interval_seconds = 0.02
 
 
-def test_maintenance_leaves_a_standby_and_reports_it_meanwhile(rows):
+def test_maintenance_reports_failure_on_standby_then_recovers(rows):
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
     stopping = threading.Event()
     runner = MaintenanceRunner("default", [QuickReclaimer], stopping)
@@ -158,7 +158,7 @@ def test_maintenance_reconnects_when_its_server_becomes_read_only(rows):
     assert rows.state_of(job) is not JobState.RUNNING
 
 
-def test_the_schedulers_persistent_connection_leaves_a_standby(schedules, gateway, monkeypatch):
+def test_scheduler_reconnects_when_its_connection_is_read_only(schedules, gateway, monkeypatch):
     schedules.set_clock(NOON)
     schedule = schedules.add(cron="* * * * *")
     scheduler = Scheduler()
@@ -216,7 +216,7 @@ def test_a_frozen_scheduler_loses_its_locks(schedules, gateway, monkeypatch, end
     assert schedules.made(schedule) == [NOON]
 
 
-def test_only_the_brokers_sessions_that_wait_for_their_client_in_a_transaction_are_ended(gateway, rows, monkeypatch):
+def test_only_internal_sessions_idle_in_transaction_are_terminated(gateway, rows, monkeypatch):
     pipelined, idle, foreign = (open_gateway("default", role).connection for role in ("worker a", "worker b", "shop"))
     try:
         foreign.execute("begin")

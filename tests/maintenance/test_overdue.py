@@ -1,4 +1,4 @@
-"""Running jobs that nobody stops are found whoever holds them."""
+"""Test reclaiming jobs that run long past their timeout while their lease is still being renewed."""
 
 import logging
 
@@ -11,7 +11,7 @@ from django_pgbroker.maintenance.overdue import Overdue
 from django_pgbroker.runtime.signal_sender import flush_signals
 from django_pgbroker.signals import job_failed, job_retried
 
-MARGIN_SECONDS = 10 + 30  # of the default settings: the grace, and what a worker may need beyond it
+MARGIN_SECONDS = 10 + 30  # the default grace period plus the margin that a worker may need
 
 
 @pytest.fixture
@@ -30,7 +30,7 @@ def run_since(rows):
     return run_since
 
 
-def test_a_job_long_beyond_its_time_out_is_taken_back_though_its_lease_is_kept(gateway, rows, run_since, caplog):
+def test_job_far_past_timeout_is_reclaimed_despite_valid_lease(gateway, rows, run_since, caplog):
     overdue, in_time = run_since(60 + MARGIN_SECONDS + 5), run_since(60 + MARGIN_SECONDS - 25)
     endless = run_since(10**6, timeout=None)
 
@@ -47,14 +47,14 @@ def test_a_job_long_beyond_its_time_out_is_taken_back_though_its_lease_is_kept(g
     assert (record.event, record.fields["job"]) == ("job.overdue", overdue)
 
 
-def test_its_holder_can_write_nothing_any_more(gateway, rows, run_since):
+def test_reclaim_invalidates_lease_token(gateway, rows, run_since):
     job = run_since(10_000)
     token = rows.one("select lease_token from pgbroker.job where id = %s", job)
     Overdue().tick(gateway, batch=10)
     assert rows.one("select count(*) from pgbroker.job where lease_token = %s", token) == 0
 
 
-def test_the_last_attempt_is_a_dead_letter(gateway, rows, run_since):
+def test_overdue_last_attempt_becomes_dead_letter(gateway, rows, run_since):
     job = run_since(10_000, max_attempts=1)
     Overdue().tick(gateway, batch=10)
     assert rows.state_of(job) is JobState.DEAD
@@ -62,7 +62,7 @@ def test_the_last_attempt_is_a_dead_letter(gateway, rows, run_since):
     assert rows.one("select reason from pgbroker.archived_job")
 
 
-def test_by_policy_it_is_only_told_and_once(gateway, rows, run_since, settings, caplog):
+def test_overdue_job_is_only_logged_once_if_reclaiming_is_disabled(gateway, rows, run_since, settings, caplog):
     settings.PGBROKER = {"TAKE_BACK_OVERDUE": False}
     job = run_since(10_000)
     duty = Overdue()
@@ -74,7 +74,7 @@ def test_by_policy_it_is_only_told_and_once(gateway, rows, run_since, settings, 
     assert rows.state_of(job) is JobState.RUNNING
 
 
-def test_a_job_whose_time_out_is_quarantined_as_an_error_waits(gateway, rows, run_since):
+def test_job_is_parked_if_its_timeout_error_is_quarantined(gateway, rows, run_since):
     job = run_since(10_000)
     rows.run(
         "insert into pgbroker.error_group (fingerprint, error_class, first_seen_at, last_seen_at, last_job_id,"

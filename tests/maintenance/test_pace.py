@@ -1,4 +1,4 @@
-"""When a duty comes next, without a database."""
+"""Test the timing and batch size of maintenance ticks. These tests need no database."""
 
 from types import SimpleNamespace
 
@@ -22,22 +22,22 @@ class Hourly(Duty):
         return Swept(0)
 
 
-def test_the_first_tick_comes_soon_even_for_a_rare_duty():
+def test_first_tick_comes_soon_despite_long_interval():
     assert all(Pace(Hourly()).wait_seconds <= 2 for _ in range(50))
 
 
-def test_processes_that_start_together_do_not_tick_together():
+def test_first_tick_is_jittered():
     assert len({round(Pace(Hourly()).wait_seconds, 3) for _ in range(50)}) > 10
 
 
-def test_the_next_tick_is_an_interval_away_give_or_take_a_tenth():
+def test_next_tick_is_within_ten_percent_of_interval():
     pace = Pace(Hourly())
     for _ in range(50):
         pace.come_again(has_more=False)
         assert 3200 < pace.wait_seconds <= 3960
 
 
-def test_duties_of_many_processes_drift_apart():
+def test_later_ticks_are_jittered():
     pace = Pace(Hourly())
     waits = set()
     for _ in range(50):
@@ -46,13 +46,13 @@ def test_duties_of_many_processes_drift_apart():
     assert len(waits) > 10
 
 
-def test_a_duty_with_more_to_do_comes_again_at_once():
+def test_has_more_schedules_next_tick_immediately():
     pace = Pace(Hourly())
     pace.come_again(has_more=True)
     assert pace.wait_seconds <= 0.1
 
 
-def test_failures_wait_longer_and_longer_but_a_minute_at_most():
+def test_failures_back_off_up_to_a_minute():
     pace = Pace(Hourly())
     waits = []
     for _ in range(12):
@@ -63,14 +63,14 @@ def test_failures_wait_longer_and_longer_but_a_minute_at_most():
     assert 29 <= waits[-1] <= 60
 
 
-def test_a_row_of_failures_is_told_once_and_so_is_its_end():
+def test_only_first_failure_and_first_recovery_are_reported():
     pace = Pace(Hourly())
     assert [pace.record_failure(is_timeout=False) for _ in range(3)] == [True, False, False]
     assert [pace.record_success() for _ in range(2)] == [True, False]
     assert pace.record_failure(is_timeout=False)
 
 
-def test_a_time_out_halves_the_batch_down_to_one_and_good_ticks_restore_it_slowly():
+def test_timeout_halves_batch_and_successes_restore_it_slowly():
     pace = Pace(Hourly())
     sizes = []
     for _ in range(8):
@@ -84,7 +84,7 @@ def test_a_time_out_halves_the_batch_down_to_one_and_good_ticks_restore_it_slowl
     assert pace.batch == 100
 
 
-def test_another_error_leaves_the_batch_as_it_is():
+def test_other_errors_do_not_change_batch_size():
     pace = Pace(Hourly())
     pace.record_failure(is_timeout=False)
     assert pace.batch == 100

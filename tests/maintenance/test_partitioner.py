@@ -1,10 +1,10 @@
-"""The history has partitions ahead."""
+"""Test the maintenance task that creates history partitions in advance."""
 
 from django_pgbroker.maintenance.partitioner import Partitioner
 from django_pgbroker.store.partitions import list_partitions
 
 
-def test_a_missing_partition_is_made_again(gateway, rows):
+def test_missing_partition_is_recreated(gateway, rows):
     Partitioner().tick(gateway, batch=10)
     newest = max(
         (each for each in list_partitions(gateway) if each.parent == "execution" and not each.is_default),

@@ -1,4 +1,4 @@
-"""Every statement of a duty uses its index and reads little, whatever the statistics say."""
+"""Test that maintenance statements use their indexes and read few rows, whatever the table statistics."""
 
 import pytest
 
@@ -18,11 +18,11 @@ def seeded(rows, request):
 
 
 @pytest.mark.parametrize("seeded", plans.STATES, indirect=True, ids=lambda state: state.__name__)
-def test_the_statements_of_the_duties_use_their_index_in_every_state_of_the_tables(gateway, seeded):
+def test_maintenance_statements_use_their_indexes_in_every_table_state(gateway, seeded):
     plans.check_statements(gateway)
 
 
-def test_a_statement_without_its_index_is_found_out(gateway, rows):
+def test_plan_check_detects_missing_index(gateway, rows):
     plans.fill(rows, 1000)
     with gateway.transaction():
         gateway.connection.execute("set local enable_seqscan = on")
@@ -34,7 +34,7 @@ def test_a_statement_without_its_index_is_found_out(gateway, rows):
 
 
 @pytest.mark.parametrize("seeded", plans.STATES, indirect=True, ids=lambda state: state.__name__)
-def test_the_check_for_work_reads_one_job_at_most(gateway, rows, seeded):
+def test_work_check_reads_at_most_one_job(gateway, rows, seeded):
     def check(readable):
         for cache_mode in ("force_custom_plan", "force_generic_plan"):
             plan = plans.plan_of(gateway, "find_maintenance_work", {"seconds": 3.0}, cache_mode)

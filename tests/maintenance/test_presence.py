@@ -1,4 +1,4 @@
-"""Silent workers are marked, live ones are never touched, old rows go."""
+"""Test worker liveness: marking silent workers as lost and deleting old worker rows."""
 
 import logging
 
@@ -13,7 +13,7 @@ def stop_reason(rows, worker_id):
     return rows.one("select stop_reason from pgbroker.worker where id = %s and stopped_at is not null", worker_id)
 
 
-def test_a_worker_that_missed_five_heartbeats_is_marked_as_lost_and_others_are_not(gateway, rows):
+def test_worker_is_marked_lost_after_five_missed_heartbeats(gateway, rows):
     silent = rows.worker(silent_for=61, heartbeat=12)
     fresh = rows.worker(silent_for=5900, heartbeat=1200)
     unhurried = rows.worker(silent_for=61, heartbeat=60)
@@ -27,7 +27,7 @@ def test_a_worker_that_missed_five_heartbeats_is_marked_as_lost_and_others_are_n
     assert stop_reason(rows, unhurried) is None
 
 
-def test_a_worker_that_is_just_beating_is_left_alone(gateway, rival, rows):
+def test_worker_with_heartbeat_in_progress_is_not_marked_lost(gateway, rival, rows):
     worker = rows.worker(silent_for=100)
     with rival.transaction():
         beat_worker(rival, worker, running_count=0, concurrency=1, wall_clock=0)
@@ -36,7 +36,7 @@ def test_a_worker_that_is_just_beating_is_left_alone(gateway, rival, rows):
     assert stop_reason(rows, worker) is None
 
 
-def test_a_worker_that_beat_after_the_snapshot_of_the_look_is_left_alone(gateway, rows):
+def test_worker_with_heartbeat_after_snapshot_is_not_marked_lost(gateway, rows):
     worker = rows.worker(silent_for=100)
     with stopped_in_mid_statement(rows, lambda: mark_lost_workers(gateway, batch=10)) as answers:
         rows.run("update pgbroker.worker set heartbeat_at = now() where id = %s", worker)
@@ -44,14 +44,14 @@ def test_a_worker_that_beat_after_the_snapshot_of_the_look_is_left_alone(gateway
     assert stop_reason(rows, worker) is None
 
 
-def test_a_worker_that_was_only_slow_takes_the_mark_off_by_its_next_heartbeat(gateway, rival, rows):
+def test_heartbeat_clears_lost_mark(gateway, rival, rows):
     worker = rows.worker(silent_for=100)
     mark_lost_workers(gateway, batch=10)
     beat_worker(rival, worker, running_count=0, concurrency=1, wall_clock=0)
     assert stop_reason(rows, worker) is None
 
 
-def test_a_worker_that_said_good_bye_keeps_its_reason(gateway, rows):
+def test_stopped_worker_keeps_its_stop_reason(gateway, rows):
     worker = rows.worker(silent_for=100)
     end_worker(gateway, worker, "drained")
     assert mark_lost_workers(gateway, batch=10) == []
@@ -65,7 +65,7 @@ def test_the_jobs_of_a_lost_worker_are_not_touched(gateway, rows):
     assert rows.state_of(job) is JobState.RUNNING
 
 
-def test_workers_that_stopped_a_week_ago_are_forgotten_and_others_stay(gateway, rows):
+def test_workers_stopped_over_a_week_ago_are_deleted(gateway, rows):
     old = rows.worker(stopped_for=8 * 86400)
     recent = rows.worker(stopped_for=6 * 86400)
     live = rows.worker(silent_for=30 * 86400)
@@ -77,7 +77,7 @@ def test_workers_that_stopped_a_week_ago_are_forgotten_and_others_stay(gateway, 
     assert left == sorted([recent, live])
 
 
-def test_a_lost_worker_is_told_by_name_and_id(gateway, rows, caplog):
+def test_lost_worker_is_logged_with_id(gateway, rows, caplog):
     worker = rows.worker(silent_for=100)
     swept = Presence().tick(gateway, batch=10)
     with caplog.at_level(logging.WARNING, "django_pgbroker"):
@@ -88,7 +88,7 @@ def test_a_lost_worker_is_told_by_name_and_id(gateway, rows, caplog):
     assert record.fields["id"] == worker
 
 
-def test_of_more_than_a_thousand_mutes_or_quarantines_a_worker_hears_the_latest(gateway, rows):
+def test_heartbeat_returns_latest_1000_mutes_and_quarantines(gateway, rows):
     rows.run(
         "insert into pgbroker.error_group (fingerprint, error_class, first_seen_at, last_seen_at, last_job_id,"
         " muted_at, quarantined_at) select n, 'shop.Refused', now(), now(), 1, now() - n * interval '1 s',"

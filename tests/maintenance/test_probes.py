@@ -1,4 +1,4 @@
-"""Which jobs are let through a breaker on trial, and how long they have for it."""
+"""Test how a half-open circuit breaker chooses and replaces its probe jobs."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def scene(gateway, rows):
     return Scene(gateway, rows)
 
 
-def test_only_a_job_that_a_live_worker_would_take_becomes_a_probe(scene, rows):
+def test_probe_must_be_claimable_by_a_live_worker(scene, rows):
     scene.rows.job(rows.queue("nightly"), job_type_id=scene.type)
     rows.job(scene.serve("paused"), job_type_id=scene.type)
     rows.run("update pgbroker.queue set paused_at = now() where name = 'paused'")
@@ -25,7 +25,7 @@ def test_only_a_job_that_a_live_worker_would_take_becomes_a_probe(scene, rows):
 
 
 @pytest.mark.parametrize("column", ["stopped_at", "draining_at"])
-def test_a_worker_that_ends_takes_no_probe(scene, rows, column):
+def test_no_probe_is_chosen_for_stopped_or_draining_worker(scene, rows, column):
     scene.job()
     scene.open()
     scene.make_due()
@@ -34,7 +34,7 @@ def test_a_worker_that_ends_takes_no_probe(scene, rows, column):
     assert (scene.state, scene.probes) == (BreakerState.HALF_OPEN, [])
 
 
-def test_a_job_of_a_type_that_the_workers_of_its_queue_do_not_know_is_no_probe_of_the_queue(scene, rows):
+def test_queue_probe_must_have_type_known_to_its_workers(scene, rows):
     other = rows.job_type("shop.other")
     rows.run("update pgbroker.worker set job_type_ids = array[%s]::bigint[]", scene.type)
     rows.job(scene.queue, job_type_id=other)
@@ -45,7 +45,7 @@ def test_a_job_of_a_type_that_the_workers_of_its_queue_do_not_know_is_no_probe_o
     assert scene.probes_of(guard) == [known]
 
 
-def test_a_probe_that_nobody_takes_is_replaced_from_the_next_queue_and_every_queue_has_its_turn(scene, rows):
+def test_unclaimed_probe_is_replaced_round_robin_across_queues(scene, rows):
     first, second = scene.job(), scene.job()
     others = [rows.job(scene.serve(name), job_type_id=scene.type) for name in ("b", "c")]
     assert scene.half_open() == first
@@ -60,7 +60,7 @@ def test_a_probe_that_nobody_takes_is_replaced_from_the_next_queue_and_every_que
     assert rows.state_of(second) is JobState.PARKED
 
 
-def test_a_probe_that_runs_long_is_waited_for(scene, rows):
+def test_long_running_probe_is_not_replaced(scene, rows):
     probe = scene.job()
     scene.half_open()
     rows.run("update pgbroker.job set state = 1, lease_token = 1, lease_expires_at = now() where id = %s", probe)
@@ -69,7 +69,7 @@ def test_a_probe_that_runs_long_is_waited_for(scene, rows):
     assert scene.probes == [probe]
 
 
-def test_no_job_becomes_a_probe_that_another_open_breaker_guards(scene, rows):
+def test_job_behind_another_open_breaker_is_not_a_probe(scene, rows):
     scene.job()
     guard = scene.guard("default")
     scene.set_state(guard, BreakerState.OPEN)
@@ -82,7 +82,7 @@ def test_no_job_becomes_a_probe_that_another_open_breaker_guards(scene, rows):
     assert scene.probes == [free]
 
 
-def test_breakers_that_guard_the_same_jobs_agree_on_one(scene):
+def test_overlapping_breakers_choose_same_probe(scene):
     jobs = [scene.job() for _ in range(3)]
     guard = scene.guard("default")
     scene.set_state(scene.id, BreakerState.HALF_OPEN)
@@ -94,7 +94,7 @@ def test_breakers_that_guard_the_same_jobs_agree_on_one(scene):
     assert set(scene.probes) <= set(jobs)
 
 
-def test_jobs_that_nobody_would_claim_do_not_hide_a_probe(scene, rows):
+def test_unclaimable_jobs_do_not_hide_probe_candidate(scene, rows):
     bulk = scene.serve("bulk")
     rows.run(
         "insert into pgbroker.job (tenant_id, queue_id, job_type_id, state, created_at, available_at, claim_order,"
@@ -113,7 +113,7 @@ def test_jobs_that_nobody_would_claim_do_not_hide_a_probe(scene, rows):
     assert rows.state_of(waiting) is JobState.PENDING
 
 
-def test_a_probe_that_is_dropped_gives_its_attempt_back_and_one_that_failed_has_spent_it(scene, rows):
+def test_extra_attempt_is_removed_from_dropped_probe_but_not_failed_one(scene, rows):
     scene.declare(CircuitBreaker(failures=2, probes=2))
     first, second = scene.job(), scene.job()
     scene.open()
@@ -132,7 +132,7 @@ def test_a_probe_that_is_dropped_gives_its_attempt_back_and_one_that_failed_has_
     assert (scene.state, rows.one(attempts)) == (BreakerState.OPEN, [4, 3])
 
 
-def test_what_was_parked_by_a_quarantine_is_tried_once_its_type_is_released(scene, rows):
+def test_quarantined_job_becomes_probe_after_release(scene, rows):
     first, second = scene.job(), scene.job()
     scene.open()
     scene.make_due()

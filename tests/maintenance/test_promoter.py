@@ -1,11 +1,11 @@
-"""Scheduled jobs of all queues become pending when their time has come."""
+"""Test Promoter, which makes due scheduled jobs pending in all queues."""
 
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.maintenance.promoter import Promoter
 from django_pgbroker.store.due_queues import find_due_queues
 
 
-def test_due_jobs_of_every_queue_become_pending_and_the_others_wait(gateway, rows):
+def test_only_due_jobs_are_promoted_in_every_queue(gateway, rows):
     first, second = rows.queue("first"), rows.queue("second")
     due = [rows.job(queue, JobState.SCHEDULED, due_in=-1) for queue in (first, second)]
     later = rows.job(first, JobState.SCHEDULED, due_in=3600)
@@ -26,7 +26,7 @@ def test_a_queue_with_nothing_due_is_not_woken(gateway, rows):
     assert (swept.moved, swept.has_more, swept.woken_queues) == (0, False, frozenset())
 
 
-def test_a_full_queue_leaves_the_others_their_share(gateway, rows):
+def test_large_queue_does_not_starve_other_queues(gateway, rows):
     full, small = rows.queue("full"), rows.queue("small")
     for _ in range(20):
         rows.job(full, JobState.SCHEDULED, due_in=-100)

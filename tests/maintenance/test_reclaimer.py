@@ -1,4 +1,4 @@
-"""Jobs of dead workers come back."""
+"""Test Reclaimer, which recovers jobs with expired leases and quarantines jobs that crash workers."""
 
 import logging
 
@@ -10,7 +10,7 @@ from django_pgbroker.registry import JobType, registry
 from tests.messages import mentions, numbers_in
 
 
-def test_a_job_whose_lease_lapsed_comes_back_and_one_whose_lease_stands_does_not(gateway, rows, caplog):
+def test_only_jobs_with_expired_lease_are_reclaimed(gateway, rows, caplog):
     queue = rows.queue()
     lapsed = rows.job(queue, JobState.RUNNING, lease_in=-1, attempt=1)
     held = rows.job(queue, JobState.RUNNING, lease_in=60, attempt=1)
@@ -28,7 +28,7 @@ def test_a_job_whose_lease_lapsed_comes_back_and_one_whose_lease_stands_does_not
     assert record.fields["job"] == lapsed
 
 
-def test_a_job_whose_attempts_are_spent_is_dead(gateway, rows):
+def test_job_with_exhausted_attempts_becomes_dead_letter(gateway, rows):
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     Reclaimer().tick(gateway, batch=10)
     assert rows.state_of(job) is JobState.DEAD
@@ -39,7 +39,7 @@ def test_the_interval_is_a_setting(settings):
     assert Reclaimer().interval_seconds == 2
 
 
-def test_a_job_under_which_workers_died_too_often_waits_in_quarantine(gateway, rows, settings):
+def test_job_that_crashes_workers_too_often_is_quarantined(gateway, rows, settings):
     settings.PGBROKER = {"QUARANTINE_AFTER_DEATHS": 2, "QUARANTINE_TYPE_AFTER_DEATHS": None}
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=2, max_attempts=9)
     rows.run("update pgbroker.job set deaths = 1")
@@ -51,7 +51,7 @@ def test_a_job_under_which_workers_died_too_often_waits_in_quarantine(gateway, r
     assert found == (ParkedReason.QUARANTINE, True, 2)
 
 
-def test_a_lost_job_whose_loss_is_quarantined_as_an_error_waits_and_others_do_not(gateway, rows):
+def test_lost_job_is_parked_only_if_its_error_is_quarantined(gateway, rows):
     queue = rows.queue()
     jobs = [
         rows.job(queue, JobState.RUNNING, job_type_id=rows.job_type(name), lease_in=-1, attempt=1)
@@ -73,7 +73,7 @@ def quarantine(rows, fingerprint):
     )
 
 
-def test_a_job_type_says_itself_how_many_deaths_are_too_many(gateway, rows):
+def test_quarantine_after_option_sets_crash_limit(gateway, rows):
     job = rows.job(rows.queue(), JobState.RUNNING, job_type_id=rows.job_type("tests.deadly"), lease_in=-1, attempt=1)
     declared = registry.register(JobType("tests.deadly", lambda: 1, quarantine_after=1))
     try:
@@ -83,9 +83,7 @@ def test_a_job_type_says_itself_how_many_deaths_are_too_many(gateway, rows):
     assert rows.state_of(job) is JobState.PARKED
 
 
-def test_a_host_that_dies_with_many_jobs_of_a_type_counts_once_and_too_many_deaths_quarantine_the_type(
-    gateway, rows, settings, caplog
-):
+def test_jobs_lost_together_count_once_towards_type_quarantine(gateway, rows, settings, caplog):
     settings.PGBROKER = {"QUARANTINE_TYPE_AFTER_DEATHS": 2}
     queue = rows.queue()
     jobs = [rows.job(queue, JobState.RUNNING, lease_in=-1, attempt=1) for _ in range(5)]
@@ -110,7 +108,7 @@ def test_a_host_that_dies_with_many_jobs_of_a_type_counts_once_and_too_many_deat
     assert [record.event for record in caplog.records] == ["job_type.quarantined"]
 
 
-def test_jobs_come_back_whatever_an_operator_has_open_on_their_type(gateway, rival, rows, settings):
+def test_reclaim_does_not_wait_for_locked_job_type(gateway, rival, rows, settings):
     settings.PGBROKER = {"QUARANTINE_TYPE_AFTER_DEATHS": 2}
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
     gateway.connection.execute("set lock_timeout = '2s'")
@@ -121,7 +119,7 @@ def test_jobs_come_back_whatever_an_operator_has_open_on_their_type(gateway, riv
     assert rows.one("select death_count from pgbroker.job_type") == 0
 
 
-def test_deaths_that_lie_further_apart_than_the_window_do_not_add_up(gateway, rows, settings):
+def test_crashes_outside_window_do_not_add_up(gateway, rows, settings):
     settings.PGBROKER = {"QUARANTINE_TYPE_AFTER_DEATHS": 2}
     rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
     rows.run("update pgbroker.job_type set death_count = 1, deaths_since = now() - interval '61 min'")
@@ -130,7 +128,7 @@ def test_deaths_that_lie_further_apart_than_the_window_do_not_add_up(gateway, ro
     assert rows.one("select quarantined_at from pgbroker.job_type") is None
 
 
-def test_jobs_that_only_waited_in_a_worker_that_died_say_nothing_about_their_type(gateway, rows):
+def test_unstarted_jobs_do_not_count_as_crashes(gateway, rows):
     rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=1)
     rows.run("update pgbroker.job set started_at = null")
     Reclaimer().tick(gateway, batch=10)

@@ -1,4 +1,4 @@
-"""A new release of the zone database moves the next instants of schedules, once, when a process begins."""
+"""Test recomputing schedules' next run times at startup, in case the time zone database has changed."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -19,7 +19,7 @@ BEFORE = RIGHT - timedelta(hours=3)
 
 @pytest.fixture
 def schedules(broker_database: None, gateway: Gateway) -> list[Schedule]:
-    """One whose instant was worked out by rules that are no more, one that is right, one in UTC, one disabled."""
+    """Create four schedules: outdated by a time zone change, correct, in UTC, and disabled."""
     tenant = Tenant.objects.get(name="default")
     made = []
     for name, zone, next_run_at, is_enabled in (
@@ -40,7 +40,7 @@ def next_of(name: str) -> datetime | None:
     return Schedule.objects.get(name=name).next_run_at
 
 
-def test_what_the_rules_have_moved_gets_its_instant_and_all_else_stays(schedules, gateway):
+def test_only_outdated_enabled_schedules_are_updated(schedules, gateway):
     swept = Replanning().take_page(gateway, 100)
 
     assert swept.moved == 1
@@ -52,7 +52,7 @@ def test_what_the_rules_have_moved_gets_its_instant_and_all_else_stays(schedules
     assert next_of("disabled") == RIGHT + timedelta(hours=1)
 
 
-def test_pages_go_through_all_and_end(schedules, gateway):
+def test_pagination_covers_all_schedules_and_ends(schedules, gateway):
     pages = Replanning()
     moved = 0
     for _ in range(3):
@@ -62,7 +62,7 @@ def test_pages_go_through_all_and_end(schedules, gateway):
     assert moved == 1
 
 
-def test_a_schedule_that_has_gone_on_since_it_was_read_is_left_alone(schedules, gateway, monkeypatch):
+def test_schedule_advanced_concurrently_is_not_overwritten(schedules, gateway, monkeypatch):
     read = replanning.find_planned_schedules
 
     def read_and_go_on(*args):
@@ -76,7 +76,7 @@ def test_a_schedule_that_has_gone_on_since_it_was_read_is_left_alone(schedules, 
     assert next_of("moved") == RIGHT + timedelta(days=1)
 
 
-def test_the_scheduler_does_it_before_its_first_look(schedules, gateway):
+def test_scheduler_replans_on_its_first_tick(schedules, gateway):
     duty = Scheduler()
 
     assert duty.tick(gateway, 1000).has_more
@@ -84,7 +84,7 @@ def test_the_scheduler_does_it_before_its_first_look(schedules, gateway):
     assert not duty.tick(gateway, 1000).has_more
 
 
-def test_a_definition_that_no_python_can_read_stops_nothing(schedules, gateway):
+def test_unreadable_definition_does_not_stop_replanning(schedules, gateway):
     with connection.cursor() as cursor:
         cursor.execute(
             "update pgbroker.schedule set definition = jsonb_set(definition, '{arguments}', %s::jsonb)"

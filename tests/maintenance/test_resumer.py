@@ -1,4 +1,4 @@
-"""A pause that has an end is over then, by a duty."""
+"""Test Resumer, which resumes queues when their pause expires."""
 
 import logging
 
@@ -26,7 +26,7 @@ def paused():
     return set(Queue.objects.filter(paused_at__isnull=False).values_list("name", flat=True))
 
 
-def test_a_queue_whose_time_has_come_is_resumed_audited_and_announced_and_no_other(queues, gateway):
+def test_only_expired_pause_is_resumed_audited_and_woken(queues, gateway):
     swept = Resumer().tick(gateway, batch=10)
 
     assert (swept.moved, swept.has_more, swept.woken_queues) == (1, False, {"due"})
@@ -41,7 +41,7 @@ def test_a_queue_whose_time_has_come_is_resumed_audited_and_announced_and_no_oth
     assert Resumer().tick(gateway, batch=10).moved == 0
 
 
-def test_it_is_told_when_it_is_committed(queues, heard, caplog):
+def test_resume_is_logged_and_notified_after_commit(queues, heard, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         assert run_once(Resumer) == [DutyReport("resumer", 1)]
     [record] = [each for each in caplog.records if each.event == "queue.resumed"]
@@ -50,7 +50,7 @@ def test_it_is_told_when_it_is_committed(queues, heard, caplog):
 
 
 @pytest.mark.django_db(transaction=True)
-def test_a_pause_that_is_being_prolonged_is_left_to_who_does_it(queues, gateway):
+def test_pause_being_extended_is_not_resumed(queues, gateway):
     with transaction.atomic():
         pause_queue("due", actor="grace", reason="still down", until=3600)
         assert Resumer().tick(gateway, batch=10).moved == 0, "it neither waits nor resumes"
@@ -59,7 +59,7 @@ def test_a_pause_that_is_being_prolonged_is_left_to_who_does_it(queues, gateway)
 
 
 @pytest.mark.django_db(transaction=True)
-def test_of_a_duty_and_an_operator_one_resumes(queues, gateway, rival):
+def test_concurrent_ticks_resume_queue_once(queues, gateway, rival):
     with gateway.transaction():
         assert Resumer().tick(gateway, batch=10).moved == 1
         assert Resumer().tick(rival, batch=10).moved == 0

@@ -1,4 +1,4 @@
-"""Old history goes by whole partitions, without holding up those who make new history."""
+"""Test that retention drops old history partitions without blocking workers."""
 
 import json
 import threading
@@ -39,11 +39,11 @@ from generate_series(1, %s) as n, (select now() - %s * interval '1 day' as at) a
 
 @pytest.fixture
 def past(rows):
-    """Makes partitions of the past and fills them; what is left of them afterwards is dropped."""
+    """Yield a function that creates a past partition. Remaining ones are dropped at teardown."""
     made = []
 
     def make(parent, name, first_day, last_day):
-        """From ``first_day`` days ago to ``last_day`` days ago."""
+        """Create a partition from ``first_day`` days ago to ``last_day`` days ago."""
         made.append(name)
         bounds = [
             rows.one("select (date_trunc('day', now(), 'UTC') - %s * interval '24 hours')::text", day)
@@ -64,7 +64,7 @@ def exists(rows, name):
     return rows.one("select to_regclass(%s) is not null", f"pgbroker.{name}")
 
 
-def test_partitions_past_the_limit_go_with_their_rows_and_younger_ones_stay(gateway, rows, past):
+def test_only_partitions_past_retention_are_dropped(gateway, rows, past):
     old = [past(parent, f"{parent}_old", 120, 92) for parent in PARENTS]
     young = [past(parent, f"{parent}_young", 90, 85) for parent in PARENTS]
     rows.run(INSERT_EXECUTION, 5, 100)
@@ -80,7 +80,7 @@ def test_partitions_past_the_limit_go_with_their_rows_and_younger_ones_stay(gate
     assert Retention().tick(gateway, batch=10).moved == 0
 
 
-def test_far_off_partitions_go_and_open_ended_ones_stay(gateway, rows, past):
+def test_ancient_partitions_are_dropped_and_open_ended_future_one_is_kept(gateway, rows, past):
     past("execution", "execution_ancient", 400_000, 300_000)
     rows.run("create table pgbroker.execution_beginning partition of pgbroker.execution"
              " for values from (minvalue) to ('0900-01-01 BC')")  # fmt: skip
@@ -95,7 +95,7 @@ def test_far_off_partitions_go_and_open_ended_ones_stay(gateway, rows, past):
         rows.run("drop table if exists pgbroker.execution_beginning, pgbroker.execution_end")
 
 
-def test_dead_letters_never_go_by_age(gateway, rows):
+def test_dead_letters_are_never_deleted_by_age(gateway, rows):
     rows.run(INSERT_ARCHIVED, 13, 3, 4000)
 
     with override_settings(PGBROKER={"RETENTION_DAYS": 1}):
@@ -104,7 +104,7 @@ def test_dead_letters_never_go_by_age(gateway, rows):
     assert rows.one("select count(*) from pgbroker.archived_job_dead") == 3
 
 
-def test_without_a_limit_everything_stays(gateway, rows, past):
+def test_nothing_is_deleted_without_retention_limit(gateway, rows, past):
     past("execution", "execution_old", 4000, 3900)
     rows.run(INSERT_EXECUTION, 3, 5000)
 
@@ -115,7 +115,7 @@ def test_without_a_limit_everything_stays(gateway, rows, past):
     assert rows.one("select count(*) from pgbroker.execution_default") == 3
 
 
-def test_old_rows_of_a_default_partition_go_in_batches_and_young_ones_stay(gateway, rows):
+def test_old_rows_in_default_partition_are_deleted_in_batches(gateway, rows):
     rows.run(INSERT_EXECUTION, 5, 91)
     rows.run(INSERT_EXECUTION, 2, 60)
     rows.run(INSERT_ARCHIVED, 12, 2, 91)
@@ -127,7 +127,7 @@ def test_old_rows_of_a_default_partition_go_in_batches_and_young_ones_stay(gatew
     assert rows.one("select count(*) from pgbroker.archived_job_finished_default") == 0
 
 
-def test_a_long_past_goes_a_handful_of_partitions_at_a_time(gateway, rows, past):
+def test_tick_drops_limited_number_of_partitions(gateway, rows, past):
     for day in range(10):
         past("execution", f"execution_day{day}", 200 - day, 199 - day)
 
@@ -136,8 +136,8 @@ def test_a_long_past_goes_a_handful_of_partitions_at_a_time(gateway, rows, past)
     assert [(each.moved, each.has_more) for each in swept] == [(8, True), (2, False)]
 
 
-def test_a_reader_of_the_history_delays_retention_and_an_acknowledge_behind_it_goes_on_soon(gateway, rival, rows, past):
-    """The DETACH waits for the reader, the acknowledge for the DETACH: no longer than the lock timeout."""
+def test_reader_delays_retention_without_blocking_acknowledge_for_long(gateway, rival, rows, past):
+    """DETACH waits for the reader and the acknowledgement waits for DETACH, but only until the lock timeout."""
     past("execution", "execution_old", 120, 92)
     shop = Shop(rows)
     claim = shop.claim_one(rows.gateway)
@@ -158,20 +158,20 @@ def test_a_reader_of_the_history_delays_retention_and_an_acknowledge_behind_it_g
     assert len(shop.executions(claim.id)) == 1
 
 
-def test_who_reads_the_old_partition_by_its_name_holds_up_nobody_else(gateway, rival, rows, past):
-    """A vacuum at work, say: retention gives up before it locks the parent."""
+def test_locked_partition_fails_fast_without_locking_parent(gateway, rival, rows, past):
+    """If something like vacuum has locked the partition, retention gives up before it locks the parent table."""
     past("execution", "execution_old", 120, 92)
     with rival.transaction():
         rival.connection.execute("lock table pgbroker.execution_old in share update exclusive mode")
         with rows.gateway.transaction():
             rows.run(INSERT_EXECUTION, 1, 0)
-            # a wait for the parent would now last 200 ms and fail there; NOWAIT on the partition fails before
+            # Waiting for the parent would time out after 200 ms. NOWAIT on the partition fails first.
             with pytest.raises(psycopg.errors.LockNotAvailable, match="execution_old"):
                 Retention().tick(gateway, batch=10)
     assert Retention().tick(gateway, batch=10).moved == 1
 
 
-def test_acknowledges_at_full_speed_lose_nothing_while_partitions_go(gateway, rows, rival, past):
+def test_concurrent_acknowledgements_lose_nothing_while_partitions_drop(gateway, rows, rival, past):
     for day in range(4):
         for parent in PARENTS:
             past(parent, f"{parent}_day{day}", 200 - day, 199 - day)
@@ -225,7 +225,7 @@ def test_two_processes_drop_each_partition_once(gateway, rival, rows, past):
     assert sum(moved) <= 6
 
 
-def test_a_partition_that_cannot_go_keeps_no_other_one(gateway, rows, past):
+def test_undroppable_partition_does_not_block_others(gateway, rows, past):
     past("execution", "execution_viewed", 130, 120)
     past("execution", "execution_old", 120, 110)
     rows.run("create view pgbroker.my_report as select * from pgbroker.execution_viewed")
@@ -237,13 +237,13 @@ def test_a_partition_that_cannot_go_keeps_no_other_one(gateway, rows, past):
     assert "execution_viewed" in {each.name for each in list_partitions(gateway)}, "attached as before"
 
 
-def test_it_is_one_of_the_duties_of_workers_and_of_the_reaper():
+def test_retention_runs_in_workers_and_reaper():
     assert Retention in DUTIES
     assert Retention in REAPER_DUTIES
 
 
-def test_a_broker_left_running_for_a_year_keeps_a_bounded_history(gateway, rows):
-    """The duties as workers run them, while the clock of the broker goes on by weeks."""
+def test_history_stays_bounded_over_a_simulated_year(gateway, rows):
+    """Run the tasks as workers do, while the database clock advances four weeks at a time."""
     original = rows.one("select pg_get_functiondef('pgbroker.clock()'::regprocedure)")
     counts = []
     try:
@@ -255,7 +255,7 @@ def test_a_broker_left_running_for_a_year_keeps_a_bounded_history(gateway, rows)
             MaintenanceRunner("default", [Partitioner, Retention], threading.Event()).run_once()
             rows.run(INSERT_EXECUTION, 10, -7 * week)
             counts.append((len(list_partitions(gateway)), rows.one("select count(*) from pgbroker.execution")))
-        # in the default partition, as after a month without any worker
+        # No rows are left in the default partition, even with a month between runs.
         assert rows.one("select count(*) from pgbroker.execution_default") == 0
     finally:
         rows.run(original)
@@ -275,7 +275,7 @@ def retention(*arguments):
     return output.getvalue()
 
 
-def test_the_dry_run_shows_what_would_go_and_changes_nothing(rows, past):
+def test_dry_run_lists_partitions_and_changes_nothing(rows, past):
     past("execution", "execution_old", 120, 92)
     rows.run(INSERT_EXECUTION, 7, 100)
     rows.run("analyze pgbroker.execution_old")
@@ -294,7 +294,7 @@ def test_the_dry_run_shows_what_would_go_and_changes_nothing(rows, past):
     assert json.loads(retention("--dry-run", "--json", "--days", "400"))["partitions"] == []
 
 
-def test_the_command_drops_what_is_past_the_limit_and_says_so(rows, past):
+def test_command_drops_and_reports_old_partitions(rows, past):
     past("execution", "execution_old", 120, 92)
     rows.run(INSERT_ARCHIVED, 10, 2, 100)
 
@@ -308,7 +308,7 @@ def test_the_command_drops_what_is_past_the_limit_and_says_so(rows, past):
     assert "execution_old" not in again
 
 
-def test_the_command_says_what_to_do_when_somebody_reads_the_history(rows, rival, past):
+def test_command_suggests_doctor_when_history_is_locked(rows, rival, past):
     past("execution", "execution_old", 120, 92)
     with rival.transaction():
         rival.connection.execute("select count(*) from pgbroker.execution")
@@ -317,11 +317,11 @@ def test_the_command_says_what_to_do_when_somebody_reads_the_history(rows, rival
     assert exists(rows, "execution_old")
 
 
-def test_another_limit_is_only_shown():
+def test_days_option_requires_dry_run():
     with pytest.raises(CommandError, match="--dry-run"):
         retention("--days", "5")
 
 
-def test_the_command_says_when_history_is_kept_for_ever(broker_database):
+def test_command_reports_unlimited_retention(broker_database):
     with override_settings(PGBROKER={"RETENTION_DAYS": None}):
         assert "RETENTION_DAYS" in retention()

@@ -1,4 +1,4 @@
-"""The loop over duties: one process at a time, told after the commit, unimpressed by errors and lost servers."""
+"""Test MaintenanceRunner: locking, reporting after commit, error handling and reconnecting."""
 
 import logging
 import threading
@@ -26,7 +26,7 @@ class SmallExpirer(Expirer):
 
 
 class Counter(Duty):
-    """Counts its ticks."""
+    """Records its ticks."""
 
     name = "counter"
     interval_seconds = 0.02
@@ -62,22 +62,22 @@ def run_once(*duties):
 BACKEND = "select pid from pg_stat_activity where application_name = 'pgbroker maintenance drill'"
 
 
-def test_every_duty_has_a_lock_and_a_name_of_its_own():
+def test_every_task_has_unique_name_and_lock():
     assert len({duty_key(duty.name) for duty in DUTIES}) == len(DUTIES)
     assert set(SCHEDULER_DUTIES) | set(REAPER_DUTIES) == set(DUTIES)
 
 
-def test_all_duties_run_once_on_an_empty_database(gateway):
+def test_all_tasks_run_once_on_empty_database(gateway):
     assert [report.name for report in run_once(*DUTIES)] == [duty.name for duty in DUTIES]
 
 
-def test_a_duty_repeats_while_its_batches_come_back_full(gateway, rows):
+def test_task_repeats_while_batches_are_full(gateway, rows):
     for _ in range(5):
         rows.job(rows.queue(), expires_in=-1)
     assert run_once(SmallExpirer) == [DutyReport("expirer", 5)]
 
 
-def test_a_duty_that_another_process_is_in_is_skipped_until_that_one_is_done(rival, rows):
+def test_task_locked_by_another_process_is_skipped(rival, rows):
     job = rows.job(rows.queue(), expires_in=-1)
     with rival.transaction():
         assert try_duty_lock(rival, "expirer")
@@ -86,14 +86,14 @@ def test_a_duty_that_another_process_is_in_is_skipped_until_that_one_is_done(riv
     assert run_once(Expirer) == [DutyReport("expirer", 1)]
 
 
-def test_the_lock_of_one_duty_leaves_the_others_free(rival, rows):
+def test_task_lock_does_not_block_other_tasks(rival, rows):
     rows.job(rows.queue(), expires_in=-1)
     with rival.transaction():
         assert try_duty_lock(rival, "promoter")
         assert run_once(Expirer) == [DutyReport("expirer", 1)]
 
 
-def test_several_runners_at_once_do_the_work_of_one(rows):
+def test_concurrent_runners_process_each_job_once(rows):
     queue = rows.queue()
     jobs = [rows.job(queue, expires_in=-1) for _ in range(40)]
     with running(SmallExpirer), running(SmallExpirer), running(SmallExpirer):
@@ -101,7 +101,7 @@ def test_several_runners_at_once_do_the_work_of_one(rows):
     assert rows.one("select array_agg(id order by id) from pgbroker.archived_job") == jobs
 
 
-def test_a_woken_queue_is_announced_when_its_jobs_can_be_claimed(rows, heard):
+def test_woken_queue_is_notified_after_commit(rows, heard):
     job = rows.job(rows.queue("letters"), JobState.SCHEDULED, due_in=-1)
     run_once(Promoter)
     assert heard() == {"letters"}
@@ -121,7 +121,7 @@ class FailsToCommit(Duty):
         return Swept(2, reports=(lambda: self.told.append("done"),))
 
 
-def test_what_was_not_committed_is_not_told(broker_database):
+def test_reports_are_not_run_if_commit_fails(broker_database):
     with pytest.raises(psycopg.errors.UniqueViolation):
         run_once(FailsToCommit)
     assert FailsToCommit.told == []
@@ -136,11 +136,11 @@ class OwnTransactions(Duty):
         return Swept(int(gateway.connection.info.transaction_status == TransactionStatus.IDLE))
 
 
-def test_a_duty_that_commits_by_itself_is_given_no_transaction(broker_database):
+def test_task_that_manages_its_own_transactions_runs_outside_one(broker_database):
     assert run_once(OwnTransactions) == [DutyReport("own_transactions", 1)]
 
 
-def test_a_tick_that_moved_something_is_told_and_an_idle_one_is_not(rows, caplog):
+def test_only_ticks_that_did_work_are_logged(rows, caplog):
     rows.job(rows.queue(), expires_in=-1)
     with caplog.at_level(logging.INFO, "django_pgbroker"):
         run_once(Expirer)
@@ -159,7 +159,7 @@ class Broken(Duty):
         return Swept(gateway.connection.execute("select n from pgbroker.made_later").fetchone()[0])
 
 
-def test_a_failing_duty_backs_off_and_is_told_once_while_the_others_go_on(rows, caplog):
+def test_failing_task_is_logged_once_and_others_continue(rows, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"), running(Broken, Counter):
         wait_until(lambda: "maintenance.failed" in events(caplog), "the failure is told")
         seen = len(Counter.ticks)
@@ -180,7 +180,7 @@ class Buggy(Duty):
         raise ZeroDivisionError("a bug")
 
 
-def test_a_bug_in_a_duty_is_logged_with_its_traceback_and_ends_nothing(broker_database, caplog):
+def test_task_exception_is_logged_with_traceback_and_runner_continues(broker_database, caplog):
     with running(Buggy, Counter):
         wait_until(lambda: "maintenance.failed" in events(caplog), "the failure is told")
         seen = len(Counter.ticks)
@@ -189,7 +189,7 @@ def test_a_bug_in_a_duty_is_logged_with_its_traceback_and_ends_nothing(broker_da
 
 
 class Blocked(Duty):
-    """Waits for a lock on a queue row, and remembers its batches."""
+    """Waits for a lock on a queue row and records its batch sizes."""
 
     name = "blocked"
     interval_seconds = 0.02
@@ -205,7 +205,7 @@ class Blocked(Duty):
         return Swept(0)
 
 
-def test_after_a_lock_time_out_the_batch_is_halved_and_grows_back_slowly(rival, rows):
+def test_lock_timeout_halves_batch_which_grows_back_slowly(rival, rows):
     rows.queue()
     with ExitStack() as stack:
         with rival.transaction():
@@ -228,14 +228,14 @@ class Insatiable(Duty):
         return Swept(batch, has_more=True)
 
 
-def test_a_duty_that_is_never_done_leaves_the_others_their_turn(broker_database):
+def test_task_with_endless_work_does_not_starve_others(broker_database):
     with running(Insatiable, Counter):
         wait_until(lambda: Insatiable.ticks > 20, "it is at work")
         seen = len(Counter.ticks)
         wait_until(lambda: len(Counter.ticks) > seen, "the other duty ticks")
 
 
-def test_a_connection_that_was_cut_is_opened_again(rows, caplog):
+def test_runner_reconnects_after_connection_loss(rows, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"), running(Counter):
         wait_until(lambda: rows.one(BACKEND), "the runner is connected")
         rows.run(f"select pg_terminate_backend(pid, 5000) from ({BACKEND}) as victim")
@@ -245,7 +245,7 @@ def test_a_connection_that_was_cut_is_opened_again(rows, caplog):
 
 @contextmanager
 def database_closed(rows) -> Iterator[None]:
-    """Nobody can connect to the test database; those who are connected stay, but for the runner."""
+    """Reject new connections to the test database and terminate the runner's connection."""
     params = connections["default"].get_connection_params()
     keys = ("host", "port", "user", "password")
     options = {key: params[key] for key in keys if params.get(key)}
@@ -259,7 +259,7 @@ def database_closed(rows) -> Iterator[None]:
             elsewhere.execute(f'alter database "{name}" allow_connections true')
 
 
-def test_a_database_that_is_away_is_told_once_and_tried_again_without_a_busy_loop(rows, caplog, monkeypatch):
+def test_outage_is_logged_once_and_reconnects_back_off(rows, caplog, monkeypatch):
     tries, waits = [], []
     with caplog.at_level(logging.INFO, "django_pgbroker"), running(Counter) as runner:
         draw_wait = runner._reconnect.next_seconds
@@ -280,7 +280,7 @@ def test_a_database_that_is_away_is_told_once_and_tried_again_without_a_busy_loo
     assert tries[3] >= 0.4
 
 
-def test_a_stop_ends_a_runner_that_waits_for_its_next_tick(rows):
+def test_stop_interrupts_wait_for_next_tick(rows):
     class Rare(Counter):
         interval_seconds = 3600
 
@@ -288,7 +288,7 @@ def test_a_stop_ends_a_runner_that_waits_for_its_next_tick(rows):
         wait_until(lambda: Rare.ticks, "the first tick")
     assert len(Rare.ticks) == 1
     wait_until(lambda: rows.one(BACKEND) is None, "the connection is closed")
-    # the runner is still at hand, so it closed its connection and the garbage collector did not
+    # The runner is still referenced, so the garbage collector can't have closed its connection.
     assert runner.join()
 
 
@@ -301,7 +301,7 @@ class Stuck(Duty):
         return Swept(0)
 
 
-def test_a_stop_cancels_a_statement_that_holds_it_up_and_logs_no_failure(rows, caplog):
+def test_stop_cancels_running_statement_without_logging_failure(rows, caplog):
     with running(Stuck):
         wait_until(lambda: rows.one(f"{BACKEND} and query like '%%pg_sleep%%' and state = 'active'"), "it sleeps")
     assert events(caplog) == []

@@ -1,4 +1,4 @@
-"""The figures in the queue rows."""
+"""Test sampling job counts and the oldest pending time into the queue rows."""
 
 from datetime import timedelta
 
@@ -38,7 +38,7 @@ def test_each_state_is_counted_under_its_own_queue(gateway, rows):
     assert figures(rows, empty) == (0, 0, 0, 0, 0)
 
 
-def test_the_oldest_pending_time_is_that_of_the_row_that_waits_longest_whatever_its_priority(gateway, rows):
+def test_oldest_pending_time_ignores_priority(gateway, rows):
     queue = rows.queue()
     rows.job(queue, due_in=-600, priority=-50)
     rows.job(queue, due_in=-10, priority=50)
@@ -74,7 +74,7 @@ def test_a_fresh_sample_is_not_taken_again(gateway, rows):
     assert figures(rows, queue)[0] == 1
 
 
-def test_a_queue_that_an_operator_holds_is_skipped_and_not_waited_for(gateway, rival, rows):
+def test_locked_queue_is_skipped_without_waiting(gateway, rival, rows):
     held, free = rows.queue("held"), rows.queue("free")
     rows.job(held)
     rows.job(free)

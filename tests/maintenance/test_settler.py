@@ -1,4 +1,4 @@
-"""The settler tells what nobody else has told, ends waits that took too long, and passes by what others hold."""
+"""Test the maintenance task that updates dependents of finished parents and enforces dependency deadlines."""
 
 import pytest
 from django.db import transaction
@@ -24,7 +24,7 @@ def tick(gateway, duty, batch=100):
         return duty.tick(gateway, batch)
 
 
-def test_it_cancels_releases_and_holds_and_names_the_queues_to_wake(gateway, flow):
+def test_tick_applies_failure_policies_and_returns_queues_to_wake(gateway, flow):
     parent = flow.job()
     cancelled, released, held = (flow.child(parent, on_failure=policy) for policy in OnFailure)
     flow.kill(parent)
@@ -35,14 +35,14 @@ def test_it_cancels_releases_and_holds_and_names_the_queues_to_wake(gateway, flo
     assert flow.states(cancelled, released, held) == [JobState.CANCELLED, JobState.PENDING, JobState.BLOCKED]
 
 
-def test_it_ends_waits_whose_deadline_has_passed(gateway, flow):
+def test_job_is_cancelled_when_dependency_deadline_passes(gateway, flow):
     child = flow.job()
     flow.edge(child, signal="s", deadline_in=-1)
     assert tick(gateway, Settler()).moved == 1
     assert flow.state(child) is JobState.CANCELLED
 
 
-def test_it_comes_again_at_once_until_a_chain_is_told_to_its_end(gateway, flow):
+def test_has_more_is_set_until_whole_chain_is_cancelled(gateway, flow):
     chain = [flow.job()]
     for _ in range(5):
         chain.append(flow.child(chain[-1]))
@@ -54,13 +54,13 @@ def test_it_comes_again_at_once_until_a_chain_is_told_to_its_end(gateway, flow):
     assert set(flow.states(*chain[1:])) == {JobState.CANCELLED}
 
 
-def test_it_has_nothing_to_do_on_an_idle_database(gateway, flow):
+def test_tick_does_nothing_on_idle_database(gateway, flow):
     assert flow.queue
     swept = tick(gateway, Settler())
     assert (swept.moved, swept.has_more) == (0, False)
 
 
-def test_a_batch_that_others_hold_does_not_keep_what_is_behind_it(gateway, rival, flow):
+def test_locked_batch_does_not_block_later_batches(gateway, rival, flow):
     parents = [flow.job() for _ in range(4)]
     children = [flow.child(parent) for parent in parents]
     for parent in parents:
@@ -77,7 +77,7 @@ def test_a_batch_that_others_hold_does_not_keep_what_is_behind_it(gateway, rival
 
 
 @pytest.mark.parametrize("policy", OnFailure)
-def test_deadlines_of_jobs_that_have_ended_do_not_hide_those_of_jobs_that_wait(gateway, flow, policy):
+def test_deadlines_of_finished_jobs_do_not_hide_those_of_blocked_jobs(gateway, flow, policy):
     ended, waiting = [flow.job() for _ in range(3)], flow.job()
     for job_id in ended:
         flow.edge(job_id, signal="s", deadline_in=-60, on_failure=policy)
@@ -94,7 +94,7 @@ def test_deadlines_of_jobs_that_have_ended_do_not_hide_those_of_jobs_that_wait(g
 
 
 @pytest.mark.parametrize("is_under_way", [False, True])
-def test_a_deadline_that_passed_while_its_job_was_cancelled_counts_when_that_is_revived(gateway, flow, is_under_way):
+def test_deadline_missed_while_cancelled_applies_after_restore(gateway, flow, is_under_way):
     parent = flow.job()
     child = flow.child(parent)
     flow.edge(child, signal="s", deadline_in=3600, on_failure=OnFailure.HOLD)
@@ -115,7 +115,7 @@ def test_a_deadline_that_passed_while_its_job_was_cancelled_counts_when_that_is_
 
 
 @pytest.mark.parametrize("kind", ["job", "group"])
-def test_a_deadline_does_not_overtake_the_news_of_what_was_completed_in_time(gateway, flow, kind):
+def test_deadline_does_not_fail_dependency_that_completed_in_time(gateway, flow, kind):
     group = flow.group()
     parent = flow.member(group)
     children = [flow.job() for _ in range(5)]

@@ -1,4 +1,4 @@
-"""Counters by minute live for seven days."""
+"""Test that per-minute statistics are deleted after seven days."""
 
 from django_pgbroker.maintenance.stat_pruner import StatPruner
 
@@ -12,7 +12,7 @@ def add_minutes(rows, days_old, count):
     )
 
 
-def test_counters_older_than_seven_days_go_in_batches_and_younger_ones_stay(gateway, rows):
+def test_stats_older_than_seven_days_are_deleted_in_batches(gateway, rows):
     add_minutes(rows, days_old=7, count=5)
     add_minutes(rows, days_old=6, count=3)
 
@@ -22,7 +22,7 @@ def test_counters_older_than_seven_days_go_in_batches_and_younger_ones_stay(gate
     assert rows.one("select count(*) from pgbroker.stat_minute") == 3
 
 
-def test_counters_that_somebody_holds_are_skipped(gateway, rival, rows):
+def test_locked_stats_are_skipped(gateway, rival, rows):
     add_minutes(rows, days_old=8, count=2)
     with rival.transaction():
         rival.connection.execute("select 1 from pgbroker.stat_minute order by minute limit 1 for update")

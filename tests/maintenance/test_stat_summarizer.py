@@ -1,4 +1,4 @@
-"""The charts show the same figures before, during and after summarizing."""
+"""Test that charts show the same figures before, during and after statistics are summarized."""
 
 import random
 import threading

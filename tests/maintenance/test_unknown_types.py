@@ -1,4 +1,4 @@
-"""Jobs of a type that no worker knows stand aside until one does."""
+"""Test parking jobs whose type no worker knows, and unparking them when a worker does."""
 
 import logging
 
@@ -9,7 +9,7 @@ from django_pgbroker.store.unknown_types import park_unknown_jobs
 from tests.maintenance.connections import stopped_in_mid_statement
 
 
-def test_a_pending_job_of_an_unknown_type_is_parked_with_its_reason_and_known_ones_stay(gateway, rows):
+def test_only_jobs_of_unknown_type_are_parked(gateway, rows):
     queue, known, unknown = rows.queue(), rows.job_type("a.known"), rows.job_type("a.unknown")
     rows.worker(knows=[known])
     stays, goes = rows.job(queue, job_type_id=known), rows.job(queue, job_type_id=unknown)
@@ -21,14 +21,14 @@ def test_a_pending_job_of_an_unknown_type_is_parked_with_its_reason_and_known_on
     assert rows.one("select parked_reason from pgbroker.job where id = %s", goes) == ParkedReason.UNKNOWN_TYPE
 
 
-def test_nothing_is_parked_while_no_worker_lives(gateway, rows):
+def test_nothing_is_parked_without_live_workers(gateway, rows):
     job = rows.job(rows.queue())
     rows.worker(knows=[], stopped_for=3600)
     assert UnknownTypes().tick(gateway, batch=10).moved == 0
     assert rows.state_of(job) is JobState.PENDING
 
 
-def test_a_restart_of_the_workers_that_know_a_type_parks_nothing_for_a_minute(gateway, rows):
+def test_type_stays_known_for_a_minute_after_its_worker_stops(gateway, rows):
     job_type = rows.job_type()
     job = rows.job(rows.queue(), job_type_id=job_type)
     rows.worker(knows=[])
@@ -41,7 +41,7 @@ def test_a_restart_of_the_workers_that_know_a_type_parks_nothing_for_a_minute(ga
     assert rows.state_of(job) is JobState.PARKED
 
 
-def test_a_type_that_the_code_has_is_not_parked_because_every_worker_leaves_it_out(gateway, rows):
+def test_declared_type_is_not_parked_even_if_no_worker_serves_it(gateway, rows):
     job = rows.job(rows.queue(), job_type_id=rows.job_type("tests.left_out"))
     rows.worker(knows=[])
     declared = registry.register(JobType("tests.left_out", lambda: 1))
@@ -53,7 +53,7 @@ def test_a_type_that_the_code_has_is_not_parked_because_every_worker_leaves_it_o
     assert UnknownTypes().tick(gateway, batch=10).moved == 1
 
 
-def test_a_worker_that_knows_the_type_wakes_its_jobs_with_their_place_and_their_queue_is_named(gateway, rows):
+def test_jobs_are_unparked_in_place_when_a_worker_knows_their_type(gateway, rows):
     queue, job_type = rows.queue("letters"), rows.job_type()
     job = rows.job(queue, job_type_id=job_type)
     rows.worker(knows=[])
@@ -70,7 +70,7 @@ def test_a_worker_that_knows_the_type_wakes_its_jobs_with_their_place_and_their_
     ).fetchone() == (order, None, None)
 
 
-def test_jobs_that_are_parked_for_another_reason_are_not_woken(gateway, rows):
+def test_jobs_parked_for_another_reason_are_not_unparked(gateway, rows):
     job_type = rows.job_type()
     job = rows.job(rows.queue(), JobState.PARKED, job_type_id=job_type)
     rows.run("update pgbroker.job set parked_on = %s, parked_reason = %s", job_type, ParkedReason.LIMIT)
@@ -79,7 +79,7 @@ def test_jobs_that_are_parked_for_another_reason_are_not_woken(gateway, rows):
     assert rows.state_of(job) is JobState.PARKED
 
 
-def test_unknown_jobs_are_found_behind_a_full_batch_of_themselves(gateway, rows):
+def test_unknown_jobs_are_parked_in_batches(gateway, rows):
     queue, unknown = rows.queue(), rows.job_type("a.unknown")
     rows.worker(knows=[])
     for _ in range(5):
@@ -88,7 +88,7 @@ def test_unknown_jobs_are_found_behind_a_full_batch_of_themselves(gateway, rows)
     assert [(each.moved, each.has_more) for each in swept] == [(2, True), (2, True), (1, False)]
 
 
-def test_a_job_that_a_claim_holds_is_not_parked_and_not_waited_for(gateway, rival, rows):
+def test_job_being_claimed_is_skipped_without_waiting(gateway, rival, rows):
     job = rows.job(rows.queue())
     rows.worker(knows=[])
     gateway.connection.execute("set lock_timeout = '100ms'")
@@ -101,17 +101,17 @@ def test_a_job_that_a_claim_holds_is_not_parked_and_not_waited_for(gateway, riva
     assert rows.state_of(job) is JobState.RUNNING
 
 
-def test_a_job_that_was_claimed_after_the_snapshot_of_the_parking_keeps_running(gateway, rows):
+def test_job_claimed_after_snapshot_is_not_parked(gateway, rows):
     job = rows.job(rows.queue())
     rows.worker(knows=[])
-    rows.worker(stopped_for=3600)  # the statement asks the clock about stopped workers only
+    rows.worker(stopped_for=3600)  # the statement only reads the clock for stopped workers
     with stopped_in_mid_statement(rows, lambda: park_unknown_jobs(gateway, batch=10)) as answers:
         rows.run("update pgbroker.job set state = 1, lease_token = 1, lease_expires_at = now() where id = %s", job)
     assert answers == [[]]
     assert rows.state_of(job) is JobState.RUNNING
 
 
-def test_people_are_told_the_type_and_what_to_do(gateway, rows, caplog):
+def test_parking_logs_warning_with_job_type_and_count(gateway, rows, caplog):
     rows.worker(knows=[])
     rows.job(rows.queue(), job_type_id=rows.job_type("a.unknown"))
     swept = UnknownTypes().tick(gateway, batch=10)

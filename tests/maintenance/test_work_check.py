@@ -1,4 +1,7 @@
-"""Idle maintenance shares one check for work. ``tests/fixtures/hidden_work.py`` checks it in the tests of each task."""
+"""Test the shared check that lets idle maintenance skip its tasks.
+
+``tests/fixtures/hidden_work.py`` also verifies the check in each task's own tests.
+"""
 
 import threading
 from datetime import timedelta

@@ -1,4 +1,4 @@
-"""Edges, names, signals and groups go with the history of their jobs, and never before."""
+"""Test pruning dependencies, names, signals, run groups and occurrences once their jobs' history is gone."""
 
 import pytest
 
@@ -16,7 +16,7 @@ def flow(rows) -> Workflow:
 
 @pytest.fixture
 def aged(flow, settings):
-    """A job with an edge, a name and a group, and a signal: all older than the history."""
+    """Create a signal and a job with a dependency, a name and a group, all older than the retention period."""
     settings.PGBROKER = {"RETENTION_DAYS": 30}
     group = flow.group()
     parent = flow.job()
@@ -49,14 +49,14 @@ def left(flow):
     return [flow.rows.one(f"select count(*) from pgbroker.{table}") for table in TABLES]
 
 
-def test_all_of_a_job_goes_when_its_history_is_gone(gateway, flow, aged):
+def test_all_rows_are_pruned_once_job_is_deleted(gateway, flow, aged):
     flow.rows.run("delete from pgbroker.job where id = %s", aged)
     assert prune(gateway) == 4
     assert left(flow) == [0, 0, 0, 0]
 
 
 @pytest.mark.parametrize("is_archived", [False, True])
-def test_nothing_but_the_signal_goes_while_the_job_lives_or_is_in_the_history(gateway, flow, aged, is_archived):
+def test_only_signal_is_pruned_while_job_exists(gateway, flow, aged, is_archived):
     if is_archived:
         flow.end(aged, JobState.DEAD)
         flow.rows.run("delete from pgbroker.run_group_delta")
@@ -64,7 +64,7 @@ def test_nothing_but_the_signal_goes_while_the_job_lives_or_is_in_the_history(ga
     assert left(flow) == [1, 1, 0, 1]
 
 
-def test_what_is_young_stays(gateway, flow, aged):
+def test_recent_rows_are_kept(gateway, flow, aged):
     flow.rows.run("delete from pgbroker.job where id = %s", aged)
     flow.rows.run("update pgbroker.job_dependency set created_at = now()")
     flow.rows.run("update pgbroker.run_group set created_at = now(), ended_at = now()")
@@ -74,7 +74,7 @@ def test_what_is_young_stays(gateway, flow, aged):
     assert left(flow) == [1, 1, 1, 1]
 
 
-def test_a_group_stays_while_somebody_waits_for_it_or_it_holds_another(gateway, flow, aged):
+def test_group_with_dependents_or_nested_groups_is_kept(gateway, flow, aged):
     flow.rows.run("delete from pgbroker.job where id = %s", aged)
     outer = flow.rows.one("select id from pgbroker.run_group")
     flow.edge(flow.job(), group=outer)
@@ -87,7 +87,7 @@ def test_a_group_stays_while_somebody_waits_for_it_or_it_holds_another(gateway, 
     assert left(flow)[3] == 2
 
 
-def test_a_long_past_goes_in_windows(gateway, flow, aged):
+def test_pruning_works_in_batches(gateway, flow, aged):
     flow.rows.run("delete from pgbroker.job where id = %s", aged)
     for number in range(7):
         flow.rows.run(
@@ -98,7 +98,7 @@ def test_a_long_past_goes_in_windows(gateway, flow, aged):
     assert left(flow) == [0, 0, 0, 0]
 
 
-def test_without_a_retention_nothing_goes(gateway, flow, aged, settings):
+def test_nothing_is_pruned_without_retention_limit(gateway, flow, aged, settings):
     settings.PGBROKER = {"RETENTION_DAYS": None}
     flow.rows.run("delete from pgbroker.job where id = %s", aged)
     assert prune(gateway) == 0
@@ -106,7 +106,7 @@ def test_without_a_retention_nothing_goes(gateway, flow, aged, settings):
 
 @pytest.fixture
 def schedule(flow, settings):
-    """Adds occurrences, of which the first is number 0, an hour after each other; all were made long ago."""
+    """Return a function that adds a schedule's nth hourly occurrence, created 31 days ago by default."""
     settings.PGBROKER = {"RETENTION_DAYS": 30}
     schedule_id = flow.rows.one(
         "insert into pgbroker.schedule (tenant_id, name, definition, counts_from)"
@@ -132,7 +132,7 @@ def numbers_left(flow):
 
 
 @pytest.mark.parametrize("batch", [7, 100])
-def test_the_last_twenty_occurrences_of_a_schedule_stay(gateway, flow, schedule, batch):
+def test_last_twenty_occurrences_are_kept(gateway, flow, schedule, batch):
     for number in range(25):
         schedule(number)
     assert prune(gateway, batch) == 5
@@ -140,7 +140,7 @@ def test_the_last_twenty_occurrences_of_a_schedule_stay(gateway, flow, schedule,
     assert prune(gateway, batch) == 0
 
 
-def test_young_occurrences_stay_however_many_there_are(gateway, flow, schedule):
+def test_recent_occurrences_are_always_kept(gateway, flow, schedule):
     schedule(0)
     for number in range(1, 25):
         schedule(number, made="29 days")
@@ -148,7 +148,7 @@ def test_young_occurrences_stay_however_many_there_are(gateway, flow, schedule):
     assert numbers_left(flow) == list(range(1, 25))
 
 
-def test_an_occurrence_stays_while_its_job_or_its_run_group_has_not_ended(gateway, flow, schedule):
+def test_occurrence_is_kept_until_its_job_or_group_finishes(gateway, flow, schedule):
     ended = flow.end(flow.job())
     over = flow.group("over")
     flow.rows.run("update pgbroker.run_group set ended_at = now() where id = %s", over)
@@ -162,7 +162,7 @@ def test_an_occurrence_stays_while_its_job_or_its_run_group_has_not_ended(gatewa
     assert numbers_left(flow) == [0, 2, *range(4, 24)]
 
 
-def test_of_a_deleted_schedule_no_old_occurrence_stays(gateway, flow, schedule):
+def test_all_old_occurrences_of_deleted_schedule_are_pruned(gateway, flow, schedule):
     for number in range(3):
         schedule(number)
     schedule(3, made="29 days")

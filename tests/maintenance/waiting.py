@@ -1,14 +1,14 @@
-"""Wait for a condition, never for a time."""
+"""Poll for a condition instead of sleeping for a fixed time."""
 
 import time
 from collections.abc import Callable
 
 
 def wait_until(is_reached: Callable[[], object], what: str, seconds: float = 60) -> None:
-    """Return when the condition is true.
+    """Block until the condition is true.
 
     Raises:
-        AssertionError: it was not within ``seconds``.
+        AssertionError: The condition wasn't true within ``seconds``.
     """
     deadline = time.monotonic() + seconds
     pause = 0.01

@@ -1,1 +1,1 @@
-"""Tests of the statements: their headers, their plans, and what they do against rivals on connections of their own."""
+"""Tests for the SQL statements: headers, query plans, behavior and races between connections."""

@@ -1,4 +1,4 @@
-"""What the tests of the statements have at hand: three connections, rows, and a clock that can be held or moved."""
+"""Fixtures for the store tests: connections, row builders, and a database clock that can pause or move."""
 
 from collections.abc import Callable, Iterator
 
@@ -21,13 +21,13 @@ __all__ = ["gateway", "rival", "rows"]
 
 @pytest.fixture
 def shop(rows: Rows) -> Shop:
-    """A queue and a job type, and jobs in them."""
+    """A helper that creates and reads jobs of one queue and job type."""
     return Shop(rows)
 
 
 @pytest.fixture
 def gate(rows: Rows) -> Iterator[Gate]:
-    """Holds a statement in mid-execution, after it has taken its snapshot."""
+    """A helper that pauses a statement after it has taken its snapshot."""
     made = Gate(rows)
     yield made
     made.remove()
@@ -35,7 +35,7 @@ def gate(rows: Rows) -> Iterator[Gate]:
 
 @pytest.fixture
 def move_clock(rows: Rows) -> Iterator[Callable[..., None]]:
-    """Moves the broker's clock by an interval."""
+    """Yield a function that shifts ``pgbroker.clock()`` by an interval, and optionally freezes it."""
     original = rows.one("select pg_get_functiondef('pgbroker.clock()'::regprocedure)")
 
     started_at = rows.one("select now()")
@@ -53,7 +53,7 @@ def move_clock(rows: Rows) -> Iterator[Callable[..., None]]:
 
 @pytest.fixture
 def rivals(broker_database: None) -> Iterator[list[Gateway]]:
-    """Four processes beside each other."""
+    """Four separate connections, to simulate concurrent processes."""
     opened = [open_gateway("default", f"test rival {number}") for number in range(4)]
     yield opened
     for each in opened:
@@ -62,7 +62,7 @@ def rivals(broker_database: None) -> Iterator[list[Gateway]]:
 
 @pytest.fixture
 def session(rows: Rows) -> Iterator[Session]:
-    """What a connected worker knows and holds."""
+    """A connected worker session."""
     name = "test worker"
     options = WorkerOptions(queues=(QueueShare("default"),), name=name)
     gateway = open_gateway("default", f"worker {name}")
@@ -72,7 +72,7 @@ def session(rows: Rows) -> Iterator[Session]:
 
 
 def send_receipt(order_id: int) -> None:
-    """The handler behind the jobs of these tests; nothing here runs it."""
+    """The handler of the test job type. These tests never run it."""
 
 
 job_type = JobType("shop.send_receipt", send_receipt)

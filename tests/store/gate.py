@@ -1,4 +1,4 @@
-"""Hold one connection's statement in mid-execution: after its snapshot, before it locks rows."""
+"""Pause a statement during execution, after it takes its snapshot and before it locks rows."""
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -11,7 +11,7 @@ from tests.maintenance.waiting import wait_until
 
 _LOCK = 20_261_130
 
-# Volatile, so that the planner does not call it: the wait is in the execution, whose snapshot has been taken by then.
+# The function is volatile so that the planner doesn't call it. It blocks during execution, after the snapshot is taken.
 _WAITING_CLOCK = f"""
 create or replace function pgbroker.clock() returns timestamptz language plpgsql volatile as $$
 begin
@@ -24,10 +24,10 @@ end $$
 
 
 class Gate:
-    """Replaces the broker's clock by one at which chosen connections wait.
+    """Replaces ``pgbroker.clock()`` with a version that blocks selected connections.
 
     Args:
-        rows: a connection that is not to be held.
+        rows: The controlling connection, which must not be one that gets paused.
     """
 
     def __init__(self, rows: Rows) -> None:
@@ -37,9 +37,9 @@ class Gate:
 
     @contextmanager
     def held(self, gateway: Gateway, call: Callable[[], Any]) -> Iterator[Future[Any]]:
-        """Run ``call`` in a thread, and the block while its statement on ``gateway`` waits; then let it go on.
+        """Run ``call`` in a thread and pause its statement on ``gateway`` for the duration of the block.
 
-        The future is done after the block.
+        The yielded future is done when the block exits.
         """
         backend = gateway.connection.info.backend_pid
         gateway.connection.execute("select set_config('pgbroker_test.gate', 'shut', false)")
@@ -57,7 +57,7 @@ class Gate:
             gateway.connection.execute("select set_config('pgbroker_test.gate', '', false)")
 
     def remove(self) -> None:
-        """The clock as it was."""
+        """Restore the original clock function."""
         self.rows.run(self._original)
 
     def _is_waiting(self, backend: int) -> bool:

@@ -1,4 +1,4 @@
-"""Jobs of one queue and one type, and what becomes of them, for the tests of the statements."""
+"""Helpers that create jobs, claim them and read their rows, for the store tests."""
 
 from typing import Any
 
@@ -10,7 +10,7 @@ from tests.maintenance.rows import Rows
 
 ERROR = ErrorRecord("builtins.ValueError", 'no "such" order \\ {7}', "Traceback …\nValueError", -42)
 
-#: Every outcome with a next state that it may have, as the verdicts of a worker pair them.
+#: The (outcome, next state) pairs that a worker can report.
 OUTCOMES = [
     (Outcome.RELEASED, JobState.PENDING),
     (Outcome.COMPLETED, JobState.COMPLETED),
@@ -28,7 +28,7 @@ OUTCOMES = [
 
 
 class Shop:
-    """One queue, one job type, and rows read back."""
+    """Creates, claims and reads jobs of one queue and job type."""
 
     def __init__(self, rows: Rows) -> None:
         self.rows = rows
@@ -39,7 +39,7 @@ class Shop:
         return self.rows.job(self.queue, state, job_type_id=self.job_type, **options)
 
     def fill(self, count: int, state: JobState = JobState.PENDING, *, spread_seconds: float = 0.001) -> None:
-        """Many jobs at once, each due a little after the one before it, all in the past."""
+        """Insert ``count`` jobs, due ``spread_seconds`` apart and all in the past."""
         self.rows.run(
             """
             with new as (
@@ -66,18 +66,18 @@ class Shop:
         return claim
 
     def lapse(self, *claims: ClaimedJob) -> None:
-        """The leases of these claims are over."""
+        """Expire the leases of these claims."""
         self.rows.run(
             "update pgbroker.job set lease_expires_at = now() - interval '1 s' where id = any(%s)",
             [claim.id for claim in claims],
         )
 
     def live(self, job_id: int) -> dict[str, Any]:
-        """The row in the live table; empty when there is none."""
+        """Return the job's row in the live table, or an empty dict."""
         return self._read("select to_jsonb(job) from pgbroker.job where id = %s", job_id)
 
     def archived(self, job_id: int) -> dict[str, Any]:
-        """The row in the archive; empty when there is none."""
+        """Return the job's row in the archive, or an empty dict."""
         return self._read("select to_jsonb(row) from pgbroker.archived_job as row where id = %s", job_id)
 
     def executions(self, job_id: int) -> list[dict[str, Any]]:
@@ -90,7 +90,7 @@ class Shop:
         return dict(self.rows.one(text, job_id) or {})
 
     def everything(self) -> list[Any]:
-        """All rows that a claim's end could write, to see that nothing has changed."""
+        """Return all rows that finishing a claim could write, to check that nothing has changed."""
         tables = (
             "job",
             "job_payload",
@@ -108,7 +108,7 @@ class Shop:
 
 
 def verdict(claim: ClaimedJob, outcome: Outcome, next_state: JobState, **fields: Any) -> Verdict:
-    """The verdict of a worker; a failure carries an error, a result is stored with a completion."""
+    """Build an execution result for the claim. Failures and timeouts include an error."""
     given: dict[str, Any] = {"delay_seconds": 30.0 if next_state is JobState.SCHEDULED else 0.0}
     if outcome in {Outcome.FAILED, Outcome.TIMED_OUT}:
         given["error"] = ERROR

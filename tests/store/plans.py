@@ -1,4 +1,4 @@
-"""Ask PostgreSQL how it runs a statement: EXPLAIN of the prepared text on a connection of the broker's own."""
+"""Run EXPLAIN ANALYZE on prepared statements and summarize the plans."""
 
 import re
 from collections.abc import Iterator, Mapping
@@ -12,20 +12,20 @@ from django_pgbroker.store.statement import statement
 
 _PLACEHOLDER = re.compile(r"%\((\w+)\)s")
 
-#: Tables that hold as many rows as there are jobs: no statement of the hot path reads one from end to end.
+#: Tables that grow with the number of jobs. Hot-path statements must not scan them sequentially.
 LARGE = {"job", "job_payload", "archived_job", "execution", "job_dependency"}
 
 
 @dataclass
 class Plan:
-    """What was seen of one execution.
+    """A summary of one executed plan.
 
     Args:
-        indexes: that were used, those of partitions under the name of their table's.
-        read_whole: large tables that were scanned from end to end.
-        sorted_rows: the most rows that a sort had before it.
-        rows: rows that scans of a table touched, filtered ones included.
-        blocks: that were read of tables and indexes; no other number has what an index was searched through for.
+        indexes: The indexes used. Partition indexes are listed under their parent table's name.
+        read_whole: The large tables that were scanned sequentially.
+        sorted_rows: The largest number of input rows of any sort.
+        rows: The number of rows scanned per table, including rows removed by filters.
+        blocks: The table and index blocks read. This is the only number that shows how much of an index was searched.
     """
 
     text: str
@@ -37,25 +37,25 @@ class Plan:
 
 
 def prepare(gateway: Gateway, name: str) -> None:
-    """Prepare the statement on the server under its own name, its parameters typed by the text."""
+    """Prepare the statement on the server under its own name. Parameter types are inferred from the SQL."""
     order = _order(name)
     text = _PLACEHOLDER.sub(lambda found: f"${order.index(found[1]) + 1}", statement(name).text)
     gateway.connection.execute(f"prepare {name} as {text}", prepare=False)
 
 
 def explain_prepared(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
-    """Run the prepared statement once in a transaction that is rolled back, and say what the planner did."""
+    """Run an already prepared statement, roll it back and return its plan."""
     with gateway.connection.transaction(force_rollback=True):
         return run_and_explain(gateway, name, params)
 
 
 def explain(gateway: Gateway, name: str, params: Mapping[str, Any]) -> Plan:
-    """Plan the statement now, run it in a transaction that is rolled back, and say what the planner did.
+    """Prepare and run a statement, roll it back and return its plan.
 
     Args:
-        gateway: its session settings count; ``plan_cache_mode`` says whether the plan is generic.
-        name: of the statement.
-        params: all of them.
+        gateway: The connection. Its session settings apply, including ``plan_cache_mode``.
+        name: The statement's name.
+        params: All of the statement's parameters.
     """
     with gateway.connection.transaction(force_rollback=True):
         prepare(gateway, name)
@@ -104,7 +104,7 @@ def _note(plan: Plan, node: dict[str, Any]) -> None:
 
 
 def _of_parent(name: str) -> str:
-    """``execution_2026w49_pkey`` and ``execution_default_pkey`` as ``execution_pkey``."""
+    """Map a partition's name to its parent's, such as ``execution_2026w49_pkey`` to ``execution_pkey``."""
     if not name.startswith(("execution_", "archived_job_")):
         return name
     table = "execution" if name.startswith("execution_") else "archived_job"

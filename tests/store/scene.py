@@ -1,4 +1,4 @@
-"""One state of the tables, with jobs in every stage, and the connections that ask for plans in it."""
+"""Set up tables and connections for query plan tests."""
 
 from collections.abc import Callable, Collection
 
@@ -11,21 +11,21 @@ from tests.maintenance.rows import Rows
 from tests.store.plans import Plan, explain
 from tests.store.statistics import HONEST, SMALL, STATES, TABLES, Fields, Size, Work, add_work
 
-#: Settings that a host's connection has, and that the broker's own ones turn off.
+#: Planner settings that are on for application connections and off for internal ones.
 PLAIN = {"enable_seqscan": "on", "enable_bitmapscan": "on", "enable_sort": "on"}
 
-#: For the session that fills the tables.
+#: Settings for the session that fills the tables.
 PATIENT = {"statement_timeout": "0", "synchronous_commit": "off"}
 
 
 class Scene:
-    """One state of the tables, with a connection as the broker makes it and one without its insurance.
+    """Tables in a given statistics state, with connections that do and don't have the internal planner settings.
 
     Args:
-        name: of the state.
-        size: how large the tables are.
-        empties: tables that hold nothing at the start; the others are left as they are.
-        before: called while the tables are still empty.
+        name: The name of the state, a key of ``STATES``.
+        size: The size of the tables.
+        empties: The tables to truncate first.
+        before: A callback that runs while the tables are still empty.
     """
 
     def __init__(
@@ -50,12 +50,12 @@ class Scene:
         self.running = self.rows.one("select count(*) from pgbroker.job where state = 1")
 
     def explain(self, gateway: Gateway, name: str, mode: str) -> Plan:
-        """Run a statement on one of the connections, with a ``custom`` or a ``generic`` plan, and take it back."""
+        """Run a statement with a ``custom`` or ``generic`` plan, roll it back and return the plan."""
         gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
         return explain(gateway, name, self.work.params[name])
 
     def close(self) -> None:
-        """Undo what was done to the tables, and disconnect."""
+        """Empty the live tables, reset their statistics and disconnect."""
         self.fields.restore()
         for each in (self.insured, self.plain, self.rows.gateway):
             each.connection.close()

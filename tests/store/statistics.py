@@ -1,4 +1,4 @@
-"""The live table in the states that have led planners astray, each with jobs for every statement of the hot path."""
+"""Table states that can mislead the planner, and input for every hot-path statement."""
 
 import json
 from collections.abc import Callable, Collection
@@ -15,12 +15,12 @@ from tests.store.jobs import Shop, completed
 
 BATCH = 100
 
-#: Remembered by each job that remembers anything.
+#: The number of saved steps for each job that has any.
 STEPS = 3
 
 
 class Size(NamedTuple):
-    """Pending jobs in the states that have misled the statistics, and in the one that has not."""
+    """The number of pending jobs in states with misleading statistics (few) and accurate statistics (many)."""
 
     few: int
     many: int
@@ -35,13 +35,13 @@ _LIVE = ("job", "job_payload", "job_dependency")
 
 
 class Fields:
-    """Builds one state of the tables and knows ids for every statement.
+    """The connections and sizes that the functions in ``STATES`` use to fill the tables.
 
     Args:
-        gateway: a connection as workers have it; the rows that a worker would write are written through it.
-        rows: another session, which fills.
-        size: how large the tables are.
-        empties: tables that hold nothing at the start; the others are left as they are.
+        gateway: A connection with worker settings, used for the rows that a worker would write.
+        rows: A separate connection that fills the tables.
+        size: The size of the tables.
+        empties: The tables to truncate first.
     """
 
     def __init__(self, gateway: Gateway, rows: Rows, size: Size, empties: Collection[str]) -> None:
@@ -106,7 +106,7 @@ STATES: dict[str, Callable[[Fields], None]] = {
     "many rows": many_rows,
 }
 
-#: In these the statistics say what is there.
+#: The states whose statistics are accurate.
 HONEST = {"many rows"}
 
 
@@ -120,7 +120,7 @@ class Work:
 
 
 def add_work(fields: Fields) -> Work:
-    """Claims that are held, claims that have finished and have children, due, lapsed and overdue jobs."""
+    """Add running claims, finished claims with dependents, expired leases, and due and overdue jobs."""
     shop, rows, gateway = fields.shop, fields.rows, fields.gateway
     held, lapsed, done = (shop.claim(gateway, BATCH) for _ in range(3))
     assert not any(acknowledge_jobs(gateway, [completed(claim) for claim in done]))
@@ -155,7 +155,7 @@ def add_work(fields: Fields) -> Work:
 
 
 def make_params(fields: Fields, held: list[ClaimedJob], done: list[ClaimedJob]) -> dict[str, dict[str, Any]]:
-    """Parameters of every statement that has a plan to be looked at."""
+    """Return the parameters of every statement whose plan is checked."""
     ordered = sorted(held)
     ids, tokens = (array_of_integers(claim[field] for claim in ordered) for field in (0, 1))
     each = range(len(ordered))
@@ -231,7 +231,7 @@ SPEC = json.dumps({
 })  # fmt: skip
 
 
-#: The statements that are looked at.
+#: The statements whose plans are checked.
 NAMES = [
     "claim_jobs", "acknowledge_jobs", "release_dependants", "renew_leases", "promote_jobs", "find_lapsed_jobs",
     "insert_job", "insert_jobs", "expire_jobs", "find_job", "find_recorded_claims", "find_overdue_jobs",
@@ -241,9 +241,12 @@ NAMES = [
 ]  # fmt: skip
 
 
-#: Rows of the live table that a statement may touch, beyond which it wades.
 def most_rows(name: str, running: int) -> int:
-    """A small multiple of the batch; the sweeps of lapsed leases and overdue jobs read the running jobs."""
+    """Return the maximum number of live job rows that a statement may read.
+
+    This is a small multiple of the batch size. The searches for expired leases and overdue jobs may read all running
+    jobs.
+    """
     few = {
         "find_job": 2, "insert_job": 0, "insert_jobs": 0, "find_lapsed_jobs": 2 * running,
         "find_overdue_jobs": running, "cancel_jobs": 2, "request_cancels": 4, "record_step": 1, "find_steps": 0,

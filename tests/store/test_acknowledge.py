@@ -1,4 +1,4 @@
-"""What the end of a claim leaves behind: history, archive or the queue again, counters; for every outcome."""
+"""Test what acknowledging writes for each outcome: job state, execution history and statistics."""
 
 from datetime import datetime
 
@@ -14,7 +14,7 @@ NOTHING = (frozenset(), frozenset())
 
 
 @pytest.mark.parametrize(("outcome", "next_state"), OUTCOMES)
-def test_a_job_goes_where_the_verdict_says_and_its_counters_tell_how(gateway, shop, outcome, next_state):
+def test_job_moves_to_next_state_and_counters_are_updated(gateway, shop, outcome, next_state):
     claim = shop.claim_one(gateway, attempt=1)
 
     assert acknowledge_jobs(gateway, [verdict(claim, outcome, next_state)]) == NOTHING
@@ -28,7 +28,7 @@ def test_a_job_goes_where_the_verdict_says_and_its_counters_tell_how(gateway, sh
     assert bool(shop.rows.one("select true from pgbroker.job_payload")) is not next_state.is_finished
 
 
-def test_every_outcome_but_a_release_leaves_an_execution_and_a_count(gateway, shop):
+def test_every_outcome_except_release_records_execution_and_stats(gateway, shop):
     shop.fill(len(OUTCOMES))
     claims = shop.claim(gateway, len(OUTCOMES))
     pairs = list(zip(claims, OUTCOMES, strict=True))
@@ -49,7 +49,7 @@ def test_every_outcome_but_a_release_leaves_an_execution_and_a_count(gateway, sh
     assert shop.rows.one("select sum(jobs) from pgbroker.stat_minute") == len(OUTCOMES) - 1
 
 
-def test_an_archived_job_keeps_everything_of_the_live_one(gateway, shop):
+def test_archived_job_keeps_columns_of_live_job(gateway, shop):
     job_id = shop.job(priority=4, max_attempts=5)
     before = shop.live(job_id)
     [claim] = shop.claim(gateway)
@@ -66,7 +66,7 @@ def test_an_archived_job_keeps_everything_of_the_live_one(gateway, shop):
     )
 
 
-def test_a_dead_letter_lands_in_a_partition_of_its_own_with_its_error_and_payload(gateway, shop):
+def test_dead_letter_is_stored_in_dead_partition_with_error_and_payload(gateway, shop):
     claim = shop.claim_one(gateway)
     acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.DEAD, reason="attempts spent")])
 
@@ -76,14 +76,14 @@ def test_a_dead_letter_lands_in_a_partition_of_its_own_with_its_error_and_payloa
     assert shop.rows.one("select tableoid::regclass::text from pgbroker.archived_job") == "pgbroker.archived_job_dead"
 
 
-def test_a_job_whose_payload_is_gone_is_archived_and_not_lost(gateway, shop):
+def test_job_without_payload_is_still_archived(gateway, shop):
     claim = shop.claim_one(gateway)
     shop.rows.run("delete from pgbroker.job_payload")
     assert acknowledge_jobs(gateway, [completed(claim)]) == NOTHING
     assert shop.rows.state_of(claim.id) is JobState.COMPLETED
 
 
-def test_rows_fall_into_the_default_partitions_where_none_is_made_for_the_time(gateway, shop, move_clock):
+def test_rows_go_to_default_partitions_when_no_partition_matches(gateway, shop, move_clock):
     move_clock("5 years")
     claim = shop.claim_one(gateway)
     assert acknowledge_jobs(gateway, [completed(claim)]) == NOTHING
@@ -93,7 +93,7 @@ def test_rows_fall_into_the_default_partitions_where_none_is_made_for_the_time(g
     assert shop.rows.one("select tableoid::regclass::text from pgbroker.execution") == "pgbroker.execution_default"
 
 
-def test_a_released_job_is_where_it_was_in_the_queue(gateway, shop):
+def test_released_job_keeps_its_queue_position(gateway, shop):
     job_id = shop.job(priority=2)
     before = shop.live(job_id)
     [claim] = shop.claim(gateway)
@@ -101,7 +101,7 @@ def test_a_released_job_is_where_it_was_in_the_queue(gateway, shop):
     assert shop.live(job_id) == before
 
 
-def test_a_loss_of_what_never_began_costs_no_attempt_and_is_no_death(gateway, shop):
+def test_losing_unstarted_claim_counts_no_attempt_or_crash(gateway, shop):
     shop.fill(2)
     begun, waiting = shop.claim(gateway, begin=1)
     shop.rows.run("update pgbroker.job set worker_id = id")  # Each was lost alone.
@@ -115,7 +115,7 @@ def test_a_loss_of_what_never_began_costs_no_attempt_and_is_no_death(gateway, sh
     assert [shop.executions(each.id)[0]["outcome"] for each in (begun, waiting)] == [Outcome.LOST, Outcome.LOST]
 
 
-def test_a_claim_that_waited_and_was_seen_running_by_a_renewal_has_begun(gateway, shop):
+def test_renewal_marks_prefetched_claim_as_started(gateway, shop):
     shop.fill(2)
     ran, waited = shop.claim(gateway, begin=0)
     renew_leases(gateway, [ran, waited], {ran.id}, 60)
@@ -124,7 +124,7 @@ def test_a_claim_that_waited_and_was_seen_running_by_a_renewal_has_begun(gateway
     assert [shop.live(each.id)["suspicion"] for each in (ran, waited)] == [1, 0]
 
 
-def test_what_has_begun_stays_begun_though_a_renewal_finds_it_running_no_more(gateway, shop):
+def test_renewal_does_not_clear_started_mark(gateway, shop):
     claim = shop.claim_one(gateway)
     renew_leases(gateway, [claim], set(), 60)
     shop.lapse(claim)
@@ -132,7 +132,7 @@ def test_what_has_begun_stays_begun_though_a_renewal_finds_it_running_no_more(ga
     assert shop.live(claim.id)["attempt"] == 1
 
 
-def test_an_interrupted_job_keeps_its_place_in_the_queue(gateway, shop):
+def test_interrupted_job_keeps_its_queue_position(gateway, shop):
     job_id = shop.job(priority=2)
     before = shop.live(job_id)
     [claim] = shop.claim(gateway)
@@ -140,7 +140,7 @@ def test_an_interrupted_job_keeps_its_place_in_the_queue(gateway, shop):
     assert shop.live(job_id) == {**before, "interruptions": 1}
 
 
-def test_a_retry_waits_from_now_on_and_keeps_its_priority(gateway, shop):
+def test_retry_delay_starts_now_and_priority_is_kept(gateway, shop):
     claim = shop.claim_one(gateway, priority=2, due_in=-3600)
     acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.SCHEDULED, delay_seconds=90.5)])
 
@@ -156,7 +156,7 @@ def test_a_retry_waits_from_now_on_and_keeps_its_priority(gateway, shop):
     ] * 5
 
 
-def test_each_verdict_of_a_mixed_batch_reaches_its_own_job_whatever_the_order(gateway, shop):
+def test_mixed_batch_applies_each_result_to_its_own_job(gateway, shop):
     shop.fill(24)
     claims = shop.claim(gateway, 24)
     verdicts = [
@@ -173,7 +173,7 @@ def test_each_verdict_of_a_mixed_batch_reaches_its_own_job_whatever_the_order(ga
         assert all(row["run_microseconds"] == each.run_microseconds for row in executions)
 
 
-def test_the_counters_of_a_minute_add_up_to_the_executions(gateway, shop):
+def test_minute_stats_match_executions(gateway, shop):
     shop.fill(60)
     while claims := shop.claim(gateway, 12):
         choices = [pair for pair in OUTCOMES if pair[1].is_finished or pair[0] is Outcome.SNOOZED]
@@ -195,7 +195,7 @@ def test_the_counters_of_a_minute_add_up_to_the_executions(gateway, shop):
     assert shop.rows.one("select count(distinct run_bucket) from pgbroker.stat_minute") >= 4
 
 
-def test_a_bucket_is_the_logarithm_of_the_milliseconds(gateway, shop):
+def test_run_bucket_is_log2_of_milliseconds(gateway, shop):
     buckets = {0: 0, 999: 0, 1000: 1, 1999: 1, 2000: 2, 3999: 2, 4000: 3, 10**12: 27}
     shop.fill(len(buckets))
     claims = shop.claim(gateway, len(buckets))
@@ -207,7 +207,7 @@ def test_a_bucket_is_the_logarithm_of_the_milliseconds(gateway, shop):
     assert shop.rows.one("select jobs from pgbroker.stat_minute where run_bucket = 0") == 2
 
 
-def test_a_completed_job_was_finished_at_the_moment_of_its_acknowledge(gateway, shop):
+def test_finished_at_is_time_of_acknowledgement(gateway, shop):
     claim = shop.claim_one(gateway)
     before = shop.rows.one("select clock_timestamp()")
     acknowledge_jobs(gateway, [completed(claim)])

@@ -1,4 +1,4 @@
-"""prefetch_jobs and acknowledge_successes do the same as the general statements, or leave the job to them."""
+"""Test that prefetch_jobs and acknowledge_successes either match the general statements or skip the job."""
 
 from dataclasses import replace
 
@@ -154,7 +154,7 @@ def test_stale_locked_and_cancelled_jobs_are_left_unchanged(gateway, rival, shop
 
 
 @pytest.mark.parametrize("change", ["renew", "cancel", "complete", "reclaim"])
-def test_a_job_that_changes_during_the_acknowledgement_is_left(gateway, rival, shop, gate, monkeypatch, *, change):
+def test_job_changed_during_acknowledgement_is_reported_busy(gateway, rival, shop, gate, monkeypatch, *, change):
     claim = shop.claim_one(rival)
     # The statement reads the clock only after it has locked its rows, which is too late to pause it.
     original = _STATEMENTS["acknowledge_successes"]

@@ -1,4 +1,4 @@
-"""A transaction holds a bounded number of locks, however many signals or tenants it touches, and loses no signal."""
+"""Test that a transaction takes a bounded number of advisory locks for signals and tenants, and loses no signal."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -63,7 +63,7 @@ def test_the_limit_covers_all_calls_of_a_transaction(operation):
         assert len(connection.run_on_commit) <= 3
 
 
-def test_repeated_signals_rollbacks_and_earlier_transactions_do_not_use_up_the_limit():
+def test_repeats_rollbacks_and_earlier_transactions_do_not_use_up_limit():
     use_up_locks()
     with transaction.atomic():
         with transaction.atomic():
@@ -75,7 +75,7 @@ def test_repeated_signals_rollbacks_and_earlier_transactions_do_not_use_up_the_l
         assert count_locks() == 2
 
 
-def test_a_signal_sent_while_an_unlocked_waiter_is_open_arrives_when_the_waiter_commits():
+def test_signal_sent_during_unlocked_waiter_transaction_arrives_on_commit():
     with transaction.atomic():
         use_up_locks()
         child = wait_for("paid")
@@ -84,7 +84,7 @@ def test_a_signal_sent_while_an_unlocked_waiter_is_open_arrives_when_the_waiter_
     assert child.status() is JobState.PENDING
 
 
-def test_a_job_enqueued_while_an_unlocked_sender_is_open_is_unblocked_when_the_sender_commits():
+def test_job_enqueued_during_unlocked_send_is_unblocked_on_commit():
     with transaction.atomic():
         use_up_locks()
         send_signal("paid")
@@ -94,7 +94,7 @@ def test_a_job_enqueued_while_an_unlocked_sender_is_open_is_unblocked_when_the_s
     assert child.status() is JobState.PENDING
 
 
-def test_a_missed_signal_outlasts_the_deadline_and_is_delivered_by_maintenance(gateway, rows):
+def test_missed_signal_is_delivered_by_maintenance_after_deadline(gateway, rows):
     def send_without_a_lock():
         with transaction.atomic():
             use_up_locks()
@@ -118,7 +118,7 @@ def test_a_sender_of_the_previous_release_still_waits_for_a_waiter(rival):
         assert rival.connection.execute(locked).fetchone() == (False,)
 
 
-def test_beyond_the_limit_one_lock_keeps_other_cycle_checks_out_of_every_tenant(gateway, rows, monkeypatch):
+def test_global_cycle_check_lock_replaces_tenant_locks_beyond_limit(gateway, rows, monkeypatch):
     def prepare(tenant):
         parent, group = add.using(tenant=tenant).enqueue(1), open_group(tenant, tenant=tenant)
         return lambda: add.using(depends_on=parent, group=group, tenant=tenant).enqueue(2)

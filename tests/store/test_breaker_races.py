@@ -1,4 +1,4 @@
-"""Two processes at a breaker, or at a quarantine, at the same time, with real connections."""
+"""Test concurrent access to circuit breakers and quarantines, using real connections."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -44,7 +44,7 @@ def ten(broker_database):
         each.connection.close()
 
 
-def test_ten_workers_that_open_a_breaker_at_once_record_one_change(ten, rows, breaker):
+def test_concurrent_workers_open_breaker_once(ten, rows, breaker):
     def tell(gateway):
         noted = []
         while not noted:
@@ -58,7 +58,7 @@ def test_ten_workers_that_open_a_breaker_at_once_record_one_change(ten, rows, br
     assert rows.one("select state from pgbroker.breaker") == BreakerState.OPEN
 
 
-def test_what_ten_workers_count_at_once_adds_up(ten, rows, breaker):
+def test_concurrent_counts_add_up(ten, rows, breaker):
     def tell(gateway):
         for _ in range(20):
             while not note_results(gateway, {breaker.id: Counts(0, 3)}):
@@ -69,7 +69,7 @@ def test_what_ten_workers_count_at_once_adds_up(ten, rows, breaker):
     assert rows.one("select window_successes from pgbroker.breaker") == 10 * 20 * 3
 
 
-def test_a_count_that_is_told_while_another_session_holds_the_breaker_is_not_waited_for(gateway, rival, breaker):
+def test_recording_results_skips_locked_breaker(gateway, rival, breaker):
     with rival.transaction():
         rival.connection.execute("select from pgbroker.breaker for update")
         assert note_results(gateway, {breaker.id: Counts(5, 0)}) == []
@@ -77,7 +77,7 @@ def test_a_count_that_is_told_while_another_session_holds_the_breaker_is_not_wai
     assert noted.is_opened
 
 
-def test_many_workers_that_start_at_once_make_one_row_each_and_none_waits_in_a_circle(ten, rows, shop):
+def test_concurrent_declarations_create_each_breaker_once_without_deadlock(ten, rows, shop):
     declared = [DeclaredBreaker(f"type:{letter}", CircuitBreaker()) for letter in "abcdef"]
     with ThreadPoolExecutor(10) as pool:
         found = list(pool.map(lambda gateway: declare_breakers(gateway, declared), ten))
@@ -85,7 +85,7 @@ def test_many_workers_that_start_at_once_make_one_row_each_and_none_waits_in_a_c
     assert rows.one("select count(*) from pgbroker.breaker") == 6
 
 
-def test_counts_leave_the_window_after_its_two_halves(gateway, rows, breaker):
+def test_counts_expire_after_two_half_windows(gateway, rows, breaker):
     note_results(gateway, {breaker.id: Counts(4, 0)})
     rows.run("update pgbroker.breaker set window_began_at = now() - interval '31 s'")
     [noted] = note_results(gateway, {breaker.id: Counts(0, 1)})
@@ -98,7 +98,7 @@ def test_counts_leave_the_window_after_its_two_halves(gateway, rows, breaker):
     assert noted.reason.startswith("1 of 1 ")
 
 
-def test_successes_alone_open_nothing_and_a_share_below_the_rule_neither(gateway, breaker):
+def test_breaker_opens_only_at_failure_share(gateway, breaker):
     note_results(gateway, {breaker.id: Counts(0, 6)})
     [noted] = note_results(gateway, {breaker.id: Counts(5, 0)})
     assert not noted.is_opened
@@ -106,14 +106,14 @@ def test_successes_alone_open_nothing_and_a_share_below_the_rule_neither(gateway
     assert noted.is_opened
 
 
-def test_results_that_arrive_while_it_is_open_change_nothing(gateway, rows, breaker):
+def test_results_are_ignored_while_breaker_is_open(gateway, rows, breaker):
     note_results(gateway, {breaker.id: Counts(5, 0)})
     before = rows.gateway.connection.execute("select * from pgbroker.breaker").fetchone()
     note_results(gateway, {breaker.id: Counts(5, 5)})
     assert rows.gateway.connection.execute("select * from pgbroker.breaker").fetchone() == before
 
 
-def test_a_claim_that_starts_after_the_quarantine_is_committed_takes_nothing(gateway, shop, rows):
+def test_claim_skips_quarantined_job_type(gateway, shop, rows):
     shop.fill(5)
     rows.run("update pgbroker.job_type set quarantined_at = now()")
     assert shop.claim(gateway) == []
@@ -121,9 +121,7 @@ def test_a_claim_that_starts_after_the_quarantine_is_committed_takes_nothing(gat
     assert len(shop.claim(gateway)) == 5
 
 
-def test_a_claim_under_way_while_a_type_is_quarantined_keeps_what_it_took_and_nothing_is_parked_under_it(
-    gateway, rival, shop, gate, rows
-):
+def test_claim_racing_with_quarantine_keeps_its_jobs_running(gateway, rival, shop, gate, rows):
     shop.fill(3)
     with gate.held(gateway, lambda: shop.claim(gateway)) as answer:
         rows.run("update pgbroker.job_type set quarantined_at = now()")
@@ -133,7 +131,7 @@ def test_a_claim_under_way_while_a_type_is_quarantined_keeps_what_it_took_and_no
     assert {rows.state_of(claim.id) for claim in claims} == {JobState.RUNNING}
 
 
-def test_parking_and_a_claim_at_once_leave_each_job_to_one_of_them(gateway, rival, shop, gate, rows):
+def test_parking_skips_locked_jobs(gateway, rival, shop, gate, rows):
     shop.fill(4)
     rows.run("update pgbroker.job_type set quarantined_at = now()")
     with rival.transaction():
@@ -142,7 +140,7 @@ def test_parking_and_a_claim_at_once_leave_each_job_to_one_of_them(gateway, riva
     assert sum(each.jobs for each in park_barred_jobs(gateway, 10)) == 2
 
 
-def test_two_that_wake_at_once_wake_each_job_once(gateway, rival, shop, rows):
+def test_concurrent_unparking_wakes_each_job_once(gateway, rival, shop, rows):
     shop.fill(4)
     rows.run("update pgbroker.job_type set quarantined_at = now()")
     park_barred_jobs(gateway, 10)
@@ -153,7 +151,7 @@ def test_two_that_wake_at_once_wake_each_job_once(gateway, rival, shop, rows):
     assert [each.jobs for each in (*first, *second)] == [3, 1]
 
 
-def test_a_job_that_is_promoted_while_its_type_is_quarantined_is_not_claimed(gateway, rival, shop, rows):
+def test_job_promoted_during_quarantine_is_parked_not_claimed(gateway, rival, shop, rows):
     job = shop.job(JobState.SCHEDULED)
     rows.run("update pgbroker.job_type set quarantined_at = now()")
     rows.run("update pgbroker.job set state = 0 where id = %s", job)
@@ -162,7 +160,7 @@ def test_a_job_that_is_promoted_while_its_type_is_quarantined_is_not_claimed(gat
     assert rows.state_of(job) is JobState.PARKED
 
 
-def test_two_gatekeepers_at_once_let_one_probe_through(gateway, rival, shop, rows, breaker):
+def test_concurrent_breaker_ticks_allow_one_probe(gateway, rival, shop, rows, breaker):
     shop.fill(3)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
@@ -173,14 +171,14 @@ def test_two_gatekeepers_at_once_let_one_probe_through(gateway, rival, shop, row
     assert rows.one("select sum(max_attempts) from pgbroker.job") == 3 * 3 + 1
 
 
-def test_an_operator_who_closes_a_breaker_first_wins_over_the_gatekeeper(gateway, rival, rows, breaker):
+def test_manual_close_wins_over_later_automatic_transition(gateway, rival, rows, breaker):
     note_results(gateway, {breaker.id: Counts(5, 0)})
     assert change_breaker(rival, breaker.id, BreakerState.OPEN, BreakerState.CLOSED, reason=None, actor="ada")
     assert not change_breaker(gateway, breaker.id, BreakerState.OPEN, BreakerState.HALF_OPEN, reason="late")
     assert rows.one("select state from pgbroker.breaker") == BreakerState.CLOSED
 
 
-def test_a_probe_is_claimed_once_and_is_none_any_more_when_it_has_failed(gateway, rival, shop, rows, breaker):
+def test_probe_is_claimed_once_and_not_again_after_failing(gateway, rival, shop, rows, breaker):
     shop.fill(3)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
@@ -198,7 +196,7 @@ def test_a_probe_is_claimed_once_and_is_none_any_more_when_it_has_failed(gateway
 
 
 @pytest.mark.parametrize("opened", ["type", "queue"])
-def test_a_probe_passes_no_other_breaker_that_does_not_name_it(gateway, shop, rows, breaker, opened):
+def test_probe_is_blocked_by_other_breakers_and_quarantine(gateway, shop, rows, breaker, opened):
     [other] = declare_breakers(gateway, [DeclaredBreaker("queue:default", CircuitBreaker(), queue="default")])
     held, tried = (breaker.id, other.id) if opened == "type" else (other.id, breaker.id)
     job = shop.job()
@@ -219,7 +217,7 @@ def probes_told(gateway, rows):
     return beat_worker(gateway, worker, running_count=0, concurrency=1, wall_clock=0.0).gates.probes
 
 
-def test_a_run_that_was_claimed_before_the_trial_says_nothing_about_it(gateway, shop, rows, breaker):
+def test_run_claimed_before_half_open_is_not_a_probe_result(gateway, shop, rows, breaker):
     claim = shop.claim_one(gateway)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
@@ -232,7 +230,7 @@ def test_a_run_that_was_claimed_before_the_trial_says_nothing_about_it(gateway, 
     assert [each.id for each in shop.claim(gateway)] == [claim.id]
 
 
-def test_a_probe_whose_worker_dies_opens_the_breaker_again_when_it_is_taken_back(gateway, rival, shop, rows, breaker):
+def test_lost_probe_reopens_breaker(gateway, rival, shop, rows, breaker):
     shop.fill(1)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
@@ -258,7 +256,7 @@ def test_a_completed_probe_closes_the_breaker(gateway, shop, rows, breaker):
     assert len(shop.claim(gateway)) == 1
 
 
-def test_two_that_choose_probes_at_once_choose_different_jobs(gateway, rival, shop, rows, breaker):
+def test_concurrent_choose_probes_picks_different_jobs(gateway, rival, shop, rows, breaker):
     shop.fill(2)
     note_results(gateway, {breaker.id: Counts(5, 0)})
     rows.run("update pgbroker.breaker set probes_at = now()")
@@ -270,23 +268,21 @@ def test_two_that_choose_probes_at_once_choose_different_jobs(gateway, rival, sh
     assert first.id != second.id
 
 
-def test_who_counts_deaths_beside_another_waits_for_nothing_and_is_told_what_was_not_counted(
-    gateway, rival, rows, shop
-):
+def test_count_deaths_skips_locked_types_and_returns_them(gateway, rival, rows, shop):
     rows.job_type("shop.other")
     rival.connection.execute("set lock_timeout = '2s'")
     with gateway.transaction():
         count_deaths(gateway, ["shop.send_receipt"], 2, 60)
         assert count_deaths(rival, ["shop.other", "shop.send_receipt"], 2, 60) == ((), {"shop.send_receipt"})
     assert count_deaths(rival, ["shop.send_receipt"], 2, 60) == ((("shop.send_receipt", 2),), frozenset())
-    # one that is quarantined, or gone, is done with
+    # Job types that are already quarantined or don't exist need no retry.
     assert count_deaths(gateway, ["shop.send_receipt", "shop.gone"], 2, 60) == ((), frozenset())
     assert rows.one("select death_count from pgbroker.job_type where name = 'shop.other'") == 1
     assert rows.one("select count(*) from pgbroker.audit_entry") == 1
 
 
 @pytest.mark.parametrize("cache_mode", ["force_custom_plan", "force_generic_plan"])
-def test_a_claim_does_not_wade_through_a_queue_whose_breaker_is_open(gateway, shop, cache_mode):
+def test_claim_reads_no_jobs_when_queue_breaker_is_open(gateway, shop, cache_mode):
     shop.fill(2_000)
     declared = DeclaredBreaker("queue:default", CircuitBreaker(failures=1), queue="default")
     [stored] = declare_breakers(gateway, [declared])
@@ -301,7 +297,7 @@ def test_a_claim_does_not_wade_through_a_queue_whose_breaker_is_open(gateway, sh
     assert plan_of(gateway, "claim_jobs", params, cache_mode).rows_read.get("job", 0) == 0
 
 
-def test_where_nothing_is_barred_the_gatekeeper_looks_at_no_job(gateway, shop, breaker):
+def test_parking_reads_no_jobs_when_nothing_is_suspended(gateway, shop, breaker):
     shop.fill(2_000)
     plan = plan_of(gateway, "park_barred_jobs", {"batch": 100, "head": 1_000}, "force_generic_plan")
     assert plan.rows_read.get("job", 0) == 0

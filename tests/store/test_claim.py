@@ -1,4 +1,4 @@
-"""Claims: in order, within the limit, never one job twice, and never what may not run."""
+"""Test the claim statement: order, batch size, exclusivity and the jobs it must skip."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -11,7 +11,7 @@ from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.pause import pause_queue, resume_queue
 
 
-def test_a_claim_takes_the_lease_counts_the_attempt_and_brings_the_payload(gateway, shop):
+def test_claim_takes_lease_counts_attempt_and_returns_payload(gateway, shop):
     job_id = shop.job(priority=3)
     [claim] = shop.claim(gateway, worker_id=7)
 
@@ -26,21 +26,21 @@ def test_a_claim_takes_the_lease_counts_the_attempt_and_brings_the_payload(gatew
     )  # fmt: skip
 
 
-def test_the_fields_of_a_claim_are_the_columns_of_the_statement(gateway, shop):
+def test_claimed_job_fields_match_statement_columns(gateway, shop):
     cursor = send_claim_jobs(
         gateway, queue_id=shop.queue, job_type_ids="{1}", batch=1, begin=1, lease_seconds=60, worker_id=1
     )
     assert tuple(column.name for column in cursor.description) == ClaimedJob._fields
 
 
-def test_jobs_come_in_claim_order_and_equal_ones_in_the_order_of_their_ids(gateway, shop):
+def test_jobs_are_claimed_by_claim_order_then_id(gateway, shop):
     late, urgent, early = shop.job(due_in=-10), shop.job(due_in=-5, priority=5), shop.job(due_in=-20)
     assert [claim.id for claim in shop.claim(gateway)] == [urgent, early, late]
     shop.rows.run("update pgbroker.job set state = 0, lease_token = null, claim_order = now()")
     assert [claim.id for claim in shop.claim(gateway)] == [late, urgent, early]
 
 
-def test_only_as_many_claims_begin_as_there_are_free_slots_the_first_ones_in_claim_order(gateway, shop):
+def test_first_claims_are_marked_started_up_to_free_slots(gateway, shop):
     late, early = shop.job(due_in=-10), shop.job(due_in=-20)
     claims = shop.claim(gateway, begin=1)
     assert [(claim.id, claim.has_begun) for claim in claims] == [(early, True), (late, False)]
@@ -48,7 +48,7 @@ def test_only_as_many_claims_begin_as_there_are_free_slots_the_first_ones_in_cla
     assert shop.live(late)["started_at"] is None
 
 
-def test_a_job_whose_lease_lapsed_before_is_claimed_into_a_free_slot_or_not_at_all(gateway, shop):
+def test_job_with_previously_expired_lease_is_never_prefetched(gateway, shop):
     shop.fill(3)
     suspect = shop.job(due_in=0)
     shop.rows.run("update pgbroker.job set lapses = 1 where id = %s", suspect)
@@ -61,21 +61,21 @@ def test_a_job_whose_lease_lapsed_before_is_claimed_into_a_free_slot_or_not_at_a
     assert (first.id, first.has_begun, second.has_begun, second.left_behind) == (suspect, True, False, 0)
 
 
-def test_every_claim_has_a_larger_token_than_all_before(gateway, shop):
+def test_lease_tokens_increase(gateway, shop):
     shop.fill(20)
     tokens = [claim.lease_token for _ in range(4) for claim in shop.claim(gateway, 5)]
     assert len(set(tokens)) == 20
     assert min(tokens[5:10]) > max(tokens[:5])
 
 
-def test_a_job_without_a_payload_is_claimed_all_the_same_so_that_it_can_fail(gateway, shop):
+def test_job_without_payload_is_still_claimed(gateway, shop):
     job_id = shop.job()
     shop.rows.run("delete from pgbroker.job_payload")
     [claim] = shop.claim(gateway)
     assert (claim.id, claim.arguments, claim.version) == (job_id, None, None)
 
 
-def test_a_floor_hides_what_lies_below_it_and_no_floor_shows_it(gateway, shop):
+def test_lower_bound_skips_earlier_jobs(gateway, shop):
     old, new = shop.job(due_in=-100), shop.job(due_in=-10)
     floor = shop.rows.one("select extract(epoch from now() - interval '50 s')::float8")
     assert [claim.id for claim in shop.claim(gateway, floor=floor)] == [new]
@@ -88,7 +88,7 @@ def test_only_pending_jobs_are_claimed(gateway, shop, state):
     assert shop.claim(gateway) == []
 
 
-def test_jobs_of_a_type_that_the_worker_does_not_know_are_left_alone(gateway, shop):
+def test_unknown_job_types_are_not_claimed(gateway, shop):
     foreign = shop.rows.job(shop.queue, job_type_id=shop.rows.job_type("other.type"))
     known = shop.job()
     before = shop.live(foreign)
@@ -98,18 +98,18 @@ def test_jobs_of_a_type_that_the_worker_does_not_know_are_left_alone(gateway, sh
     assert shop.live(foreign) == before
 
 
-def test_jobs_of_other_queues_are_left_alone(gateway, shop):
+def test_jobs_in_other_queues_are_not_claimed(gateway, shop):
     shop.rows.job(shop.rows.queue("other"), job_type_id=shop.job_type)
     assert shop.claim(gateway) == []
 
 
-def test_an_expired_job_is_never_claimed_and_one_that_expires_later_is(gateway, shop):
+def test_expired_job_is_not_claimed(gateway, shop):
     shop.job(expires_in=-0.001)
     in_time = shop.job(expires_in=60)
     assert [claim.id for claim in shop.claim(gateway)] == [in_time]
 
 
-def test_a_paused_queue_gives_nothing_to_workers_that_know_nothing_of_it_yet(rivals, shop):
+def test_pause_applies_to_workers_that_were_not_notified(rivals, shop):
     shop.fill(100)
     caller = CallerGateway()
     pause_queue(caller, "default", "tests", "code", None)
@@ -121,7 +121,7 @@ def test_a_paused_queue_gives_nothing_to_workers_that_know_nothing_of_it_yet(riv
     assert sum(len(shop.claim(rival, 25)) for rival in rivals) == 100
 
 
-def test_a_pause_reaches_prepared_claims_as_soon_as_it_is_committed(gateway, shop):
+def test_pause_applies_to_prepared_claim_statements(gateway, shop):
     shop.fill(100)
     for _ in range(8):  # past the point where a generic plan is chosen
         assert len(shop.claim(gateway, 5)) == 5
@@ -131,9 +131,9 @@ def test_a_pause_reaches_prepared_claims_as_soon_as_it_is_committed(gateway, sho
 
 @pytest.mark.parametrize("limit", [1, 5])
 @pytest.mark.parametrize("planner", ["as set by the broker", "nested loops forced"])
-def test_rivals_never_get_more_than_they_asked_nor_one_job_twice(rivals, shop, limit, planner):
-    """B041: a subquery with a limit that is run again for every outer row hands out more."""
-    shop.rows.run("analyze pgbroker.job")  # of the empty table: stale from the first row on
+def test_concurrent_claims_respect_limit_and_never_overlap(rivals, shop, limit, planner):
+    """B041: a LIMIT subquery that is re-executed for each outer row would return too many jobs."""
+    shop.rows.run("analyze pgbroker.job")  # analyze the empty table, so that its statistics become stale
     shop.fill(2_000)
     if planner == "nested loops forced":
         for each in rivals:
@@ -153,7 +153,7 @@ def test_rivals_never_get_more_than_they_asked_nor_one_job_twice(rivals, shop, l
     assert shop.rows.one("select count(*) from pgbroker.job where attempt > 1") == 0
 
 
-def test_a_claim_waits_for_nobody_and_leaves_locked_rows_to_their_holder(gateway, rival, shop):
+def test_claim_skips_locked_rows_without_waiting(gateway, rival, shop):
     held, free = shop.job(due_in=-20), shop.job(due_in=-10)
     gateway.connection.execute("set lock_timeout = '100ms'")
     with rival.transaction():
@@ -161,7 +161,7 @@ def test_a_claim_waits_for_nobody_and_leaves_locked_rows_to_their_holder(gateway
         assert [claim.id for claim in shop.claim(gateway)] == [free]
 
 
-def test_a_claim_that_is_rolled_back_leaves_the_job_as_it_was(gateway, rival, shop):
+def test_rolled_back_claim_leaves_job_unchanged(gateway, rival, shop):
     job_id = shop.job()
     before = shop.live(job_id)
     gateway.connection.execute("begin")

@@ -1,4 +1,4 @@
-"""Only a few large claims of the same jobs run at once."""
+"""Test the permits that limit how many large claims for the same jobs run at once."""
 
 from contextlib import ExitStack
 

@@ -1,4 +1,4 @@
-"""Statements about dependencies and run groups read as much as they are about, among very many edges."""
+"""Test the query plans of dependency and run group statements with many dependencies."""
 
 from collections import defaultdict
 from typing import Any
@@ -25,13 +25,13 @@ LINKS = {
     "failed_group_ids": "{}",
 }
 
-#: Run by duties alone, whose connections plan without sorts.
+#: Statements that only maintenance tasks run, on connections with sorts disabled.
 OF_DUTIES = {
     "hold_parents", "find_missed_signals", "find_resolvable_edges", "resolve_edge", "refuse_edge",
     "hold_overdue_groups", "hold_waiting_members", "has_waiting_members",
 }  # fmt: skip
 
-#: Name, parameters, and the most rows of a large table that may be touched.
+#: Tuples of statement name, parameters, and the maximum rows read from a large table.
 STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
     ("link_jobs", LINKS, 0),
     ("find_named_parents",
@@ -73,7 +73,7 @@ STATEMENTS: list[tuple[str, dict[str, Any], int]] = [
 
 
 def fill(rows):
-    """Jobs in groups; edges of every kind on half of them; names, groups and signals."""
+    """Create jobs, groups, names and signals. Half of the jobs get dependencies of various kinds."""
     shop = Shop(rows)
     shop.fill(COUNT)
     rows.run("update pgbroker.job set run_group_id = 1 + id %% 2000 where id %% 2 = 0")
@@ -123,8 +123,8 @@ def filled(request, rows):
 
 @pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic_plan"])
 @pytest.mark.parametrize("as_caller", [True, False])
-def test_a_statement_goes_by_its_index_and_touches_few_rows(gateway, filled, mode, as_caller):
-    """Those of enqueue run on the caller's connection, which has none of the broker's own settings of the planner."""
+def test_statements_use_their_indexes_and_read_few_rows(gateway, filled, mode, as_caller):
+    """Enqueue statements run on the caller's connection, which doesn't have the internal planner settings."""
     set_session(gateway, mode, as_caller)
     wrong, used = [], defaultdict(set)
     for name, params, most in STATEMENTS:
@@ -133,10 +133,10 @@ def test_a_statement_goes_by_its_index_and_touches_few_rows(gateway, filled, mod
         plan = explain(gateway, name, params)
         used[name] |= plan.indexes
         touched = {table: count for table, count in plan.rows.items() if table in TABLES and count > most}
-        read_whole = plan.read_whole - {"archived_job"}  # its empty partitions may be
+        read_whole = plan.read_whole - {"archived_job"}  # empty partitions may be scanned sequentially
         if touched or read_whole or plan.blocks > 4 * most + 250:
             wrong.append((name, touched, read_whole, plan.blocks))
     assert not wrong, wrong
-    if not as_caller:  # or else small tables may as well be read whole
+    if not as_caller:  # the caller's connection may scan small tables sequentially
         for name, indexes in used.items():
             assert set(filter(None, statement(name).header["index"].split(", "))) <= indexes, (name, indexes)

@@ -1,4 +1,4 @@
-"""Two transactions at one dependency, group, signal or name: one waits for the other, and nothing gets lost."""
+"""Test concurrent transactions on the same dependency, run group, signal or name."""
 
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future, ThreadPoolExecutor
@@ -40,7 +40,7 @@ def pack(broker_database):
 
 @contextmanager
 def beside(rows, operation: Callable[[], Any]) -> Iterator[Future[Any]]:
-    """The operation in a thread, and the block while it waits for a lock; its answer is there after the block."""
+    """Run ``operation`` in a thread and enter the block once it waits for a lock. Yields its future."""
 
     def run() -> Any:
         try:
@@ -57,7 +57,7 @@ def beside(rows, operation: Callable[[], Any]) -> Iterator[Future[Any]]:
 
 
 def end_with(verdict: str) -> None:
-    """End the transaction of the block now, while the other one waits for it; the rest of the block is a new one."""
+    """Commit or roll back the current transaction and start a new one for the rest of the block."""
     with connection.cursor() as cursor:
         cursor.execute(f"{verdict}; begin")
 
@@ -66,10 +66,10 @@ def signal(name="approved"):
     return {"kind": "signal", "name": name, "deadline": LATER}
 
 
-# The parent
+# Parent jobs
 
 
-def test_a_parent_that_is_completed_while_the_enqueue_waits_for_it_is_found_completed(gateway, rows, shop, pack):
+def test_enqueue_sees_parent_completed_while_it_waited(gateway, rows, shop, pack):
     claim = shop.claim_one(gateway)
     gateway.connection.execute("begin")
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
@@ -81,7 +81,7 @@ def test_a_parent_that_is_completed_while_the_enqueue_waits_for_it_is_found_comp
     assert list(JobDependency.objects.values_list("depends_on_job_id", "satisfied")) == [(claim.id, True)]
 
 
-def test_a_parent_whose_acknowledge_is_rolled_back_while_the_enqueue_waits_is_waited_for(gateway, rows, shop, pack):
+def test_enqueue_blocks_child_if_parent_acknowledgement_rolls_back(gateway, rows, shop, pack):
     claim = shop.claim_one(gateway)
     gateway.connection.execute("begin")
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
@@ -90,7 +90,7 @@ def test_a_parent_whose_acknowledge_is_rolled_back_while_the_enqueue_waits_is_wa
     assert answer.result().status() is JobState.BLOCKED
 
 
-def test_an_acknowledge_waits_for_no_producer_and_releases_the_child_with_the_next_turn(gateway, shop, pack):
+def test_acknowledge_skips_parent_locked_by_enqueue_and_releases_later(gateway, shop, pack):
     claim = shop.claim_one(gateway)
     with transaction.atomic():
         child = pack.using(depends_on=claim.id).enqueue()
@@ -101,7 +101,7 @@ def test_an_acknowledge_waits_for_no_producer_and_releases_the_child_with_the_ne
     assert child.status() is JobState.PENDING
 
 
-def test_an_acknowledge_finds_a_parent_busy_whose_reference_is_just_being_resolved(gateway, rival, shop, pack):
+def test_acknowledge_skips_parent_locked_by_deferred_resolver(gateway, rival, shop, pack):
     waiter = pack.using(depends_on=deferred("load")).enqueue()
     pack.using(key="load").enqueue()
     shop.rows.run("update pgbroker.job set job_type_id = %s where state = 0", shop.job_type)
@@ -119,10 +119,10 @@ def deferred(key):
     return Dependency({"kind": "job", "key": key}, deferred=True, deadline=LATER)
 
 
-# Circles
+# Cycles
 
 
-def test_of_two_members_that_close_a_circle_at_the_same_time_the_second_is_refused(rows, pack):
+def test_second_of_two_concurrent_enqueues_forming_cycle_is_rejected(rows, pack):
     first, second = open_group("first"), open_group("second")
     with transaction.atomic():
         pack.using(group=first, depends_on=second).enqueue()
@@ -132,7 +132,7 @@ def test_of_two_members_that_close_a_circle_at_the_same_time_the_second_is_refus
     assert Job.objects.count() == 1
 
 
-def test_the_duty_waits_for_no_producer_and_finds_the_circle_on_its_next_round(gateway, pack):
+def test_resolver_does_not_wait_for_enqueue_and_finds_cycle_next_tick(gateway, pack):
     group, other = open_group("group"), open_group("other")
     waiter = pack.using(group=other, depends_on=deferred("load")).enqueue()
     with transaction.atomic():
@@ -147,7 +147,7 @@ def test_the_duty_waits_for_no_producer_and_finds_the_circle_on_its_next_round(g
 # Seals
 
 
-def test_a_seal_waits_for_the_member_that_is_being_added(rows, pack):
+def test_seal_waits_for_member_being_added(rows, pack):
     group = open_group("stream")
     with transaction.atomic():
         group.enqueue(pack)
@@ -158,7 +158,7 @@ def test_a_seal_waits_for_the_member_that_is_being_added(rows, pack):
     assert sum(RunGroupDelta.objects.values_list("members", flat=True)) == 1
 
 
-def test_a_member_that_waits_for_a_seal_is_refused(rows, pack):
+def test_member_is_rejected_after_concurrent_seal_commits(rows, pack):
     group = open_group("stream")
     with transaction.atomic():
         group.seal()
@@ -169,7 +169,7 @@ def test_a_member_that_waits_for_a_seal_is_refused(rows, pack):
     assert list(RunGroupDelta.objects.values_list("members", flat=True)) == [0]
 
 
-def test_a_member_that_waits_for_a_seal_that_is_rolled_back_is_added(rows, pack):
+def test_member_is_added_after_concurrent_seal_rolls_back(rows, pack):
     group = open_group("stream")
     with transaction.atomic():
         group.seal()
@@ -178,7 +178,7 @@ def test_a_member_that_waits_for_a_seal_that_is_rolled_back_is_added(rows, pack)
     assert isinstance(answer.result(), JobHandle)
 
 
-def test_two_producers_add_to_one_group_side_by_side(rival, pack):
+def test_producers_add_to_same_group_without_blocking(rival, pack):
     group = open_group("stream")
     with transaction.atomic(), ThreadPoolExecutor(1) as pool:
         group.enqueue(pack)
@@ -189,7 +189,7 @@ def test_two_producers_add_to_one_group_side_by_side(rival, pack):
 # Signals
 
 
-def test_a_signal_waits_for_the_job_that_is_about_to_wait_for_it(rows, pack):
+def test_send_signal_waits_for_concurrent_enqueue(rows, pack):
     with transaction.atomic():
         child = pack.using(depends_on=signal()).enqueue()
         with beside(rows, lambda: send_signal("approved")) as answer:
@@ -198,7 +198,7 @@ def test_a_signal_waits_for_the_job_that_is_about_to_wait_for_it(rows, pack):
     assert child.status() is JobState.PENDING
 
 
-def test_a_job_that_waits_for_the_sender_finds_the_signal(rows, pack):
+def test_enqueue_sees_concurrently_sent_signal(rows, pack):
     with transaction.atomic():
         send_signal("approved")
         with beside(rows, lambda: pack.using(depends_on=signal()).enqueue()) as answer:
@@ -206,7 +206,7 @@ def test_a_job_that_waits_for_the_sender_finds_the_signal(rows, pack):
     assert answer.result().status() is JobState.PENDING
 
 
-def test_of_two_senders_the_first_to_commit_counts(rows, pack):
+def test_first_of_two_concurrent_senders_wins(rows, pack):
     with transaction.atomic():
         send_signal("approved", 1)
         with beside(rows, lambda: send_signal("approved", 2)) as answer:
@@ -215,11 +215,11 @@ def test_of_two_senders_the_first_to_commit_counts(rows, pack):
     assert rows.one("select payload from pgbroker.signal") == 1
 
 
-def test_two_signals_for_one_job_at_the_same_time_both_count_in_the_end(gateway, rows, pack):
+def test_concurrent_signals_for_one_job_are_both_delivered(gateway, rows, pack):
     child = pack.using(depends_on=[signal("approved"), signal("paid")]).enqueue()
     with transaction.atomic(), ThreadPoolExecutor(1) as pool:
         send_signal("approved")
-        # its row is held by the first one
+        # The first transaction has locked the job's row.
         assert pool.submit(lambda: (send_signal("paid"), connection.close())[0]).result(timeout=60)
     assert child.status() is JobState.BLOCKED
     assert SignalSweeper().tick(gateway, 10).moved == 1
@@ -229,7 +229,7 @@ def test_two_signals_for_one_job_at_the_same_time_both_count_in_the_end(gateway,
 # Names
 
 
-def test_a_key_that_another_transaction_is_about_to_give_is_waited_for_and_taken(rows, pack):
+def test_key_is_taken_after_concurrent_enqueue_commits(rows, pack):
     with transaction.atomic():
         first = pack.using(key="k").enqueue()
         with beside(rows, lambda: pack.using(key="k").enqueue()) as answer:
@@ -239,7 +239,7 @@ def test_a_key_that_another_transaction_is_about_to_give_is_waited_for_and_taken
     assert Job.objects.count() == JobName.objects.count() == 1
 
 
-def test_a_key_whose_giver_rolls_back_is_free(rows, pack):
+def test_key_is_free_after_concurrent_enqueue_rolls_back(rows, pack):
     with transaction.atomic():
         pack.using(key="k").enqueue()
         with beside(rows, lambda: pack.using(key="k").enqueue()) as answer:

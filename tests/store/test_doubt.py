@@ -1,4 +1,4 @@
-"""A connection that was lost in a turn: what was recorded is known, what was granted is given back, nothing is lost."""
+"""Test commit recovery after the connection is lost during a poll cycle."""
 
 import psycopg
 import pytest
@@ -12,7 +12,7 @@ from tests.store.jobs import completed, verdict
 
 
 def cut(shop, session):
-    """End the connection of the worker from outside."""
+    """Terminate the worker's connection from another session."""
     assert shop.rows.one("select pg_terminate_backend(%s::int, 10000)", session.gateway.connection.info.backend_pid)
 
 
@@ -20,11 +20,11 @@ def look(shop, batch):
     return QueuePoller("default", 1, shop.queue, 0.05, 5.0, job_type_ids=f"{{{shop.job_type}}}").poll(batch, 0.0)
 
 
-def test_a_commit_whose_answer_was_lost_is_found_and_its_claims_are_given_back(session, shop):
+def test_unconfirmed_commit_is_detected_and_its_claims_are_released(session, shop):
     shop.fill(6)
     done, failed, running = shop.claim(session.gateway, 3, worker_id=session.worker_id)
     verdicts = [completed(done), verdict(failed, Outcome.FAILED, JobState.SCHEDULED)]
-    granted = run_cycle(session, verdicts, [look(shop, 2)]).found[0].claims  # the worker never hears of these
+    granted = run_cycle(session, verdicts, [look(shop, 2)]).found[0].claims  # the worker never receives these
     cut(shop, session)
     session.reconnect()
 
@@ -40,7 +40,7 @@ def test_a_commit_whose_answer_was_lost_is_found_and_its_claims_are_given_back(s
     assert {claim.id for claim in granted} < {claim.id for claim in again}
 
 
-def test_a_turn_that_was_cut_before_its_commit_recorded_nothing_and_can_be_sent_again(session, shop, gate):
+def test_cycle_interrupted_before_commit_can_be_resent(session, shop, gate):
     shop.fill(3)
     claim, other = shop.claim(session.gateway, 2, worker_id=session.worker_id)
     verdicts = [completed(claim)]
@@ -57,7 +57,7 @@ def test_a_turn_that_was_cut_before_its_commit_recorded_nothing_and_can_be_sent_
     assert shop.rows.state_of(claim.id) is JobState.COMPLETED
 
 
-def test_without_any_doubt_nothing_is_released(session, shop):
+def test_recovery_releases_nothing_when_all_claims_are_known(session, shop):
     shop.fill(2)
     claims = shop.claim(session.gateway, 2, worker_id=session.worker_id)
     before = shop.everything()
@@ -72,8 +72,8 @@ def test_claims_of_other_workers_are_left_alone(session, rival, shop):
     assert shop.live(claim.id)["lease_token"] == claim.lease_token
 
 
-def test_a_job_that_was_taken_back_meanwhile_is_not_taken_for_recorded(session, rival, shop):
-    """The execution of the loss bears the same token."""
+def test_reclaimed_job_is_not_mistaken_for_recorded_result(session, rival, shop):
+    """The execution row for the lost lease has the same token."""
     claim = shop.claim_one(session.gateway)
     shop.lapse(claim)
     assert len(reclaim_jobs(rival, 10)) == 1
@@ -81,8 +81,8 @@ def test_a_job_that_was_taken_back_meanwhile_is_not_taken_for_recorded(session, 
     assert run_cycle(session, [completed(claim)], []).acknowledged.stale == {claim.id}
 
 
-def test_a_claim_granted_twice_over_counts_as_mine_only_with_the_token_that_i_hold(session, shop):
-    """The same job, claimed again by a turn whose answer was lost: its newer token is a stray."""
+def test_newer_claim_of_same_job_is_released_if_token_is_unknown(session, shop):
+    """A poll cycle whose response was lost claimed the job again, with a token that the worker doesn't know."""
     shop.job()
     [claim] = shop.claim(session.gateway, worker_id=session.worker_id)
     run_cycle(session, [verdict(claim, Outcome.RELEASED, JobState.PENDING)], [look(shop, 1)])

@@ -1,4 +1,4 @@
-"""A stale token changes nothing, whatever is written with it; and a locked row is busy, not lost."""
+"""Test that stale fencing tokens change nothing, and that locked rows are reported as busy instead of stale."""
 
 import pytest
 
@@ -17,7 +17,7 @@ FROM_HERE = [
 
 
 def lose(shop, gateway, rival, fate):
-    """A claim of ``gateway`` that has lost its lease; what happened to the job meanwhile."""
+    """Return a claim whose lease was lost. ``scenario`` says what has happened to the job since."""
     claim = shop.claim_one(gateway, max_attempts=5)
     shop.lapse(claim)
     [reclaimed] = reclaim_jobs(rival, 10)
@@ -34,7 +34,7 @@ def lose(shop, gateway, rival, fate):
 
 
 @pytest.mark.parametrize("fate", FROM_HERE)
-def test_no_verdict_with_a_stale_token_changes_anything(gateway, rival, shop, fate):
+def test_acknowledge_with_stale_token_changes_nothing(gateway, rival, shop, fate):
     claim = lose(shop, gateway, rival, fate)
     before = shop.everything()
     for outcome, next_state in OUTCOMES:
@@ -44,14 +44,14 @@ def test_no_verdict_with_a_stale_token_changes_anything(gateway, rival, shop, fa
 
 
 @pytest.mark.parametrize("fate", FROM_HERE)
-def test_no_renewal_with_a_stale_token_changes_anything(gateway, rival, shop, fate):
+def test_renewal_with_stale_token_changes_nothing(gateway, rival, shop, fate):
     claim = lose(shop, gateway, rival, fate)
     before = shop.everything()
     assert renew_leases(gateway, [claim], {claim.id}, 600) == (frozenset(), {claim.id}, frozenset())
     assert shop.everything() == before
 
 
-def test_the_stale_ones_of_a_batch_do_not_cost_the_others_anything(gateway, rival, shop):
+def test_stale_result_does_not_affect_rest_of_batch(gateway, rival, shop):
     lost = lose(shop, gateway, rival, "claimed again by another")
     shop.fill(3)
     kept = shop.claim(gateway, 3)
@@ -62,7 +62,7 @@ def test_the_stale_ones_of_a_batch_do_not_cost_the_others_anything(gateway, riva
     assert shop.rows.state_of(lost.id) is JobState.RUNNING
 
 
-def test_a_verdict_counts_once_however_often_it_is_sent(gateway, rival, shop):
+def test_repeated_acknowledgement_is_stale(gateway, rival, shop):
     claim = shop.claim_one(gateway)
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
     before = shop.everything()
@@ -71,7 +71,7 @@ def test_a_verdict_counts_once_however_often_it_is_sent(gateway, rival, shop):
     assert shop.everything() == before
 
 
-def test_a_retry_counts_once_although_the_job_is_still_live(gateway, shop):
+def test_repeated_retry_acknowledgement_is_stale(gateway, shop):
     claim = shop.claim_one(gateway)
     retry = verdict(claim, Outcome.FAILED, JobState.SCHEDULED)
     assert not any(acknowledge_jobs(gateway, [retry]))
@@ -80,7 +80,7 @@ def test_a_retry_counts_once_although_the_job_is_still_live(gateway, shop):
     assert shop.everything() == before
 
 
-def test_the_token_of_another_job_is_as_stale_as_an_old_one(gateway, shop):
+def test_token_of_another_job_is_stale(gateway, shop):
     shop.fill(2)
     first, second = shop.claim(gateway)
     swapped = [
@@ -92,7 +92,7 @@ def test_the_token_of_another_job_is_as_stale_as_an_old_one(gateway, shop):
     assert shop.everything() == before
 
 
-def test_a_row_that_a_renewal_holds_is_busy_and_can_be_acknowledged_next_time(gateway, rival, shop):
+def test_row_locked_by_renewal_is_busy_and_can_be_acknowledged_later(gateway, rival, shop):
     shop.fill(2)
     held, free = shop.claim(gateway)
     with rival.transaction():
@@ -104,7 +104,7 @@ def test_a_row_that_a_renewal_holds_is_busy_and_can_be_acknowledged_next_time(ga
     assert shop.rows.state_of(held.id) is JobState.COMPLETED
 
 
-def test_a_row_that_an_acknowledge_holds_is_busy_for_the_renewal_and_the_others_are_renewed(gateway, rival, shop):
+def test_renewal_skips_row_locked_by_acknowledge_and_renews_others(gateway, rival, shop):
     shop.fill(2)
     held, free = shop.claim(gateway)
     shop.lapse(held, free)
@@ -115,7 +115,7 @@ def test_a_row_that_an_acknowledge_holds_is_busy_for_the_renewal_and_the_others_
     assert renew_leases(gateway, [held], (), 600).stale == {held.id}
 
 
-def test_a_producer_that_hangs_an_edge_on_a_job_makes_it_busy_and_nobody_waits(gateway, rival, shop):
+def test_row_locked_by_new_dependency_is_busy_without_waiting(gateway, rival, shop):
     claim = shop.claim_one(gateway)
     gateway.connection.execute("set lock_timeout = '100ms'")
     with rival.transaction():
@@ -124,7 +124,7 @@ def test_a_producer_that_hangs_an_edge_on_a_job_makes_it_busy_and_nobody_waits(g
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
 
 
-def test_a_renewal_marks_what_has_begun_and_leaves_the_mark_of_the_first_time(gateway, shop):
+def test_renewal_sets_started_at_only_once(gateway, shop):
     shop.fill(2)
     begun, waiting = shop.claim(gateway, begin=0)
     assert not any(renew_leases(gateway, [waiting, begun], {begun.id}, 600))

@@ -1,4 +1,4 @@
-"""Unknown job types are found through the head of the claim index and the parked rows of each type, never by a scan."""
+"""Test that the search for unknown job types uses the claim and parked indexes instead of a table scan."""
 
 import pytest
 from django.db import connection
@@ -42,7 +42,7 @@ def test_the_search_reads_the_live_table_by_its_indexes(statistics: str):
     assert "Sort Key: job.claim_order" not in plan
 
 
-def test_the_search_stops_after_the_rows_it_was_told_to_look_at():
+def test_search_is_bounded_by_batch_size():
     fill(factories.JobTypeFactory(name="old.type").pk)
     factories.WorkerFactory()
 

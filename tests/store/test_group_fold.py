@@ -1,4 +1,4 @@
-"""What was appended for a group is counted once, and the group, its parent and those who wait are told."""
+"""Test aggregating run group deltas into counters and group states, including nested groups."""
 
 import pytest
 
@@ -21,7 +21,7 @@ def counts(flow, group_id):
     return tuple(row[f"{name}_count"] for name in ("member", "completed", "failed", "cancelled", "expired"))
 
 
-def test_members_are_counted_by_how_they_ended_and_each_delta_once(gateway, flow):
+def test_members_are_counted_by_final_state_and_each_delta_once(gateway, flow):
     group = flow.group()
     members = [flow.member(group) for _ in range(5)]
     for member, ending in zip(members, [10, 13, 11, 12], strict=False):
@@ -35,7 +35,7 @@ def test_members_are_counted_by_how_they_ended_and_each_delta_once(gateway, flow
     assert counts(flow, group) == (5, 1, 1, 1, 1)
 
 
-def test_what_a_worker_acknowledges_is_counted(gateway, flow):
+def test_acknowledged_members_are_counted(gateway, flow):
     group = flow.group()
     for _ in range(3):
         flow.member(group)
@@ -50,7 +50,7 @@ def test_what_a_worker_acknowledges_is_counted(gateway, flow):
     assert row["ended_at"] is not None
 
 
-def test_a_group_is_not_decided_before_it_is_sealed_nor_before_its_last_member_has_ended(gateway, flow):
+def test_unsealed_group_stays_open_after_all_members_finish(gateway, flow):
     group = flow.group(sealed=False)
     first, second = flow.member(group), flow.member(group)
     flow.end(first, JobState.COMPLETED)
@@ -76,7 +76,7 @@ def test_a_dead_member_may_be_redriven_before_the_group_fails(gateway, flow):
     assert flow.group_state(group) is GroupState.COMPLETED
 
 
-def test_a_completed_group_stays_so_whatever_its_other_members_come_to(gateway, flow):
+def test_completed_group_stays_completed_when_later_member_fails(gateway, flow):
     group = flow.group(policy=CompletionPolicy.ANY)
     first, second = flow.member(group), flow.member(group)
     flow.end(first, JobState.COMPLETED)
@@ -91,13 +91,13 @@ def test_a_completed_group_stays_so_whatever_its_other_members_come_to(gateway, 
 
 
 @pytest.mark.parametrize(("fails", "state"), [(False, GroupState.COMPLETED), (True, GroupState.FAILED)])
-def test_an_empty_group_is_decided_as_it_was_asked(gateway, flow, fails, state):
+def test_empty_group_follows_fails_when_empty(gateway, flow, fails, state):
     group = flow.group(fails_when_empty=fails)
     assert flow.fold(gateway, group).decided == {group}
     assert flow.group_state(group) is state
 
 
-def test_deltas_beyond_the_batch_are_left_and_decide_nothing_before_they_are_counted(gateway, flow):
+def test_group_stays_open_until_all_delta_batches_are_aggregated(gateway, flow):
     group = flow.group()
     for _ in range(6):
         flow.end(flow.member(group), JobState.COMPLETED)
@@ -112,7 +112,7 @@ def test_deltas_beyond_the_batch_are_left_and_decide_nothing_before_they_are_cou
     assert flow.group_state(group) is GroupState.COMPLETED
 
 
-# nested groups
+# Nested groups
 
 
 def test_a_nested_group_is_one_member_of_its_parent(gateway, flow):
@@ -130,7 +130,7 @@ def test_a_nested_group_is_one_member_of_its_parent(gateway, flow):
     assert flow.group_state(outer) is GroupState.COMPLETED
 
 
-def test_a_member_that_came_back_and_completed_is_no_culprit_any_more(gateway, flow):
+def test_root_cause_is_cleared_when_redriven_member_completes(gateway, flow):
     outer = flow.group("outer", sealed=False)
     mended = flow.member(outer)
     flow.delta(outer, failed=1)
@@ -144,7 +144,7 @@ def test_a_member_that_came_back_and_completed_is_no_culprit_any_more(gateway, f
     assert flow.group_row(outer)["culprit_id"] is None
 
 
-def test_a_culprit_that_is_none_any_more_gives_way_to_the_one_of_a_nested_group(gateway, flow):
+def test_outdated_root_cause_is_replaced_by_nested_groups_root_cause(gateway, flow):
     outer = flow.group("outer")
     mended = flow.member(outer)
     broken = flow.member(flow.group("inner", parent=outer))
@@ -158,7 +158,7 @@ def test_a_culprit_that_is_none_any_more_gives_way_to_the_one_of_a_nested_group(
     assert flow.group_row(outer)["culprit_id"] == broken
 
 
-def test_a_nested_group_that_fails_fails_its_parent_and_the_culprit_is_the_job(gateway, flow):
+def test_nested_group_failure_propagates_with_job_as_root_cause(gateway, flow):
     outer = flow.group("outer")
     middle = flow.group("middle", parent=outer)
     inner = flow.group("inner", parent=middle)
@@ -178,7 +178,7 @@ def test_a_nested_group_that_fails_fails_its_parent_and_the_culprit_is_the_job(g
     assert [flow.group_state(each) for each in (inner, middle, outer)] == [GroupState.COMPLETED] * 3
 
 
-def test_a_group_that_failed_and_completes_between_two_folds_is_counted_once_by_its_parent(gateway, flow):
+def test_nested_group_that_fails_then_completes_is_counted_once(gateway, flow):
     outer = flow.group("outer")
     inner = flow.group("inner", parent=outer)
     flow.kill(flow.member(inner))
@@ -189,17 +189,17 @@ def test_a_group_that_failed_and_completes_between_two_folds_is_counted_once_by_
     assert counts(flow, outer) == (1, 1, 0, 0, 0)
 
 
-# who is told
+# Updating dependents and finding groups with deltas
 
 
-def test_a_notice_is_written_only_where_somebody_waits(gateway, flow):
+def test_parent_ending_is_written_only_for_groups_with_dependents(gateway, flow):
     lonely, awaited = flow.group("lonely"), flow.group("awaited")
     flow.edge(flow.job(), group=awaited)
     flow.fold(gateway, lonely, awaited)
     assert flow.rows.one("select array_agg(run_group_id) from pgbroker.parent_ending") == [awaited]
 
 
-def test_groups_with_something_to_count_are_found_each_once_and_behind_a_given_one(gateway, flow):
+def test_find_uncounted_groups_is_distinct_and_paginated(gateway, flow):
     groups = [flow.group(f"g{number}") for number in range(4)]
     for group in groups:
         flow.delta(group, members=1)
@@ -209,6 +209,6 @@ def test_groups_with_something_to_count_are_found_each_once_and_behind_a_given_o
     assert find_uncounted_groups(gateway, 10, after=groups[1]) == [groups[3]]
 
 
-def test_a_group_that_is_gone_is_nobodys_business(gateway, flow):
+def test_deleted_group_is_not_reported_busy(gateway, flow):
     flow.delta(4711, members=1)
     assert flow.fold(gateway, 4711).busy == frozenset()

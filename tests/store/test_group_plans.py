@@ -1,4 +1,4 @@
-"""Statements about one group of errors read that group and no other, among very many dead letters."""
+"""Test the query plans of error group statements with many dead letters."""
 
 import re
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 GROUPS = 50
 BATCH = 100
 
-#: What no filter asks for.
+#: Parameters for an empty filter.
 ANY = dict.fromkeys(
     (
         "tried", "queue", "job_type", "tenant", "error_class", "error", "created_after", "created_before",
@@ -30,7 +30,7 @@ ANY = dict.fromkeys(
 
 
 def add_dead_letters(rows, count):
-    """Spread over the groups in turn, one execution each, every group with its row and its member."""
+    """Insert dead letters spread evenly over the error groups, with their group and member rows."""
     queue, job_type = rows.queue(), rows.job_type()
     rows.run(
         """
@@ -72,7 +72,7 @@ each_mode = pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic
 
 
 def set_session(gateway, mode, as_caller):
-    """A verb runs on the connection of its caller, which has none of the broker's own settings of the planner."""
+    """Set the plan cache mode. With ``as_caller``, also undo the internal planner settings, as for actions."""
     gateway.connection.execute(f"set plan_cache_mode = {mode}")
     if as_caller:
         for name in ("enable_seqscan", "enable_sort", "enable_bitmapscan", "enable_hashjoin", "enable_mergejoin"):
@@ -83,7 +83,7 @@ def set_session(gateway, mode, as_caller):
 @each_size
 @each_statistics
 @each_mode
-def test_verbs_on_a_group_read_its_own_rows_alone(gateway, rows, count, statistics, mode):
+def test_actions_on_error_group_read_only_its_rows(gateway, rows, count, statistics, mode):
     add_dead_letters(rows, count)
     STATISTICS[statistics]()
     set_session(gateway, mode, as_caller=True)
@@ -99,14 +99,14 @@ def test_verbs_on_a_group_read_its_own_rows_alone(gateway, rows, count, statisti
         ("count_matching_in_group", {**ANY, "fingerprint": 7, "most": 9, "rows": 100}, 200),
     ):
         plan = explain(gateway, name, params)
-        # to sort what is left of the group up to its window may seem cheaper than to read a part of it in order
+        # The planner may prefer sorting the rest of the group to reading part of it in index order.
         assert plan.rows["archived_job"] <= max(most, mine), (name, plan.text)
 
 
 @each_size
 @each_statistics
 @each_mode
-def test_counting_errors_reads_as_much_as_there_is_to_count(gateway, rows, count, statistics, mode):
+def test_aggregating_error_deltas_reads_only_the_batch(gateway, rows, count, statistics, mode):
     add_dead_letters(rows, count)
     rows.run(
         """
@@ -127,7 +127,7 @@ def test_counting_errors_reads_as_much_as_there_is_to_count(gateway, rows, count
         gateway.connection.execute("savepoint before")
         plan = explain(gateway, "fold_error_deltas", {"ids": ids_text(ids), "sample_seconds": 3600.0})
     assert plan.rows["error_delta"] == BATCH, plan.text
-    # one partition for each of the groups, and no row in it
+    # Each group probes one execution partition and finds no rows.
     assert plan.rows.get("execution", 0) == 0, plan.text
     assert not plan.read_whole, plan.text
     with gateway.transaction():
@@ -138,9 +138,9 @@ def test_counting_errors_reads_as_much_as_there_is_to_count(gateway, rows, count
 @each_statistics
 @each_mode
 @pytest.mark.parametrize("by", ["fingerprint", "tenant_id"])
-def test_counting_many_groups_or_members_costs_no_more_for_each_than_counting_few(gateway, rows, statistics, mode, by):
+def test_aggregation_cost_is_linear_in_groups_and_members(gateway, rows, statistics, mode, by):
     other = {"fingerprint": "tenant_id", "tenant_id": "fingerprint"}[by]
-    for job_id in (1, 2):  # new ones, and known ones
+    for job_id in (1, 2):  # first new rows, then existing ones
         rows.run(
             f"insert into pgbroker.error_delta ({by}, {other}, queue_id, job_type_id, seen, died, occurred_at, job_id,"
             " lease_token) select n, 1, 1, 1, 1, 1, now(), %s, n from generate_series(1, 500) as n",
@@ -157,7 +157,7 @@ def test_counting_many_groups_or_members_costs_no_more_for_each_than_counting_fe
 
 @each_statistics
 @each_mode
-def test_forgetting_asks_the_index_once_a_group_whether_jobs_are_parked_on_it(gateway, rows, statistics, mode):
+def test_pruning_checks_parked_jobs_with_one_index_lookup_per_group(gateway, rows, statistics, mode):
     Shop(rows).fill(3_000, JobState.PARKED)
     rows.run("update pgbroker.job set parked_reason = 5, parked_on = -(1 + id %% 150)")
     rows.run(
@@ -172,7 +172,7 @@ def test_forgetting_asks_the_index_once_a_group_whether_jobs_are_parked_on_it(ga
 
 
 def rows_given(plan):
-    """By each step of a plan, in all its loops."""
+    """Yield the number of rows that each plan node returned across all loops."""
     for rows, loops in re.findall(r"'Actual Rows': ([0-9.]+), 'Actual Loops': ([0-9.]+)", plan):
         yield float(rows) * float(loops)
 
@@ -183,7 +183,7 @@ def ids_text(ids):
 
 @each_size
 @pytest.mark.usefixtures("broker_database")
-def test_lists_read_groups_and_never_their_jobs(rows, count):
+def test_error_list_and_detail_read_few_rows(rows, count):
     add_dead_letters(rows, count)
     analyse_broker_tables()
     for chosen in (ErrorFilter(), ErrorFilter(dead=True), ErrorFilter(queue="default", text="REFUSED")):
@@ -195,7 +195,7 @@ def test_lists_read_groups_and_never_their_jobs(rows, count):
 
 @each_statistics
 @each_mode
-def test_a_page_of_the_list_reads_no_more_than_a_part_of_the_members_of_a_large_group(rows, statistics, mode):
+def test_error_list_reads_bounded_number_of_members_per_group(rows, statistics, mode):
     rows.run(
         "insert into pgbroker.error_group (fingerprint, error_class, first_seen_at, last_seen_at, last_job_id)"
         " select n, 'shop.CardRefused', now(), now(), 1 from generate_series(1, 20) as n"
@@ -210,7 +210,7 @@ def test_a_page_of_the_list_reads_no_more_than_a_part_of_the_members_of_a_large_
     set_session(caller, mode, as_caller=True)
     plan = explain(caller, "count_error_members", {"fingerprints": ids_text(range(1, 21)), "most": COUNTED_MEMBERS})
     caller.connection.close()
-    # who knows nothing of the table may sort what a group has, and no more
+    # Without accurate statistics, the planner may sort all members of a group, but must not read other groups.
     part = 1 if statistics == "analysed" else 3
     assert plan.rows["error_group_member"] <= part * 20 * COUNTED_MEMBERS, plan.text
     page = list_errors().rows
@@ -218,7 +218,7 @@ def test_a_page_of_the_list_reads_no_more_than_a_part_of_the_members_of_a_large_
 
 
 def rows_touched(call):
-    """By the scans of each query."""
+    """Yield the number of rows scanned by each SELECT that ``call`` runs."""
     with CaptureQueriesContext(connection) as captured:
         call()
     with connection.cursor() as cursor:

@@ -1,4 +1,4 @@
-"""Statements of verbs, commands and pages read what they are about, among very many jobs, as a host sends them."""
+"""Test the query plans of statements used by actions, commands and admin pages, with default planner settings."""
 
 import pytest
 
@@ -11,7 +11,7 @@ pytestmark = [pytest.mark.drill, pytest.mark.usefixtures("without_autovacuum")]
 
 BATCH = 20
 
-#: Read whole, for they are short whatever else there is.
+#: Tables that stay small and may be scanned sequentially.
 SHORT = {"queue", "tenant", "job_type", "worker"}
 
 ARCHIVED = 1_000_000
@@ -24,7 +24,7 @@ def array(*numbers):
 
 PENDING_IDS = array(*range(1, BATCH + 1))
 MIXED_IDS = array(*range(1, BATCH // 2 + 1), *range(ARCHIVED + 1, ARCHIVED + BATCH // 2 + 1))
-#: Few, for the dead are few: twenty look-ups cost about as much as reading them all.
+#: Only a few IDs, because there are few dead letters: twenty lookups would cost about as much as a full scan.
 DEAD_IDS = array(*range(ARCHIVED + 3, ARCHIVED + BATCH, 4))
 ANY = dict.fromkeys(
     (
@@ -35,7 +35,7 @@ ANY = dict.fromkeys(
 ALL_IDS = {"after": 0, "until": 2**63 - 1}
 
 
-#: Name, parameters, and the most rows of a large table that may be touched.
+#: Tuples of statement name, parameters, and the maximum rows read from a large table.
 STATEMENTS = [
     ("claim_one_job", {"id": 5, "lease_seconds": 60.0, "worker_id": 1}, 4),
     ("promote_one_job", {"id": SCHEDULED + 5}, 4),
@@ -72,8 +72,9 @@ STATEMENTS = [
     ("find_bulk_progress", {"target": '{"bulk": 7}'}, 20),
 ]  # fmt: skip
 
-#: Where it has to guess, PostgreSQL sorts what is left of the archive rather than read a part of it in order. But the
-#: archive is never emptied, and a host's connection prepares nothing: its plans are made for the states asked for.
+#: Without statistics, PostgreSQL sorts the rest of the archive instead of reading part of it in order. These statements
+#: are only checked with statistics and custom plans, because the archive is never emptied and application connections
+#: don't prepare statements.
 WINDOWS = [
     ("find_archived_window", {**ALL_IDS, "states": "{13}", "rows": BATCH}, BATCH),
     ("find_archived_window", {**ALL_IDS, "states": "{10,11,12}", "rows": BATCH}, 2 * BATCH),
@@ -84,7 +85,7 @@ WINDOWS = [
 
 @pytest.fixture(params=STATISTICS)
 def filled(request, rows):
-    """Beside what dependencies need: jobs that run and that wait for their time, dead ones, and a long audit."""
+    """Add running jobs, scheduled jobs, group deltas, audit entries and a worker to the dependency test data."""
     fill(rows)
     rows.run(
         "update pgbroker.job set state = 1, lease_token = id, worker_id = 1 + id %% 5, leased_at = now(),"
@@ -103,7 +104,7 @@ def filled(request, rows):
         " select 'ada', 'code', 'job.cancel', jsonb_build_object('bulk', n / 10), '{\"reached\": 5}', 10"
         " from generate_series(1, 20000) as n"
     )
-    # as vacuum does: the list of new entries costs nearly as much to read as a table of this size
+    # Flush the GIN pending list, as vacuum would. Reading it costs nearly as much as scanning a table of this size.
     rows.run("select gin_clean_pending_list('pgbroker.audit_entry_target')")
     rows.run(
         "insert into pgbroker.worker (name, hostname, process_id, version, queues, job_type_ids, concurrency,"
@@ -115,7 +116,7 @@ def filled(request, rows):
 
 
 @pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic_plan"])
-def test_what_an_operator_asks_for_is_found_by_an_index_and_few_rows(gateway, filled, mode):
+def test_operator_statements_read_few_rows(gateway, filled, mode):
     set_session(gateway, mode, as_caller=True)
     wrong = []
     for name, params, most in STATEMENTS:
@@ -135,7 +136,7 @@ def test_a_window_of_the_archive_is_read_in_order(gateway, filled):
 
 
 def test_each_statement_has_something_to_find(gateway, filled):
-    """Otherwise the plans above say nothing."""
+    """Otherwise the plan checks above would pass trivially."""
     for name, params, _ in STATEMENTS + WINDOWS:
         with gateway.connection.transaction(force_rollback=True):
             assert gateway.send(name, params).rowcount, name

@@ -1,4 +1,4 @@
-"""Partitions by time: created ahead in UTC, healed from the default one, safe with readers and with other builders."""
+"""Test creating time partitions: UTC bounds, moving rows out of the default partition, and concurrency."""
 
 import threading
 import time
@@ -38,7 +38,7 @@ def gateway(broker_database: None) -> Iterator[Gateway]:
 
 @pytest.fixture
 def bare(gateway: Gateway) -> Iterator[Gateway]:
-    """A gateway in a transaction that is rolled back at the end, in which only the default partitions exist."""
+    """A gateway that sees only the default partitions, in a transaction that is rolled back at teardown."""
     with gateway.connection.transaction(force_rollback=True):
         drop_partitions(gateway)
         yield gateway
@@ -51,7 +51,7 @@ def drop_partitions(gateway: Gateway) -> None:
 
 
 def set_clock(gateway: Gateway, instant: str) -> None:
-    """Stop the database's clock."""
+    """Freeze ``pgbroker.clock()`` at the given time."""
     gateway.connection.execute(
         "create or replace function pgbroker.clock() returns timestamptz"
         f" language sql stable as $$ select timestamptz '{instant}' $$"  # type: ignore[arg-type]
@@ -63,7 +63,7 @@ def put_execution(gateway: Gateway, finished_at: str, token: int = 1) -> None:
 
 
 def home_of(gateway: Gateway, table: str) -> list[str]:
-    """The partition of each row."""
+    """Return the name of the partition of each row."""
     rows = gateway.connection.execute(f"select tableoid::regclass::text from pgbroker.{table} order by finished_at")  # type: ignore[arg-type]
     return [name.removeprefix("pgbroker.") for (name,) in rows]
 
@@ -91,7 +91,7 @@ def spans(gateway: Gateway, parent: str) -> list[tuple[datetime | None, datetime
                                         "20280304", "20280305"]),
     ],
 )  # fmt: skip
-def test_the_current_period_and_seven_days_ahead_have_partitions_named_after_them(
+def test_partitions_cover_current_period_and_next_seven_days(
     bare: Gateway, period: str, now: str, expected: list[str]
 ) -> None:
     set_clock(bare, now)
@@ -109,7 +109,7 @@ def test_a_second_call_creates_nothing(bare: Gateway) -> None:
     assert ensure_partitions(bare, "week") == []
 
 
-def test_bounds_are_utc_and_weeks_start_on_monday_whatever_the_session_says(bare: Gateway) -> None:
+def test_bounds_are_utc_and_weeks_start_monday_in_any_session_time_zone(bare: Gateway) -> None:
     set_clock(bare, "2026-12-02 12:00+00")
     bare.connection.execute("set local timezone = 'Asia/Tokyo'")
     bare.connection.execute("set local datestyle = 'SQL, DMY'")
@@ -126,7 +126,7 @@ def test_bounds_do_not_move_with_daylight_saving(bare: Gateway) -> None:
 
     ensure_partitions(bare, "day", days_ahead=3)
 
-    # two instants in the hour that comes twice are never equal for Python unless both are in UTC
+    # Compare in UTC: in Python, times in the repeated DST hour never equal times in another zone.
     assert [lower for lower, _ in spans(bare, "execution")] == [
         datetime(2026, 10, day, tzinfo=UTC) for day in range(24, 28)
     ]
@@ -135,7 +135,7 @@ def test_bounds_do_not_move_with_daylight_saving(bare: Gateway) -> None:
 @pytest.mark.parametrize(
     ("first", "then"), [("day", "week"), ("week", "day"), ("week", "month"), ("month", "day"), ("month", "week")]
 )
-def test_after_a_change_of_period_only_the_uncovered_time_is_added(bare: Gateway, first: str, then: str) -> None:
+def test_changing_period_adds_only_uncovered_ranges(bare: Gateway, first: str, then: str) -> None:
     set_clock(bare, "2026-11-27 12:00+00")
     ensure_partitions(bare, first)
     before = set(names(bare))
@@ -150,7 +150,7 @@ def test_after_a_change_of_period_only_the_uncovered_time_is_added(bare: Gateway
         assert covered[-1][1] > datetime(2027, 1, 6, tzinfo=UTC)
 
 
-def test_rows_that_landed_in_the_default_partition_move_into_the_new_one(bare: Gateway) -> None:
+def test_rows_in_default_partition_move_to_new_partition(bare: Gateway) -> None:
     put_execution(bare, "2026-12-02 12:00+00")
     bare.connection.execute(INSERT_ARCHIVED, [7, *["2026-12-06 23:59:59.999999+00"] * 3])
     assert (home_of(bare, "execution"), home_of(bare, "archived_job")) == (
@@ -165,7 +165,7 @@ def test_rows_that_landed_in_the_default_partition_move_into_the_new_one(bare: G
     assert home_of(bare, "archived_job") == ["archived_job_finished_2026w49"]
 
 
-def test_rows_of_the_time_when_no_duty_ran_get_partitions_later(bare: Gateway) -> None:
+def test_past_periods_with_rows_get_partitions_later(bare: Gateway) -> None:
     for token, day in enumerate(["2026-10-15", "2026-11-18", "2026-11-19"]):
         put_execution(bare, f"{day} 12:00+00", token)
     set_clock(bare, "2026-12-02 12:00+00")
@@ -176,7 +176,7 @@ def test_rows_of_the_time_when_no_duty_ran_get_partitions_later(bare: Gateway) -
     assert "archived_job_finished_2026w42" not in created
 
 
-def test_rows_with_far_off_dates_stay_in_the_default_partition_and_harm_nothing(bare: Gateway) -> None:
+def test_rows_with_extreme_dates_stay_in_default_partition(bare: Gateway) -> None:
     set_clock(bare, "2026-12-02 12:00+00")
     for token, instant in enumerate(
         ["1970-01-01 00:00+00", "2262-04-11 00:00+00", "200000-01-01 00:00+00", "infinity"]
@@ -189,7 +189,7 @@ def test_rows_with_far_off_dates_stay_in_the_default_partition_and_harm_nothing(
 
 
 @pytest.mark.parametrize("now", ["9999-12-30 12:00+00", "200000-02-29 12:00+00"])
-def test_a_clock_beyond_the_dates_of_python_still_gets_partitions(bare: Gateway, now: str) -> None:
+def test_partitions_are_created_beyond_python_date_range(bare: Gateway, now: str) -> None:
     set_clock(bare, now)
 
     assert len(ensure_partitions(bare, "week")) == 4
@@ -197,7 +197,7 @@ def test_a_clock_beyond_the_dates_of_python_still_gets_partitions(bare: Gateway,
     assert list_partitions(bare)[-1].upper is None
 
 
-def test_too_many_rows_to_move_at_once_stay_and_only_their_period_goes_without_a_partition(bare: Gateway) -> None:
+def test_period_over_move_limit_is_skipped(bare: Gateway) -> None:
     for token in range(4):
         put_execution(bare, "2026-12-02 11:00+00", token)
     set_clock(bare, "2026-12-02 12:00+00")
@@ -209,7 +209,7 @@ def test_too_many_rows_to_move_at_once_stay_and_only_their_period_goes_without_a
     assert ensure_partitions(bare, "week", move_limit=4) == ["execution_2026w49"]
 
 
-def test_a_detached_partition_keeps_its_name_and_the_new_one_gets_a_number(bare: Gateway) -> None:
+def test_name_of_detached_partition_gets_numeric_suffix(bare: Gateway) -> None:
     set_clock(bare, "2026-12-02 12:00+00")
     ensure_partitions(bare, "week")
     bare.connection.execute("alter table pgbroker.execution detach partition pgbroker.execution_2026w49")
@@ -217,7 +217,7 @@ def test_a_detached_partition_keeps_its_name_and_the_new_one_gets_a_number(bare:
     assert ensure_partitions(bare, "week") == ["execution_2026w49_2"]
 
 
-def test_the_partitions_are_listed_with_their_bounds_after_the_default_ones(bare: Gateway) -> None:
+def test_list_partitions_returns_defaults_first_with_bounds(bare: Gateway) -> None:
     set_clock(bare, "2026-12-10 12:00+00")
     ensure_partitions(bare, "month")
 
@@ -239,7 +239,7 @@ def test_a_new_partition_has_the_keys_of_its_parent(bare: Gateway) -> None:
         put_execution(bare, "2026-12-02 12:00+00")
 
 
-def test_a_reader_of_the_history_makes_it_give_up_soon_and_leaves_no_table_behind(gateway: Gateway) -> None:
+def test_lock_timeout_from_reader_leaves_no_orphan_table(gateway: Gateway) -> None:
     with open_gateway("default", "reader").connection as reader:
         reader.execute("begin")
         reader.execute("select count(*) from pgbroker.execution")
@@ -257,7 +257,7 @@ def test_a_reader_of_the_history_makes_it_give_up_soon_and_leaves_no_table_behin
     ensure_partitions(gateway, "week")
 
 
-def test_several_processes_at_once_make_each_partition_once(gateway: Gateway) -> None:
+def test_concurrent_calls_create_each_partition_once(gateway: Gateway) -> None:
     wanted = ensure_names(gateway)
     drop_partitions(gateway)
     start = threading.Barrier(4)
@@ -282,8 +282,8 @@ def ensure_names(gateway: Gateway) -> list[str]:
     return sorted(each.name for each in list_partitions(gateway) if not each.is_default)
 
 
-def test_rows_that_arrive_during_the_building_are_not_lost(gateway: Gateway) -> None:
-    """Writers keep inserting while the partitions they write to are dropped from, and attached to, their parent."""
+def test_rows_inserted_during_partition_creation_are_kept(gateway: Gateway) -> None:
+    """Writers keep inserting while the partitions for their rows are created and attached."""
     drop_partitions(gateway)
     stop = threading.Event()
 

@@ -1,4 +1,4 @@
-"""No statement of the hot path wades, whatever the statistics say: by EXPLAIN, with custom and with generic plans."""
+"""Test that hot-path statements have efficient custom and generic plans, whatever the table statistics."""
 
 from collections.abc import Iterator
 
@@ -13,7 +13,7 @@ from tests.store.plans import explain_prepared, prepare
 from tests.store.scene import Scene
 from tests.store.statistics import BATCH, HONEST, NAMES, STATES, STEPS, make_params, most_rows
 
-# The mark has the test database made, which no fixture of one module alone does.
+# The django_db mark is needed to create the test database. A module-scoped fixture alone doesn't trigger that.
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 NOBODY = ClaimedJob(1, 1, 1, 1, 1, 1, 3, 0, 60, 0, 0, 0, None, 0.0, None, True, 1, "{}", None, None, 0.0, 0)
@@ -32,7 +32,7 @@ def scene(request, django_db_setup, django_db_blocker) -> Iterator[Scene]:
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("name", NAMES)
-def test_a_statement_reads_no_table_whole_sorts_nothing_and_touches_its_batch_by_its_index(scene, name, mode):
+def test_statement_uses_its_index_and_reads_only_its_batch(scene, name, mode):
     plan = scene.explain(scene.insured, name, mode)
 
     assert not plan.read_whole, plan.text
@@ -44,7 +44,7 @@ def test_a_statement_reads_no_table_whole_sorts_nothing_and_touches_its_batch_by
 @pytest.mark.parametrize("scene", sorted(HONEST), indirect=True, scope="module")
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("name", NAMES)
-def test_with_honest_statistics_a_statement_needs_no_insurance(scene, name, mode):
+def test_statement_needs_no_planner_settings_with_accurate_statistics(scene, name, mode):
     plan = scene.explain(scene.plain, name, mode)
 
     assert plan.read_whole.isdisjoint({"job", "job_payload"}), plan.text
@@ -53,7 +53,7 @@ def test_with_honest_statistics_a_statement_needs_no_insurance(scene, name, mode
 
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
-def test_a_paused_queue_costs_a_claim_nothing(scene, mode):
+def test_claim_reads_no_jobs_in_paused_queue(scene, mode):
     scene.rows.run("update pgbroker.queue set paused_at = now()")
     try:
         plan = scene.explain(scene.insured, "claim_jobs", mode)
@@ -63,7 +63,7 @@ def test_a_paused_queue_costs_a_claim_nothing(scene, mode):
 
 
 def test_every_statement_has_a_batch_to_work_on_in_this_state(scene):
-    """Otherwise the plans above say nothing."""
+    """Otherwise the plan checks above would pass trivially."""
     answers = {}
     for name in NAMES:
         with scene.insured.connection.transaction(force_rollback=True):
@@ -80,10 +80,10 @@ def test_every_statement_has_a_batch_to_work_on_in_this_state(scene):
     assert answers["promote_jobs"][0][0] == BATCH
 
 
-def test_plans_that_were_made_on_an_empty_table_still_hold_when_it_is_full(broker_database):
-    """A worker that started in an idle night has planned everything before the first job came."""
+def test_plans_cached_on_empty_table_stay_efficient_when_it_fills(broker_database):
+    """A worker that starts while the queue is empty caches its plans before the first job arrives."""
     early = open_gateway("default", "test early", plan_cache_mode="force_generic_plan")
-    early.connection.prepare_threshold = None  # or psycopg would forget what is prepared whenever it rolls back
+    early.connection.prepare_threshold = None  # otherwise psycopg deallocates prepared statements on rollback
 
     def plan_for_good(scene: Scene) -> None:
         analyse_broker_tables()

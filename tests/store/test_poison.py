@@ -1,4 +1,4 @@
-"""One verdict that PostgreSQL cannot store costs neither its neighbours nor the connection anything."""
+"""Test that a result PostgreSQL can't store doesn't affect the rest of its batch or the connection."""
 
 import logging
 
@@ -30,10 +30,10 @@ def lane(session, shop):
 
 
 @pytest.mark.parametrize("poison", POISONS)
-def test_a_batch_with_a_poisoned_verdict_records_nothing_and_the_connection_goes_on(session, shop, lane, poison):
-    """The same connection, with its prepared statements, in pipelines."""
+def test_batch_with_unstorable_result_rolls_back_and_connection_survives(session, shop, lane, poison):
+    """The connection's prepared statements must still work in pipeline mode."""
     shop.fill(40)
-    for _ in range(6):  # the statements are prepared, and planned for good
+    for _ in range(6):  # enough cycles to prepare the statements and cache their plans
         claims = run_cycle(session, [], [lane.poll(5, 0.0)]).found[0].claims
         run_cycle(session, [completed(claim) for claim in claims], [])
     claims = run_cycle(session, [], [lane.poll(5, 0.0)]).found[0].claims
@@ -52,7 +52,7 @@ def test_a_batch_with_a_poisoned_verdict_records_nothing_and_the_connection_goes
 
 
 @pytest.mark.parametrize("poison", POISONS)
-def test_the_others_of_the_batch_are_recorded_and_the_culprit_bare(session, shop, poison, caplog):
+def test_acknowledge_separately_drops_details_of_only_the_bad_result(session, shop, poison, caplog):
     shop.fill(7)
     claims = shop.claim(session.gateway, 7)
     verdicts = [completed(claim, result='"fine"') for claim in claims]
@@ -72,7 +72,7 @@ def test_the_others_of_the_batch_are_recorded_and_the_culprit_bare(session, shop
     assert shop.rows.one("select sum(jobs) from pgbroker.stat_minute") == 7
 
 
-def test_a_poisoned_failure_is_still_a_failure(session, shop):
+def test_failure_with_unstorable_error_is_still_recorded_as_failure(session, shop):
     claim = shop.claim_one(session.gateway)
     poisoned = verdict(claim, Outcome.FAILED, JobState.SCHEDULED, error=ERROR._replace(traceback="\x00"))
     acknowledge_separately(session, [poisoned])
@@ -81,7 +81,7 @@ def test_a_poisoned_failure_is_still_a_failure(session, shop):
 
 
 class Hostile(Exception):
-    """An exception that does its worst."""
+    """An exception whose ``str()`` returns the given text or raises the given exception."""
 
     def __init__(self, text: object) -> None:
         super().__init__()
@@ -106,7 +106,7 @@ class Hostile(Exception):
     ],
     ids=["NUL", "surrogate", "quotes", "long", "raises", "class name", "group"],
 )
-def test_whatever_a_handler_raises_is_a_verdict_that_can_be_stored(gateway, shop, error):
+def test_any_exception_produces_storable_result(gateway, shop, error):
     claim = shop.claim_one(gateway)
     judged = judge_error(claim, error, 10, Constant(60))
     assert not any(acknowledge_jobs(gateway, [judged]))

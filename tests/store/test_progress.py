@@ -1,4 +1,4 @@
-"""The newest progress of running jobs: fenced, beside the hot row, and moved to the archive when the job ends."""
+"""Test storing job progress: fencing, locking and moving it to the archive."""
 
 import sys
 
@@ -25,7 +25,7 @@ def record(gateway, *reports):
 
 
 def stored(shop):
-    """Progress by job."""
+    """Return the stored progress by job ID."""
     found = shop.rows.gateway.connection.execute("select job_id, done, total, stage from pgbroker.job_progress")
     return {job_id: tuple(progress) for job_id, *progress in found}
 
@@ -40,7 +40,7 @@ def test_the_newest_progress_of_many_jobs_is_stored_in_one_statement(gateway, sh
     }  # fmt: skip
 
 
-def test_what_can_be_told_can_be_stored(gateway, shop):
+def test_extreme_valid_progress_values_can_be_stored(gateway, shop):
     claim = shop.claim_one(gateway)
     for told in (
         make_progress(sys.float_info.max, 5e-324, "\x00\ud800"), make_progress(10**300, 10**301), make_progress(-0.0),
@@ -54,7 +54,7 @@ def test_what_can_be_told_can_be_stored(gateway, shop):
     assert float(shop.archived(claim.id)["progress"]["done"]) == 1.7e308
 
 
-def test_the_hot_row_is_written_once_a_job(gateway, shop):
+def test_job_row_is_updated_only_by_first_report(gateway, shop):
     claim = shop.claim_one(gateway)
     place = "select ctid::text, is_tracked from pgbroker.job where id = %s"
     record(gateway, report(claim, 1))
@@ -72,7 +72,7 @@ def test_a_mark_alone_stores_no_progress(gateway, shop):
     assert shop.live(claim.id)["is_tracked"] is True
 
 
-def test_a_stale_claim_stores_nothing_and_is_told(gateway, rival, shop):
+def test_stale_claim_stores_no_progress_and_is_reported(gateway, rival, shop):
     old = shop.claim_one(gateway)
     record(gateway, report(old, 1, 10))
     shop.lapse(old)
@@ -86,14 +86,14 @@ def test_a_stale_claim_stores_nothing_and_is_told(gateway, rival, shop):
     assert stored(shop) == {old.id: (2, 10, None)}
 
 
-def test_a_job_that_has_ended_is_stale_and_leaves_no_row(gateway, shop):
+def test_progress_for_finished_job_is_stale(gateway, shop):
     claim = shop.claim_one(gateway)
     acknowledge_jobs(gateway, [completed(claim)])
     assert record(gateway, report(claim)).stale == {claim.id}
     assert stored(shop) == {}
 
 
-def test_a_row_that_an_acknowledge_holds_is_busy_and_the_others_are_written(gateway, rival, shop):
+def test_row_locked_by_acknowledge_is_busy_and_others_are_written(gateway, rival, shop):
     shop.fill(2)
     held, free = shop.claim(gateway)
     with rival.transaction():
@@ -102,7 +102,7 @@ def test_a_row_that_an_acknowledge_holds_is_busy_and_the_others_are_written(gate
     assert set(stored(shop)) == {free.id}
 
 
-def test_a_renewal_passes_while_progress_is_written_and_the_other_way_round(gateway, rival, shop):
+def test_progress_and_renewal_do_not_block_each_other(gateway, rival, shop):
     claim = shop.claim_one(gateway)
     record(gateway, report(claim, 1))
     with rival.transaction():
@@ -122,7 +122,7 @@ def test_a_renewal_passes_while_progress_is_written_and_the_other_way_round(gate
         (Outcome.FAILED, JobState.DEAD, {"done": 4, "total": 10, "stage": "load"}),
     ],
 )
-def test_the_archive_keeps_the_last_progress_and_completing_makes_it_whole(gateway, shop, outcome, next_state, kept):
+def test_archive_keeps_last_progress_and_completion_sets_done_to_total(gateway, shop, outcome, next_state, kept):
     claim = shop.claim_one(gateway)
     record(gateway, report(claim, 4, 10, "load"))
     assert acknowledge_jobs(gateway, [verdict(claim, outcome, next_state)]) == NOTHING
@@ -130,14 +130,14 @@ def test_the_archive_keeps_the_last_progress_and_completing_makes_it_whole(gatew
     assert stored(shop) == {}
 
 
-def test_without_a_total_completing_leaves_what_was_done(gateway, shop):
+def test_completion_without_total_keeps_done(gateway, shop):
     claim = shop.claim_one(gateway)
     record(gateway, report(claim, 4))
     acknowledge_jobs(gateway, [completed(claim)])
     assert shop.archived(claim.id)["progress"] == {"done": 4, "total": None, "stage": None}
 
 
-def test_a_job_without_progress_is_archived_without(gateway, shop):
+def test_job_without_progress_is_archived_with_null_progress(gateway, shop):
     shop.fill(2)
     plain, tracked = shop.claim(gateway)
     record(gateway, report(tracked))
@@ -157,7 +157,7 @@ def test_progress_stays_while_the_job_waits_for_another_attempt(gateway, shop, o
     assert stored(shop) == {claim.id: (4, 10, None)}
 
 
-def test_a_job_that_expires_between_attempts_takes_its_progress_along(gateway, shop):
+def test_expired_job_is_archived_with_its_progress(gateway, shop):
     claim = shop.claim_one(gateway)
     record(gateway, report(claim, 4, 10))
     acknowledge_jobs(gateway, [verdict(claim, Outcome.FAILED, JobState.SCHEDULED)])

@@ -1,4 +1,4 @@
-"""Two connections at one job: the reclaimer and the owner, the producer of an edge and the acknowledge."""
+"""Test races on one job: reclaiming, claiming, promoting and adding dependencies during an acknowledgement."""
 
 import pytest
 
@@ -19,8 +19,8 @@ def find_lapsed(gateway):
     return [judge_loss(LapsedJob(*row), 5.0) for row in gateway.fetch("find_lapsed_jobs", {"batch": 10, "grace": 0.0})]
 
 
-def test_a_job_that_is_completed_between_the_sweep_and_its_update_stays_completed(gateway, rival, shop):
-    """B039: the rescuer listed it, then its worker finished."""
+def test_job_completed_between_reclaim_search_and_update_stays_completed(gateway, rival, shop):
+    """B039: the reclaimer finds the job, then its worker finishes it."""
     claim = shop.claim_one(rival)
     shop.lapse(claim)
     found = find_lapsed(gateway)
@@ -34,8 +34,8 @@ def test_a_job_that_is_completed_between_the_sweep_and_its_update_stays_complete
     assert shop.archived(claim.id)["deaths"] == 0
 
 
-def test_a_job_that_is_completed_while_the_update_of_the_sweep_runs_stays_completed(gateway, rival, shop, gate):
-    """B039 within one statement: its snapshot still shows the job running and lapsed."""
+def test_job_completed_during_reclaim_update_stays_completed(gateway, rival, shop, gate):
+    """B039 within one statement, whose snapshot still shows the job as running with an expired lease."""
     claim = shop.claim_one(rival)
     shop.lapse(claim)
     found = find_lapsed(rival)
@@ -43,12 +43,12 @@ def test_a_job_that_is_completed_while_the_update_of_the_sweep_runs_stays_comple
         assert not any(acknowledge_jobs(rival, [completed(claim)]))
         before = shop.everything()
     report = answer.result()
-    assert claim.id in report.busy | report.stale  # busy: its snapshot still showed the row; seen again, then stale
+    assert claim.id in report.busy | report.stale  # busy if the snapshot still had the row; a retry finds it stale
     assert shop.everything() == before
     assert [row["outcome"] for row in shop.executions(claim.id)] == [Outcome.COMPLETED]
 
 
-def test_a_job_that_is_renewed_while_the_update_of_the_sweep_runs_keeps_its_lease(gateway, rival, shop, gate):
+def test_job_renewed_during_reclaim_update_keeps_its_lease(gateway, rival, shop, gate):
     claim = shop.claim_one(rival)
     shop.lapse(claim)
     found = find_lapsed(rival)
@@ -59,9 +59,7 @@ def test_a_job_that_is_renewed_while_the_update_of_the_sweep_runs_keeps_its_leas
     assert not any(acknowledge_jobs(rival, [completed(claim)]))
 
 
-def test_a_job_that_is_claimed_again_while_the_update_of_the_sweep_runs_belongs_to_the_second(
-    gateway, rival, shop, gate
-):
+def test_job_claimed_again_during_reclaim_update_keeps_new_claim(gateway, rival, shop, gate):
     first = shop.claim_one(rival, max_attempts=5)
     shop.lapse(first)
     found = find_lapsed(rival)
@@ -76,7 +74,7 @@ def test_a_job_that_is_claimed_again_while_the_update_of_the_sweep_runs_belongs_
     assert not any(acknowledge_jobs(rival, [completed(second)]))
 
 
-def test_two_reclaimers_take_a_job_back_once(gateway, rival, shop, gate):
+def test_concurrent_reclaimers_reclaim_job_once(gateway, rival, shop, gate):
     claim = shop.claim_one(rival)
     shop.lapse(claim)
     with gate.held(gateway, lambda: reclaim_jobs(gateway, 10)) as answer:
@@ -86,7 +84,7 @@ def test_two_reclaimers_take_a_job_back_once(gateway, rival, shop, gate):
     assert (shop.live(claim.id)["deaths"], shop.live(claim.id)["attempt"]) == (1, 1)
 
 
-def test_a_worker_that_was_only_slow_finds_its_verdict_refused_after_the_reclaim(gateway, rival, shop):
+def test_slow_workers_result_is_stale_after_reclaim(gateway, rival, shop):
     claim = shop.claim_one(gateway)
     shop.lapse(claim)
     assert [each.id for each in reclaim_jobs(rival, 10)] == [claim.id]
@@ -98,14 +96,14 @@ def test_a_worker_that_was_only_slow_finds_its_verdict_refused_after_the_reclaim
     assert shop.everything() == before
 
 
-def test_a_lapsed_lease_that_nobody_has_taken_back_still_completes(gateway, shop):
+def test_job_with_expired_lease_can_complete_until_reclaimed(gateway, shop):
     claim = shop.claim_one(gateway)
     shop.lapse(claim)
     assert not any(acknowledge_jobs(gateway, [completed(claim)]))
     assert shop.rows.state_of(claim.id) is JobState.COMPLETED
 
 
-def test_only_leases_that_are_over_are_taken_back(gateway, rival, shop):
+def test_only_expired_leases_are_reclaimed(gateway, rival, shop):
     shop.fill(2)
     kept, lapsed = shop.claim(rival)
     shop.lapse(lapsed)
@@ -117,10 +115,10 @@ def test_only_leases_that_are_over_are_taken_back(gateway, rival, shop):
     assert shop.rows.state_of(kept.id) is JobState.RUNNING
 
 
-# A claim and those who move its job
+# Claims and promotions
 
 
-def test_a_job_is_claimed_while_another_claim_runs_and_handed_out_once(gateway, rival, shop, gate):
+def test_concurrent_claims_get_different_jobs(gateway, rival, shop, gate):
     shop.fill(3)
     with gate.held(gateway, lambda: shop.claim(gateway, 3)) as answer:
         taken = shop.claim(rival, 2)
@@ -130,7 +128,7 @@ def test_a_job_is_claimed_while_another_claim_runs_and_handed_out_once(gateway, 
     assert shop.rows.one("select count(*) from pgbroker.job where state = 1 and attempt = 1") == len(taken) + len(left)
 
 
-def test_a_job_that_is_expired_while_a_claim_runs_is_not_claimed(gateway, rival, shop, gate):
+def test_job_expired_during_claim_is_not_claimed(gateway, rival, shop, gate):
     job_id = shop.job(expires_in=60)
     with gate.held(gateway, lambda: shop.claim(gateway)) as answer:
         shop.rows.run("update pgbroker.job set expires_at = now() - interval '1 s'")
@@ -139,7 +137,7 @@ def test_a_job_that_is_expired_while_a_claim_runs_is_not_claimed(gateway, rival,
     assert shop.rows.state_of(job_id) is JobState.EXPIRED
 
 
-def test_two_promotions_at_once_move_each_job_once(gateway, rival, shop, gate):
+def test_concurrent_promotions_move_each_job_once(gateway, rival, shop, gate):
     for _ in range(4):
         shop.job(JobState.SCHEDULED)
     with gate.held(gateway, lambda: promote_jobs(gateway, shop.queue, 10)) as answer:
@@ -149,11 +147,11 @@ def test_two_promotions_at_once_move_each_job_once(gateway, rival, shop, gate):
     assert shop.rows.one("select count(*) from pgbroker.job where state = 0") == 4
 
 
-# Edges
+# Dependencies
 
 
 def add_child(shop, *parents, gateway=None):
-    """A blocked job behind ``parents``, written as a producer of edges does."""
+    """Insert a blocked job that depends on ``parents``, as enqueue would."""
     connection = (gateway or shop.rows.gateway).connection
     child = connection.execute(
         "insert into pgbroker.job ("
@@ -173,12 +171,10 @@ def release(gateway, *ids):
     return read_released(send_release_dependants(gateway, sorted(ids))).queues
 
 
-def test_an_edge_that_is_committed_while_the_acknowledge_runs_is_seen_by_the_second_statement(
-    gateway, rival, shop, gate
-):
-    """In one statement with the acknowledge, the child would wait for ever."""
+def test_dependency_committed_during_acknowledge_is_released(gateway, rival, shop, gate):
+    """If the release were part of the acknowledge statement, the child would stay blocked forever."""
     parent = shop.claim_one(gateway)
-    shop.lapse(parent)  # so that the statement asks the clock, where it can be held
+    shop.lapse(parent)  # makes the statement read the clock, where it can be paused
     rival.connection.execute("begin")
     rival.connection.execute("select from pgbroker.job where id = %s for key share", [parent.id])
     child = add_child(shop, parent.id, gateway=rival)
@@ -209,7 +205,7 @@ def test_a_child_of_two_parents_waits_for_both_and_counts_each_once(gateway, sho
     assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (0, JobState.PENDING)
 
 
-def test_two_parents_that_finish_in_one_batch_lower_the_count_by_two(gateway, shop):
+def test_two_parents_finishing_in_one_batch_both_count(gateway, shop):
     shop.fill(2)
     claims = shop.claim(gateway)
     child = add_child(shop, *(claim.id for claim in claims))
@@ -218,8 +214,8 @@ def test_two_parents_that_finish_in_one_batch_lower_the_count_by_two(gateway, sh
     assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (0, JobState.PENDING)
 
 
-def test_two_parents_that_finish_in_two_transactions_at_once_unblock_their_child(gateway, rival, shop):
-    """The second release does not wait for the first one's lock on the child: it leaves a notice, and says so."""
+def test_two_parents_finishing_concurrently_unblock_child(gateway, rival, shop):
+    """The second release skips the locked child, records a finished parent for later, and returns its ID."""
     shop.fill(2)
     [first], [second] = shop.claim(gateway, 1), shop.claim(rival, 1, worker_id=2)
     child = add_child(shop, first.id, second.id)
@@ -246,7 +242,7 @@ def test_two_parents_that_finish_in_two_transactions_at_once_unblock_their_child
         (Outcome.RELEASED, JobState.PENDING),
     ],
 )
-def test_a_parent_that_did_not_complete_releases_nobody(gateway, shop, outcome, next_state):
+def test_parent_that_did_not_complete_releases_no_dependents(gateway, shop, outcome, next_state):
     parent = shop.claim_one(gateway)
     child = add_child(shop, parent.id)
     acknowledge_jobs(gateway, [verdict(parent, outcome, next_state)])
@@ -254,7 +250,7 @@ def test_a_parent_that_did_not_complete_releases_nobody(gateway, shop, outcome, 
     assert (shop.live(child)["unmet"], shop.rows.state_of(child)) == (1, JobState.BLOCKED)
 
 
-def test_a_stale_completion_releases_nobody(gateway, rival, shop):
+def test_stale_completion_releases_no_dependents(gateway, rival, shop):
     parent = shop.claim_one(gateway, max_attempts=5)
     child = add_child(shop, parent.id)
     shop.lapse(parent)
@@ -265,7 +261,7 @@ def test_a_stale_completion_releases_nobody(gateway, rival, shop):
     assert shop.rows.state_of(child) is JobState.BLOCKED
 
 
-def test_a_child_whose_time_has_not_come_is_scheduled_when_its_parent_completes(gateway, shop):
+def test_delayed_child_is_scheduled_when_parent_completes(gateway, shop):
     parent = shop.claim_one(gateway)
     child = add_child(shop, parent.id)
     shop.rows.run("update pgbroker.job set available_at = now() + interval '1 h' where id = %s", child)
@@ -274,10 +270,10 @@ def test_a_child_whose_time_has_not_come_is_scheduled_when_its_parent_completes(
     assert shop.rows.state_of(child) is JobState.SCHEDULED
 
 
-def test_a_job_that_changes_after_the_snapshot_of_its_acknowledge_leaves_the_live_table(gateway, shop, gate):
+def test_job_updated_after_acknowledge_snapshot_is_still_archived(gateway, shop, gate):
     shop.fill(2)
     claims = shop.claim(gateway)
-    shop.lapse(*claims)  # so that the statement reads the clock, where it can be held
+    shop.lapse(*claims)  # makes the statement read the clock, where it can be paused
     with gate.held(gateway, lambda: acknowledge_jobs(gateway, [*map(completed, claims)], lapsed=True)) as answer:
         shop.lapse(claims[0])
     assert not any(answer.result())

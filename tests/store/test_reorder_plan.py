@@ -1,4 +1,4 @@
-"""A batch of the re-ordering reads its rows by the primary key on a connection of the host, whatever statistics say."""
+"""Test that reorder_jobs reads its batch by primary key on an application connection, whatever the statistics."""
 
 import pytest
 
@@ -28,7 +28,7 @@ def test_a_batch_touches_no_more_than_its_rows(rows, seeded, mode):
         _, astray, moved = rows.gateway.fetch("reorder_jobs", params)[0]
     assert astray == moved > BATCH / 10
 
-    # the broker's own connections switch these off, and this statement runs on one of the host's
+    # This statement runs on an application connection, which doesn't have the internal planner settings.
     plan = plans.plan_of(rows.gateway, "reorder_jobs", params, mode)
     assert "job_pkey" in plan.indexes, plan
     assert "job" not in plan.scanned, plan

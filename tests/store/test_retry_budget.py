@@ -1,4 +1,4 @@
-"""The retry budget: while fresh jobs wait, retries get no more than their share, and none of them is forgotten."""
+"""Test the retry budget, which limits the share of retries while new jobs are waiting."""
 
 import pytest
 
@@ -14,13 +14,13 @@ SHARE = 0.25
 
 @pytest.fixture(autouse=True)
 def same_luck(gateway):
-    """The budget draws lots on the server."""
+    """Seed the server's random number generator, which the budget uses."""
     gateway.connection.execute("select setseed(0.5)")
 
 
 @pytest.fixture
 def storm(shop):
-    """Answers how to add retries, all due: as many jobs have failed at once, some time ago."""
+    """Return a function that adds jobs that have failed once and are due for a retry."""
 
     def add(count):
         shop.fill(count, JobState.SCHEDULED)
@@ -37,9 +37,7 @@ def count(shop, condition):
     return shop.rows.one(f"select count(*) from pgbroker.job where {condition}")
 
 
-def test_while_as_many_fresh_jobs_wait_retries_are_their_share_of_the_batch_and_the_rest_is_put_off(
-    gateway, shop, storm
-):
+def test_retries_get_their_share_of_batch_and_rest_is_postponed(gateway, shop, storm):
     storm(BATCH * 2)
     shop.fill(BATCH)
 
@@ -49,11 +47,11 @@ def test_while_as_many_fresh_jobs_wait_retries_are_their_share_of_the_batch_and_
     assert count(shop, "state = 0 and attempt = 1") == 5
     put_off = f"state = 2 and available_at between '{began}' and now() + interval '16 s'"
     assert count(shop, put_off) == 15
-    # spread, so that they do not come back together
+    # The delays are spread out, so that the retries don't all become due together.
     assert count(shop, f"{put_off} and available_at < now() + interval '8 s'") not in {0, 15}
 
 
-def test_what_is_put_off_is_no_obstacle_to_the_delayed_jobs_behind_it(gateway, shop, storm):
+def test_postponed_retries_do_not_block_delayed_jobs(gateway, shop, storm):
     storm(BATCH * 3)
     shop.fill(BATCH)
     delayed = shop.job(JobState.SCHEDULED, due_in=-1)
@@ -64,7 +62,7 @@ def test_what_is_put_off_is_no_obstacle_to_the_delayed_jobs_behind_it(gateway, s
 
 
 @pytest.mark.parametrize(("fresh", "moved"), [(0, 20), (3, 17), (14, 6), (15, 5), (100, 5)])
-def test_room_that_no_fresh_job_wants_is_for_retries(gateway, shop, storm, fresh, moved):
+def test_retries_use_capacity_that_new_jobs_do_not_need(gateway, shop, storm, fresh, moved):
     storm(BATCH)
     shop.fill(fresh)
     assert promote(gateway, shop).moved == moved
@@ -77,14 +75,14 @@ def test_fresh_jobs_that_become_due_in_the_same_batch_count_as_waiting(gateway, 
     assert (promotion.moved, promotion.put_off) == (12 + 8, 0)
 
 
-def test_retries_that_are_pending_already_are_no_fresh_jobs(gateway, shop, storm):
+def test_pending_retries_do_not_count_as_new_jobs(gateway, shop, storm):
     storm(BATCH)
     shop.rows.run("update pgbroker.job set state = 0")
     storm(BATCH)
     assert promote(gateway, shop).moved == BATCH
 
 
-def test_without_a_budget_everything_due_moves_and_keeps_its_place(gateway, shop, storm):
+def test_without_budget_all_due_jobs_are_promoted_in_place(gateway, shop, storm):
     storm(BATCH)
     shop.fill(BATCH)
     places = shop.rows.one("select array_agg(claim_order order by id) from pgbroker.job where attempt = 1")
@@ -93,7 +91,7 @@ def test_without_a_budget_everything_due_moves_and_keeps_its_place(gateway, shop
     assert places == shop.rows.one("select array_agg(claim_order order by id) from pgbroker.job where attempt = 1")
 
 
-def test_a_worker_that_claims_one_job_at_a_time_keeps_the_share_by_chance(gateway, shop, storm):
+def test_batch_of_one_keeps_share_on_average(gateway, shop, storm):
     storm(400)
     shop.fill(400)
     claims = []
@@ -103,8 +101,8 @@ def test_a_worker_that_claims_one_job_at_a_time_keeps_the_share_by_chance(gatewa
     assert 45 < sum(claim.attempt > 1 for claim in claims) < 105
 
 
-def test_in_a_storm_of_retries_fresh_jobs_get_their_share_of_the_claims_and_all_end(gateway, shop, storm):
-    """Four hundred jobs failed at once; as they are due again, fresh jobs come in as fast as they are claimed."""
+def test_retry_storm_leaves_new_jobs_their_share_and_all_finish(gateway, shop, storm):
+    """400 jobs fail at once. While their retries are due, new jobs arrive as fast as they are claimed."""
     storm(400)
     shop.fill(40)
     retries = fresh = 0
@@ -142,7 +140,7 @@ def test_a_failed_job_counts_as_a_retry_and_a_snoozed_one_does_not(gateway, shop
     assert [shop.live(claim.id)["state"] for claim in (failed, snoozed)] == [JobState.SCHEDULED, JobState.PENDING]
 
 
-def test_jobs_of_a_host_that_died_come_back_over_time_the_longer_the_more_there_are(gateway, shop):
+def test_mass_reclaim_spreads_retries_over_time(gateway, shop):
     shop.fill(400)
     claims = shop.claim(gateway, 400)
     shop.rows.run("update pgbroker.job set worker_id = id")  # Each was lost alone.
@@ -153,6 +151,6 @@ def test_jobs_of_a_host_that_died_come_back_over_time_the_longer_the_more_there_
         "select array_agg(extract(epoch from available_at - finished_at)::float8 order by available_at)"
         " from pgbroker.job join pgbroker.execution on job_id = job.id"
     )
-    # the first back-off alone is a second at most
+    # The first backoff alone would be at most one second.
     assert 3 < waits[-1] <= 5
     assert 1 < waits[200] < 4

@@ -1,4 +1,4 @@
-"""A redriven job takes those along that were cancelled because of it; one that would wait in vain is refused."""
+"""Test redriving jobs with dependencies: restoring cancelled dependents, refusals and manual releases."""
 
 import pytest
 
@@ -22,7 +22,7 @@ def redrive(*ids, **options):
 
 
 def complete(flow, gateway, job_id):
-    """The job runs, and the turn of its worker ends it."""
+    """Claim and complete the job as a worker would, and return the queues to wake."""
     [claim] = flow.claim(gateway, 1)
     assert claim.id == job_id
     with gateway.transaction():
@@ -31,7 +31,7 @@ def complete(flow, gateway, job_id):
 
 
 @pytest.mark.parametrize("verb", [redrive_jobs, retry_jobs])
-def test_what_was_cancelled_because_of_a_job_comes_back_blocked_with_it_to_the_end_of_the_chain(gateway, flow, verb):
+def test_redrive_restores_cancelled_chain_as_blocked(gateway, flow, verb):
     root = flow.job()
     chain = [root]
     for _ in range(5):
@@ -50,7 +50,7 @@ def test_what_was_cancelled_because_of_a_job_comes_back_blocked_with_it_to_the_e
     assert flow.states(*chain[1:3]) == [JobState.PENDING, JobState.BLOCKED]
 
 
-def test_more_than_is_revived_at_once_comes_back_by_the_duty(gateway, flow):
+def test_maintenance_restores_dependents_beyond_inline_limit(gateway, flow):
     root = flow.job()
     chain = [root]
     for _ in range(30):
@@ -63,7 +63,7 @@ def test_more_than_is_revived_at_once_comes_back_by_the_duty(gateway, flow):
     assert set(flow.states(*chain[1:])) == {JobState.BLOCKED}
 
 
-def test_a_revived_job_comes_back_to_its_time_and_keeps_what_it_carries(gateway, flow):
+def test_restored_job_keeps_its_run_time_and_options(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, due_in=3600)
     before = flow.live(child)
@@ -74,12 +74,12 @@ def test_a_revived_job_comes_back_to_its_time_and_keeps_what_it_carries(gateway,
 
     after = flow.live(child)
     unlike = {key for key in before if before[key] != after[key]}
-    assert unlike <= {"timeout_seconds"}  # that of the settings, where it had none of its own
+    assert unlike <= {"timeout_seconds"}  # a job without a timeout gets the one from the settings
     complete(flow, gateway, parent)
     assert flow.state(child) is JobState.SCHEDULED
 
 
-def test_what_was_cancelled_by_hand_stays_cancelled(gateway, flow):
+def test_manually_cancelled_dependent_stays_cancelled(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     cancel_jobs([child], actor="ada", reason="not wanted")
@@ -90,7 +90,7 @@ def test_what_was_cancelled_by_hand_stays_cancelled(gateway, flow):
     assert flow.state(child) is JobState.CANCELLED
 
 
-def test_a_held_edge_is_open_again(gateway, flow):
+def test_redrive_reopens_held_dependency(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.HOLD)
     flow.kill(parent)
@@ -104,7 +104,7 @@ def test_a_held_edge_is_open_again(gateway, flow):
     assert flow.state(child) is JobState.PENDING
 
 
-def test_a_held_edge_is_satisfied_when_its_parent_completes_before_anybody_was_told(gateway, flow):
+def test_held_dependency_is_satisfied_if_parent_completes_before_update(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.HOLD)
     flow.kill(parent)
@@ -119,7 +119,7 @@ def test_a_held_edge_is_satisfied_when_its_parent_completes_before_anybody_was_t
     assert (flow.state(child), flow.unmet(child), flow.notices()) == (JobState.PENDING, 0, 0)
 
 
-def test_a_cancelled_job_comes_back_though_its_redriven_parent_completes_before_anybody_was_told(gateway, flow):
+def test_cancelled_dependent_is_restored_if_parent_completes_before_update(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
@@ -136,7 +136,7 @@ def test_a_cancelled_job_comes_back_though_its_redriven_parent_completes_before_
     assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)
 
 
-def test_a_released_job_is_left_alone_by_a_redrive_of_what_it_waited_for(gateway, flow):
+def test_redrive_of_parent_does_not_affect_released_dependent(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.RELEASE)
     flow.kill(parent)
@@ -146,7 +146,7 @@ def test_a_released_job_is_left_alone_by_a_redrive_of_what_it_waited_for(gateway
     assert flow.live(child) == before
 
 
-def test_a_revived_job_whose_other_parent_has_failed_too_is_cancelled_for_that_one(gateway, flow):
+def test_restored_job_is_cancelled_again_if_other_parent_failed(gateway, flow):
     first, second = flow.job(), flow.job()
     child = flow.child(first, second)
     flow.kill(first)
@@ -164,7 +164,7 @@ def test_a_revived_job_whose_other_parent_has_failed_too_is_cancelled_for_that_o
     assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 2)
 
 
-def test_a_revived_job_hears_of_a_parent_whose_ending_is_told_in_the_same_batch(gateway, flow):
+def test_restored_job_sees_other_parents_failure_in_same_batch(gateway, flow):
     first, second = flow.job(), flow.job()
     child = flow.child(first, second)
     flow.kill(first)
@@ -179,7 +179,7 @@ def test_a_revived_job_hears_of_a_parent_whose_ending_is_told_in_the_same_batch(
     assert flow.archived(child)["culprit_id"] == second
 
 
-def test_a_revived_member_is_counted_as_open_again_and_its_group_with_it(gateway, flow):
+def test_restored_member_reopens_its_group(gateway, flow):
     group = flow.group()
     parent = flow.member(group)
     child = flow.child(parent, group=group)
@@ -207,7 +207,7 @@ def test_a_revived_member_is_counted_as_open_again_and_its_group_with_it(gateway
     assert (flow.group_state(group), flow.state(callback)) == (GroupState.COMPLETED, JobState.PENDING)
 
 
-def test_a_callback_that_ran_when_the_group_had_failed_does_not_run_again(gateway, flow):
+def test_failure_callback_does_not_run_again_after_redrive(gateway, flow):
     group = flow.group()
     member = flow.member(group)
     callback = flow.job()
@@ -228,10 +228,10 @@ def test_a_callback_that_ran_when_the_group_had_failed_does_not_run_again(gatewa
     assert (flow.state(callback), flow.edges(callback)) == (JobState.COMPLETED, [(True, False, None)])
 
 
-# what cannot come back
+# Redriving and releasing dependents directly
 
 
-def test_a_job_whose_parent_has_failed_is_refused_and_says_which(gateway, flow):
+def test_redrive_of_job_with_failed_parent_is_refused_with_reason(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
@@ -243,7 +243,7 @@ def test_a_job_whose_parent_has_failed_is_refused_and_says_which(gateway, flow):
     assert flow.state(child) is JobState.CANCELLED
 
 
-def test_a_job_comes_back_together_with_its_parent(gateway, flow):
+def test_job_can_be_redriven_together_with_its_parent(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
@@ -254,7 +254,7 @@ def test_a_job_comes_back_together_with_its_parent(gateway, flow):
     assert (flow.unmet(child), flow.edges(child)) == (1, [(False, False, None)])
 
 
-def test_a_job_is_refused_when_its_parent_is_refused_beside_it(gateway, flow):
+def test_redrive_is_refused_if_parent_in_same_call_is_refused(gateway, flow):
     root = flow.job()
     middle = flow.child(root)
     last = flow.child(middle)
@@ -264,7 +264,7 @@ def test_a_job_is_refused_when_its_parent_is_refused_beside_it(gateway, flow):
     assert (report.changed, [each.job_id for each in report.refusals]) == (0, [middle, last])
 
 
-def test_a_cancelled_job_that_waits_for_a_live_one_comes_back_blocked(gateway, flow):
+def test_redriven_job_with_unfinished_parent_is_blocked(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     cancel_jobs([child], actor="ada", reason="oops")
@@ -274,7 +274,7 @@ def test_a_cancelled_job_that_waits_for_a_live_one_comes_back_blocked(gateway, f
     assert flow.state(child) is JobState.PENDING
 
 
-def test_a_job_whose_edges_are_satisfied_comes_back_pending(gateway, flow):
+def test_redriven_job_with_satisfied_dependencies_is_pending(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     complete(flow, gateway, parent)
@@ -283,7 +283,7 @@ def test_a_job_whose_edges_are_satisfied_comes_back_pending(gateway, flow):
     assert flow.state(child) is JobState.PENDING
 
 
-def test_a_signal_that_was_late_may_come_without_a_deadline_after_a_redrive(gateway, flow):
+def test_redrive_clears_missed_signal_deadline(gateway, flow):
     child = flow.job()
     flow.edge(child, signal="s", deadline_in=-1)
     flow.settle(gateway)
@@ -296,7 +296,7 @@ def test_a_signal_that_was_late_may_come_without_a_deadline_after_a_redrive(gate
 
 
 @pytest.mark.parametrize(("due_in", "state"), [(-60, JobState.PENDING), (3600, JobState.SCHEDULED)])
-def test_a_blocked_job_that_is_released_waits_for_nothing_any_more(gateway, flow, due_in, state):
+def test_release_satisfies_all_dependencies_of_blocked_job(gateway, flow, due_in, state):
     parent = flow.job()
     child = flow.child(parent, due_in=due_in)
     flow.edge(child, signal="s")

@@ -1,4 +1,4 @@
-"""Statements about schedules read what they are about, among 10,000 schedules and a long history."""
+"""Test the query plans of schedule statements with 10,000 schedules and a long history."""
 
 from datetime import UTC, datetime
 
@@ -34,8 +34,8 @@ NEW = {
 }  # fmt: skip
 AT = each('"2026-11-30T12:00:00+00:00"')
 
-#: Name, parameters, the most rows of schedules and of the history that may be touched, and indexes of the header that
-#: are not looked into here, or of which one is enough.
+#: Tuples of statement name, parameters, maximum schedule rows read, maximum history rows read, and the indexes in the
+#: statement's header that the plan doesn't have to use.
 STATEMENTS = [
     ("has_due_schedules", {"since": None}, 1, 0, set()),
     ("find_due_schedules", {"batch": DUE}, 2 * DUE, 0, set()),
@@ -68,7 +68,7 @@ STATEMENTS = [
 
 
 def fill(rows: Rows) -> None:
-    """A hundred of the schedules are due; every other run was skipped; the jobs of the last hour are still there."""
+    """Create schedules, 100 of them due, with every other run skipped, and add jobs and run groups."""
     rows.queue()
     job_type = rows.job_type()
     rows.run(
@@ -131,20 +131,20 @@ def filled(broker_database, request):
 
 @pytest.fixture
 def caller(broker_database):
-    """As Django's connection plans: without the broker's own settings."""
+    """A connection that plans like Django's, without the internal planner settings."""
     opened = open_gateway("default", "test plain", **PLAIN, enable_hashjoin="on", enable_mergejoin="on")
     yield opened
     opened.connection.close()
 
 
 @pytest.mark.parametrize("mode", ["force_custom_plan", "force_generic_plan"])
-def test_statements_about_schedules_read_what_they_are_about(filled, caller, gateway, mode):
+def test_schedule_statements_use_their_indexes_and_read_few_rows(filled, caller, gateway, mode):
     _, state = filled
-    # of one that it takes for empty it reads all, once, rather than search the index for each of a batch
+    # If the planner thinks the table is empty, it scans it once instead of doing an index lookup for each ID.
     passes = 2 * SCHEDULES if state == "drained" else 0
     faults = []
     for name, params, schedules, runs, unseen in STATEMENTS:
-        # the duty asks whether anything is due on the broker's own connection, all else goes by Django's
+        # has_due_schedules runs on an internal connection. The other statements run on Django's.
         asking = gateway if name == "has_due_schedules" else caller
         asking.connection.execute(f"set plan_cache_mode = {mode}")
         plan = explain(asking, name, params)
@@ -157,8 +157,8 @@ def test_statements_about_schedules_read_what_they_are_about(filled, caller, gat
     assert not faults, "\n".join(faults)
 
 
-def test_skipped_occurrences_are_not_waded_through(filled, caller):
-    """One has run since long, and each minute since then was skipped."""
+def test_live_run_lookup_does_not_scan_skipped_occurrences(filled, caller):
+    """One run has been going for a long time, and every occurrence since has been skipped."""
     rows, _ = filled
     rows.run(
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for, state)"
@@ -168,8 +168,8 @@ def test_skipped_occurrences_are_not_waded_through(filled, caller):
         assert explain(caller, name, params).rows["schedule_run"] <= 40
 
 
-def test_screens_and_commands_read_the_last_of_a_long_history(filled):
-    """A list of occurrences, and a strip of days, of one schedule that has run each minute of a month."""
+def test_recent_history_queries_use_occurrence_index(filled):
+    """Check the occurrence list and the daily summary of a schedule that has run every minute for a month."""
     rows, _ = filled
     rows.run(
         "insert into pgbroker.schedule_run (schedule_id, scheduled_for)"

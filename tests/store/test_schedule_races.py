@@ -1,4 +1,4 @@
-"""Two connections at one schedule: two schedulers, an edit or a delete under way, locks that somebody keeps."""
+"""Test races on one schedule: concurrent schedulers, edits, deletes and locks."""
 
 import threading
 from datetime import timedelta
@@ -23,13 +23,13 @@ ROUNDS = 15
 
 @pytest.fixture
 def due(schedules):
-    """One minute is due."""
+    """A schedule that runs every minute and has one occurrence due."""
     schedules.set_clock(NOON)
     return schedules.add(cron="* * * * *")
 
 
 class Borrowed(Gateway):
-    """Lets the enqueue pipeline run on a plain connection, so that a test can hold two."""
+    """Adapts a plain connection for enqueueing, so that a test can enqueue on two connections."""
 
     fetch_guarded = Gateway.fetch
     all_or_nothing = Gateway.transaction
@@ -39,7 +39,7 @@ class Borrowed(Gateway):
 
 
 def make(gateway, held):
-    """What a tick stores, without its locks."""
+    """Store the due occurrences as a tick would, without taking its locks."""
     plan = plan_schedule(held)
     new = [describe_new("default", plan.schedule, plan.spec, planned) for planned in plan.occurrences]
     return make_plain(Borrowed(gateway), new), plan
@@ -50,8 +50,8 @@ def add_names(rows):
     rows.job_type(JOB)
 
 
-def test_ticks_of_two_processes_at_once_make_each_minute_once(schedules, due):
-    """B026: released together, again and again."""
+def test_concurrent_ticks_create_each_occurrence_once(schedules, due):
+    """B026: two ticks start at the same time, in repeated rounds."""
     line = schedules.add("line", cron="* * * * *", overlap="queue_behind")
     group = schedules.add("group", cron="* * * * *", run_group={"jobs": {"a": {"job": JOB}}})
     for number in range(ROUNDS):
@@ -80,7 +80,7 @@ def test_ticks_of_two_processes_at_once_make_each_minute_once(schedules, due):
     assert schedules.state(due, "conflict_count") == 0
 
 
-def test_a_schedule_that_one_process_holds_is_passed_by_without_the_lock_of_the_tick(gateway, rival, due):
+def test_locked_schedule_is_skipped_even_without_tick_lock(gateway, rival, due):
     with gateway.transaction():
         assert [each.id for each in store.find_due_schedules(gateway, 10).plain] == [due]
         with rival.transaction():
@@ -89,8 +89,8 @@ def test_a_schedule_that_one_process_holds_is_passed_by_without_the_lock_of_the_
     assert len(store.hold_due_schedules(rival, [due])) == 1
 
 
-def test_an_occurrence_that_two_store_at_once_gets_one_job_without_any_lock(gateway, rival, schedules, due, rows):
-    """The key of the occurrence is the last guard: both have read the schedule, and neither holds it."""
+def test_concurrently_stored_occurrence_creates_one_job(gateway, rival, schedules, due, rows):
+    """The occurrence's unique key is the last safeguard: both connections have read the schedule without locking it."""
     add_names(rows)
     [held] = store.find_due_schedules(gateway, 10).plain
     answers = []
@@ -113,10 +113,10 @@ def test_an_occurrence_that_two_store_at_once_gets_one_job_without_any_lock(gate
 
 
 @pytest.mark.parametrize("hold", ["find_due_schedules", "hold_due_schedules"])
-def test_a_schedule_that_is_made_meanwhile_is_not_due_any_more(  # noqa: PLR0917
+def test_schedule_advanced_during_query_is_no_longer_due(  # noqa: PLR0917
     gateway, rival, schedules, rows, gate, hold
 ):
-    """The statement's snapshot is from before the other's commit."""
+    """The statement takes its snapshot before the other connection commits."""
     add_names(rows)
     schedule = schedules.add(at=NOON, since=NOON)
     with gate.held(gateway, lambda: getattr(store, hold)(gateway, 10 if hold[0] == "f" else [schedule])) as answer:
@@ -126,10 +126,8 @@ def test_a_schedule_that_is_made_meanwhile_is_not_due_any_more(  # noqa: PLR0917
     assert not any(answer.result())
 
 
-def test_a_run_that_began_meanwhile_is_seen_by_the_one_who_gets_the_schedule_next(
-    gateway, rival, schedules, rows, gate
-):
-    """Another occurrence is due at once: what runs has to be read after the lock, not with it."""
+def test_run_started_during_query_is_seen_after_lock(gateway, rival, schedules, rows, gate):
+    """The next occurrence is due immediately, so live runs must be read after the lock is taken."""
     add_names(rows)
     start = schedules.now - MINUTE
     schedule = schedules.add(every=1, anchor=start, since=start, overlap="skip", grace=3600)
@@ -147,7 +145,7 @@ def test_a_run_that_began_meanwhile_is_seen_by_the_one_who_gets_the_schedule_nex
     assert held.has_live_run is True
 
 
-def test_an_edit_under_way_is_passed_by_and_counts_once_it_is_committed(rival, schedules, due):
+def test_schedule_being_edited_is_skipped_and_edit_applies_after_commit(rival, schedules, due):
     other = schedules.add("other", cron="* * * * *")
     with rival.transaction():
         rival.connection.execute(
@@ -164,7 +162,7 @@ def test_an_edit_under_way_is_passed_by_and_counts_once_it_is_committed(rival, s
     assert len(schedules.made(other)) > 1
 
 
-def test_an_edit_that_is_rolled_back_leaves_the_occurrence_to_the_next_tick(rival, schedules, due):
+def test_rolled_back_edit_leaves_occurrence_for_next_tick(rival, schedules, due):
     with rival.connection.transaction(force_rollback=True):
         rival.connection.execute("update pgbroker.schedule set wake_at = null, next_run_at = null where id = %s", [due])
         assert schedules.tick().made == 0
@@ -172,7 +170,7 @@ def test_an_edit_that_is_rolled_back_leaves_the_occurrence_to_the_next_tick(riva
     assert schedules.made(due) == [NOON]
 
 
-def test_a_schedule_that_is_being_deleted_is_passed_by_and_makes_nothing_afterwards(rival, schedules, due):
+def test_schedule_being_deleted_is_skipped_and_creates_no_runs(rival, schedules, due):
     with rival.transaction():
         rival.connection.execute("delete from pgbroker.schedule where id = %s", [due])
         assert schedules.tick().made == 0
@@ -180,8 +178,8 @@ def test_a_schedule_that_is_being_deleted_is_passed_by_and_makes_nothing_afterwa
     assert schedules.runs(due) == []
 
 
-def test_a_schedule_that_is_deleted_between_the_two_transactions_of_a_tick_is_no_error(rival, schedules, due):
-    """Groups have a transaction of their own, after the one of the plain jobs."""
+def test_schedule_deleted_between_tick_transactions_is_ignored(rival, schedules, due):
+    """Run groups are created in a separate transaction, after plain jobs."""
     group = schedules.add("group", cron="* * * * *", run_group={"jobs": {"a": {"job": JOB}}})
 
     seen = []
@@ -198,7 +196,7 @@ def test_a_schedule_that_is_deleted_between_the_two_transactions_of_a_tick_is_no
     assert (tick.made, tick.failed) == (1, [])
 
 
-def test_an_edit_waits_for_the_tick_that_holds_the_schedule_and_finds_it_advanced(gateway, rival, schedules, due, rows):
+def test_edit_waits_for_tick_and_sees_advanced_schedule(gateway, rival, schedules, due, rows):
     add_names(rows)
     with gateway.transaction():
         [held] = store.find_due_schedules(gateway, 10).plain
@@ -211,13 +209,13 @@ def test_an_edit_waits_for_the_tick_that_holds_the_schedule_and_finds_it_advance
     assert schedules.state(due, "is_enabled", "next_run_at", "made_count") == (False, NOON + MINUTE, 1)
 
 
-def test_a_failure_is_not_noted_at_a_schedule_that_somebody_else_has_advanced(gateway, rival, schedules, due):
+def test_failure_is_not_recorded_for_schedule_advanced_elsewhere(gateway, rival, schedules, due):
     store.advance_schedules(rival, [store.Advance(due, NOON, NOON + MINUTE, NOON, 1, 0, 0, 0)])
     assert store.fail_schedules(gateway, [(due, "too late")]) == {}
     assert schedules.state(due, "failures", "wake_at") == (0, NOON + MINUTE)
 
 
-def test_a_new_name_that_another_process_creates_at_the_same_time_is_no_obstacle(rival, schedules, due, monkeypatch):
+def test_tick_succeeds_when_queue_is_created_concurrently(rival, schedules, due, monkeypatch):
     monkeypatch.setattr(scheduling, "PATIENCE_MILLISECONDS", 60_000)
     with rival.transaction():
         rival.connection.execute("insert into pgbroker.queue (name) values ('default') on conflict do nothing")

@@ -1,4 +1,4 @@
-"""Those who wait are told how what they wait for has ended: satisfied, cancelled, released or held."""
+"""Test updating dependents when a parent finishes: they are unblocked, cancelled, released or held."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def flow(rows) -> Workflow:
 
 
 @pytest.mark.parametrize("ending", ENDINGS)
-def test_what_waits_for_a_job_that_did_not_complete_is_cancelled_with_its_payload_and_the_reason(gateway, flow, ending):
+def test_dependent_of_failed_parent_is_cancelled_with_payload_and_reason(gateway, flow, ending):
     parent = flow.job()
     child = flow.child(parent)
     flow.end(parent, ending)
@@ -35,7 +35,7 @@ def test_what_waits_for_a_job_that_did_not_complete_is_cancelled_with_its_payloa
     assert flow.notices() == 0
 
 
-def test_a_chain_is_cancelled_to_its_end_and_each_link_names_the_root(gateway, flow):
+def test_whole_chain_is_cancelled_with_root_cause(gateway, flow):
     root = flow.job()
     chain = [root]
     for _ in range(30):
@@ -51,7 +51,7 @@ def test_a_chain_is_cancelled_to_its_end_and_each_link_names_the_root(gateway, f
     assert flow.notices() == 0
 
 
-def test_a_wide_fan_out_goes_in_batches_and_ends(gateway, flow):
+def test_wide_fan_out_is_processed_in_batches(gateway, flow):
     parent = flow.job()
     children = [flow.child(parent) for _ in range(25)]
     flow.kill(parent)
@@ -66,7 +66,7 @@ def test_a_wide_fan_out_goes_in_batches_and_ends(gateway, flow):
     assert flow.notices() == 0
 
 
-def test_an_edge_that_releases_lets_its_job_run_and_says_why(gateway, flow):
+def test_on_failure_release_unblocks_job_and_records_reason(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.RELEASE)
     later = flow.child(parent, on_failure=OnFailure.RELEASE, due_in=3600)
@@ -79,7 +79,7 @@ def test_an_edge_that_releases_lets_its_job_run_and_says_why(gateway, flow):
     assert flow.edges(child) == [(True, True, Mentions(parent, "shop.send_receipt", "dead"))]
 
 
-def test_an_edge_that_holds_keeps_its_job_blocked_and_shows_the_reason(gateway, flow):
+def test_on_failure_hold_keeps_job_blocked_and_records_reason(gateway, flow):
     parent = flow.job()
     child = flow.child(parent, on_failure=OnFailure.HOLD)
     flow.kill(parent)
@@ -91,7 +91,7 @@ def test_an_edge_that_holds_keeps_its_job_blocked_and_shows_the_reason(gateway, 
     assert flow.notices() == 0
 
 
-def test_a_job_that_one_edge_releases_and_another_cancels_is_cancelled(gateway, flow):
+def test_cancel_takes_precedence_over_release(gateway, flow):
     first, second = flow.job(), flow.job()
     child = flow.child(first, on_failure=OnFailure.RELEASE)
     flow.edge(child, job=second)
@@ -104,7 +104,7 @@ def test_a_job_that_one_edge_releases_and_another_cancels_is_cancelled(gateway, 
     assert flow.archived(child)["culprit_id"] == second
 
 
-def test_a_transactional_parent_whose_worker_died_satisfies_its_edges_all_the_same(gateway, flow):
+def test_completed_parents_satisfy_dependencies_without_their_worker(gateway, flow):
     first, second = flow.job(), flow.job()
     child = flow.child(first, second)
     flow.end(first, JobState.COMPLETED)
@@ -117,7 +117,7 @@ def test_a_transactional_parent_whose_worker_died_satisfies_its_edges_all_the_sa
     assert flow.edges(child) == [(True, False, None)] * 2
 
 
-def test_a_parent_that_exists_nowhere_has_failed(gateway, flow):
+def test_missing_parent_counts_as_failed(gateway, flow):
     gone = flow.job()
     child = flow.child(gone)
     flow.rows.run("delete from pgbroker.job where id = %s", gone)
@@ -129,7 +129,7 @@ def test_a_parent_that_exists_nowhere_has_failed(gateway, flow):
     assert flow.archived(child)["reason"] == Mentions(gone)
 
 
-def test_the_notice_of_a_parent_that_is_live_again_is_dropped_and_nothing_happens(gateway, flow):
+def test_ending_of_parent_that_is_live_again_is_discarded(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.rows.run("insert into pgbroker.parent_ending (job_id) values (%s)", parent)
@@ -138,7 +138,7 @@ def test_the_notice_of_a_parent_that_is_live_again_is_dropped_and_nothing_happen
     assert (flow.state(child), flow.notices()) == (JobState.BLOCKED, 0)
 
 
-def test_jobs_that_were_cancelled_by_hand_keep_their_edges_open(gateway, flow):
+def test_dependencies_of_manually_cancelled_job_stay_open(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.end(child, JobState.CANCELLED)
@@ -150,7 +150,7 @@ def test_jobs_that_were_cancelled_by_hand_keep_their_edges_open(gateway, flow):
     assert flow.notices() == 0
 
 
-def test_a_member_that_is_cancelled_with_its_parent_is_counted_in_its_group(gateway, flow):
+def test_cancelled_dependent_is_counted_in_its_group(gateway, flow):
     group = flow.group()
     parent = flow.member(group)
     child = flow.child(parent, group=group)
@@ -164,10 +164,10 @@ def test_a_member_that_is_cancelled_with_its_parent_is_counted_in_its_group(gate
     assert (flow.state(child), row["culprit_id"]) == (JobState.CANCELLED, parent)
 
 
-# deadlines
+# Duplicate endings, batch limits and deadlines
 
 
-def test_two_notices_of_one_parent_lower_the_count_once(gateway, flow):
+def test_duplicate_parent_ending_decrements_unmet_once(gateway, flow):
     parent, other = flow.kill(flow.job()), flow.job()
     children = [flow.child(parent, on_failure=OnFailure.RELEASE) for _ in range(2)]
     for child in children:
@@ -181,7 +181,7 @@ def test_two_notices_of_one_parent_lower_the_count_once(gateway, flow):
     assert flow.notices() == 0
 
 
-def test_a_turn_releases_so_many_and_leaves_the_rest_of_a_wide_fan_out_to_the_settler(gateway, flow, monkeypatch):
+def test_poll_cycle_releases_limited_dependents_and_leaves_rest(gateway, flow, monkeypatch):
     monkeypatch.setattr(dependants, "MOST_RELEASED", 3)
     parent = flow.job()
     children = [flow.child(parent) for _ in range(8)]
@@ -198,7 +198,7 @@ def test_a_turn_releases_so_many_and_leaves_the_rest_of_a_wide_fan_out_to_the_se
 
 
 @pytest.mark.parametrize("policy", list(OnFailure))
-def test_a_signal_that_does_not_come_in_time_fails_its_edge(gateway, flow, policy):
+def test_missed_signal_deadline_fails_dependency(gateway, flow, policy):
     child = flow.job()
     flow.edge(child, signal="stock counted", deadline_in=-1, on_failure=policy)
 
@@ -211,7 +211,7 @@ def test_a_signal_that_does_not_come_in_time_fails_its_edge(gateway, flow, polic
     assert flow.edges(child) == [(policy is OnFailure.RELEASE, True, Mentions("stock counted", "deadline"))]
 
 
-def test_a_deadline_that_has_not_come_changes_nothing_and_a_reason_that_is_there_is_kept(gateway, flow):
+def test_future_deadline_is_ignored_and_existing_reason_is_kept(gateway, flow):
     patient, late = flow.job(), flow.job()
     flow.edge(patient, signal="s", deadline_in=60)
     flow.edge(late, signal="s", deadline_in=-1, reason="the harbour was closed")
@@ -222,10 +222,10 @@ def test_a_deadline_that_has_not_come_changes_nothing_and_a_reason_that_is_there
     assert flow.archived(late)["reason"] == "the harbour was closed"
 
 
-# groups
+# Run groups
 
 
-def test_what_waits_for_a_group_runs_when_it_is_completed_and_is_cancelled_when_it_has_failed(gateway, flow):
+def test_group_dependent_runs_on_success_and_is_cancelled_on_failure(gateway, flow):
     good, bad = flow.group("good"), flow.group("bad")
     fine, poor = flow.member(good), flow.member(bad)
     first, second = flow.job(), flow.job()
@@ -244,7 +244,7 @@ def test_what_waits_for_a_group_runs_when_it_is_completed_and_is_cancelled_when_
 
 
 @pytest.mark.parametrize("ending", [JobState.COMPLETED, JobState.DEAD])
-def test_each_callback_runs_after_its_own_ending_alone(gateway, flow, ending):
+def test_each_callback_runs_only_for_its_group_outcome(gateway, flow, ending):
     group = flow.group()
     member = flow.member(group)
     on = {callback: flow.job() for callback in Callback}
@@ -261,7 +261,7 @@ def test_each_callback_runs_after_its_own_ending_alone(gateway, flow, ending):
     assert flow.state(on[Callback.ENDED]) is JobState.PENDING
 
 
-def test_a_callback_of_the_end_waits_for_the_last_member_of_a_group_that_is_completed_before(gateway, flow):
+def test_ended_callback_waits_for_last_member_of_completed_group(gateway, flow):
     group = flow.group(policy=CompletionPolicy.ANY)
     first, last = flow.member(group), flow.member(group)
     on_completed, on_ended = flow.job(), flow.job()

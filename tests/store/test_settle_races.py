@@ -1,4 +1,4 @@
-"""Two connections at one edge: nothing is lost, nothing is done twice, and nobody waits for whom they must not."""
+"""Test races while updating dependents and run groups: no lost updates, duplicates or unexpected lock waits."""
 
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -28,7 +28,7 @@ def flow(rows) -> Workflow:
 
 @pytest.fixture(autouse=True)
 def impatient(gateway, rival):
-    """Whoever waits for a lock in these tests is wrong, unless a test says otherwise."""
+    """Set a short lock timeout, because these connections shouldn't wait for locks unless a test says so."""
     for each in (gateway, rival):
         each.connection.execute("set lock_timeout = '2s'")
 
@@ -42,8 +42,8 @@ def is_waiting(rows, gateway):
     return rows.one("select true from pg_locks where pid = %s and not granted", gateway.connection.info.backend_pid)
 
 
-def test_an_edge_that_is_added_while_its_parent_dies_is_settled(gateway, rival, flow):
-    """The producer took its lock first: the death waits, and what tells of it is younger than the edge."""
+def test_dependency_added_while_parent_is_cancelled_is_updated(gateway, rival, flow):
+    """The producer locks first, so the cancel waits and its parent ending is recorded after the dependency."""
     parent, child = flow.job(), flow.job()
     with ThreadPoolExecutor(1) as pool:
         with rival.transaction():
@@ -60,7 +60,7 @@ def test_an_edge_that_is_added_while_its_parent_dies_is_settled(gateway, rival, 
     assert (flow.state(child), flow.notices()) == (JobState.CANCELLED, 0)
 
 
-def test_two_settlers_share_the_work_and_do_nothing_twice(gateway, rival, flow):
+def test_two_updaters_share_work_without_duplicates(gateway, rival, flow):
     parents = [flow.job() for _ in range(4)]
     group = flow.group()
     children = [flow.child(parent, group=group) for parent in parents for _ in range(5)]
@@ -79,7 +79,7 @@ def test_two_settlers_share_the_work_and_do_nothing_twice(gateway, rival, flow):
     assert (row["member_count"], row["cancelled_count"]) == (20, 20)
 
 
-def test_many_settlers_at_once_settle_each_edge_once(rivals, gateway, flow):
+def test_many_concurrent_updaters_process_each_dependency_once(rivals, gateway, flow):
     group = flow.group()
     parents = [flow.job() for _ in range(20)]
     children = []
@@ -98,7 +98,7 @@ def test_many_settlers_at_once_settle_each_edge_once(rivals, gateway, flow):
     assert flow.group_row(group)["cancelled_count"] == 120
 
 
-def test_a_redrive_waits_for_a_settler_and_brings_back_what_it_cancelled(gateway, flow):
+def test_redrive_waits_for_updater_and_restores_cancelled_dependents(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
@@ -112,7 +112,7 @@ def test_a_redrive_waits_for_a_settler_and_brings_back_what_it_cancelled(gateway
     assert flow.states(parent, child) == [JobState.PENDING, JobState.BLOCKED]
 
 
-def test_a_settler_leaves_a_parent_alone_that_is_being_redriven(gateway, rival, flow):
+def test_updater_skips_parent_being_redriven(gateway, rival, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
@@ -129,7 +129,7 @@ def test_a_settler_leaves_a_parent_alone_that_is_being_redriven(gateway, rival, 
     assert (flow.states(parent, child), flow.notices()) == ([JobState.PENDING, JobState.BLOCKED], 0)
 
 
-def test_a_settler_passes_a_busy_job_over_and_tells_it_later(gateway, rival, flow):
+def test_updater_skips_locked_dependent_and_updates_it_later(gateway, rival, flow):
     parent = flow.job()
     children = [flow.child(parent) for _ in range(5)]
     flow.kill(parent)
@@ -142,7 +142,7 @@ def test_a_settler_passes_a_busy_job_over_and_tells_it_later(gateway, rival, flo
     assert set(flow.states(*children)) == {JobState.CANCELLED}
 
 
-def test_a_release_and_a_turn_that_satisfies_one_of_the_edges_meet_without_a_deadlock(gateway, rival, flow):
+def test_manual_release_and_acknowledge_do_not_deadlock(gateway, rival, flow):
     first, second = flow.job(), flow.job()
     child = flow.child(first, second)
     [claim] = [claim for claim in flow.claim(rival, 1) if claim.id == first]
@@ -158,7 +158,7 @@ def test_a_release_and_a_turn_that_satisfies_one_of_the_edges_meet_without_a_dea
     assert (flow.state(child), flow.unmet(child)) == (JobState.PENDING, 0)
 
 
-def test_a_job_that_is_released_while_its_parent_is_settled_runs_or_is_cancelled_but_not_both(gateway, flow):
+def test_release_racing_with_updater_finds_job_already_cancelled(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
@@ -171,7 +171,7 @@ def test_a_job_that_is_released_while_its_parent_is_settled_runs_or_is_cancelled
     assert (report.changed, flow.state(child)) == (0, JobState.CANCELLED)
 
 
-def test_a_job_that_is_cancelled_by_hand_while_its_parent_is_settled_is_cancelled_once(gateway, flow):
+def test_manual_cancel_racing_with_updater_cancels_job_once(gateway, flow):
     parent = flow.job()
     child = flow.child(parent)
     flow.kill(parent)
@@ -184,8 +184,8 @@ def test_a_job_that_is_cancelled_by_hand_while_its_parent_is_settled_is_cancelle
     assert flow.archived(child)["culprit_id"] == parent
 
 
-def test_a_revived_job_misses_no_parent_that_completes_just_then(gateway, rival, flow):
-    """The revival finds the other parent being acknowledged: it comes back afterwards."""
+def test_restored_job_sees_parent_that_completes_concurrently(gateway, rival, flow):
+    """The other parent is being acknowledged, so the job is only restored after that commits."""
     failing, other = flow.job(), flow.job()
     child = flow.child(failing, other)
     flow.kill(failing)
@@ -201,10 +201,10 @@ def test_a_revived_job_misses_no_parent_that_completes_just_then(gateway, rival,
     assert (flow.state(child), flow.unmet(child)) == (JobState.BLOCKED, 1)
 
 
-# groups
+# Run groups
 
 
-def test_a_group_that_another_fold_has_is_busy_and_nothing_is_counted_twice(gateway, rival, flow):
+def test_group_being_aggregated_is_busy_and_not_counted_twice(gateway, rival, flow):
     group = flow.group()
     flow.end(flow.member(group), JobState.COMPLETED)
     with gateway.transaction():
@@ -215,7 +215,7 @@ def test_a_group_that_another_fold_has_is_busy_and_nothing_is_counted_twice(gate
     assert flow.group_row(group)["completed_count"] == 1
 
 
-def test_a_delta_that_is_committed_while_another_folds_is_counted_by_the_next_fold(gateway, rival, flow):
+def test_delta_committed_during_aggregation_is_counted_next_time(gateway, rival, flow):
     group = flow.group()
     first, second = flow.member(group), flow.member(group)
     with rival.transaction():
@@ -230,7 +230,7 @@ def test_a_delta_that_is_committed_while_another_folds_is_counted_by_the_next_fo
     assert second
 
 
-def test_folding_by_four_at_once_counts_each_delta_once_and_decides_once(rivals, gateway, flow):
+def test_concurrent_aggregation_counts_each_delta_once(rivals, gateway, flow):
     group = flow.group()
     callback = flow.job()
     flow.edge(callback, group=group, callback=Callback.COMPLETED)
@@ -257,7 +257,7 @@ def test_folding_by_four_at_once_counts_each_delta_once_and_decides_once(rivals,
     assert (flow.state(callback), flow.unmet(callback)) == (JobState.PENDING, 0)
 
 
-def test_a_producer_that_adds_an_edge_to_a_group_keeps_it_from_being_decided_meanwhile(gateway, rival, flow):
+def test_group_cannot_finish_while_dependency_on_it_is_being_added(gateway, rival, flow):
     group = flow.group()
     flow.end(flow.member(group), JobState.COMPLETED)
     child = flow.job()
@@ -273,8 +273,8 @@ def test_a_producer_that_adds_an_edge_to_a_group_keeps_it_from_being_decided_mea
     assert flow.state(child) is JobState.PENDING
 
 
-def test_acknowledges_and_settlers_in_a_crowd_never_deadlock_and_leave_nobody_blocked(rivals, flow):
-    """Diamonds of jobs that complete and jobs that die, told by two settlers beside two workers."""
+def test_concurrent_workers_and_updaters_leave_no_job_blocked(rivals, flow):
+    """Two workers and two updaters process diamond-shaped graphs of jobs that complete or die, without deadlocks."""
     tops = [flow.job() for _ in range(60)]
     middles = [flow.child(top, on_failure=list(OnFailure)[top % 2]) for top in tops]
     bottoms = [
@@ -285,7 +285,8 @@ def test_acknowledges_and_settlers_in_a_crowd_never_deadlock_and_leave_nobody_bl
     deadline = time.monotonic() + 60
 
     def run(rival):
-        # a job becomes pending, or a notice is left, in the transaction that ends what was before
+        # Finishing a job unblocks its dependents or records a parent ending in the same transaction, so this check
+        # can't miss work.
         while rival.connection.execute(UNDER_WAY).fetchone()[0]:
             assert time.monotonic() < deadline, "the work does not end"
             claims = flow.claim(rival, 5)
@@ -301,7 +302,7 @@ def test_acknowledges_and_settlers_in_a_crowd_never_deadlock_and_leave_nobody_bl
                     busy = acknowledge_jobs(rival, verdicts).busy
                     done = [each.job_id for each in verdicts if each.next_state is JobState.COMPLETED]
                     send_release_dependants(rival, sorted(set(done) - busy))
-                # a claim of the other worker may hold rows that it did not get for a moment
+                # The other worker's claim can briefly lock rows that it doesn't take.
                 verdicts = [each for each in verdicts if each.job_id in busy]
 
     def settle(rival):
@@ -323,7 +324,7 @@ def test_acknowledges_and_settlers_in_a_crowd_never_deadlock_and_leave_nobody_bl
 
 
 @pytest.mark.parametrize("held", ["job", "job_dependency"])
-def test_a_turn_waits_for_nobody_who_holds_a_dependant_or_its_edge(gateway, rival, flow, held):
+def test_acknowledge_does_not_wait_for_locked_dependent_or_dependency(gateway, rival, flow, held):
     parent, other = flow.job(), flow.job()
     child, free = flow.child(parent), flow.child(parent)
     [claim] = [each for each in flow.claim(gateway, 2) if each.id == parent]
@@ -341,7 +342,7 @@ def test_a_turn_waits_for_nobody_who_holds_a_dependant_or_its_edge(gateway, riva
     assert flow.notices() == 0
 
 
-def test_a_redrive_beside_who_satisfies_an_edge_counts_it(gateway, rival, flow):
+def test_redrive_sees_concurrently_satisfied_dependency(gateway, rival, flow):
     child = flow.job(JobState.BLOCKED)
     edge = flow.edge(child, signal="go")
     cancel_jobs([child], actor="ada", reason="wrong")

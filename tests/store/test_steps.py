@@ -1,4 +1,4 @@
-"""What a job remembers over its attempts: on the handler's connection, fenced, and gone with the job."""
+"""Test storing steps and cursors: on the handler's connection, fenced, and deleted with the job."""
 
 import threading
 
@@ -22,7 +22,7 @@ NOTHING = (frozenset(), frozenset())
 
 @pytest.fixture
 def caller(broker_database) -> CallerGateway:
-    """The connection of a handler."""
+    """The gateway that a handler uses."""
     return CallerGateway()
 
 
@@ -36,7 +36,7 @@ def mark(gateway, claim):
     )
 
 
-def test_steps_and_cursor_are_found_again_with_their_results(gateway, caller, shop):
+def test_steps_and_cursor_round_trip(gateway, caller, shop):
     claim, other = shop.claim_one(gateway), shop.claim_one(gateway)
     assert remember(caller, claim, "load", '{"rows": 3}')
     assert remember(caller, claim, 'an "odd" name', "null")
@@ -46,7 +46,7 @@ def test_steps_and_cursor_are_found_again_with_their_results(gateway, caller, sh
     assert find_steps(caller, claim.id) == {"load": '{"rows": 3}', 'an "odd" name': "null", CURSOR: "42"}
 
 
-def test_a_stale_claim_remembers_nothing_and_is_told(gateway, rival, caller, shop):
+def test_stale_claim_cannot_record_steps(gateway, rival, caller, shop):
     old = shop.claim_one(gateway)
     assert remember(caller, old, "load", "1")
     shop.lapse(old)
@@ -61,7 +61,7 @@ def test_a_stale_claim_remembers_nothing_and_is_told(gateway, rival, caller, sho
     assert find_steps(caller, old.id) == {"load": "1", "send": "2"}
 
 
-def test_a_step_is_remembered_if_the_transaction_of_the_handler_commits(gateway, caller, shop):
+def test_step_is_saved_only_if_handler_transaction_commits(gateway, caller, shop):
     claim = shop.claim_one(gateway)
     with transaction.atomic():
         assert remember(caller, claim, "undone")
@@ -71,7 +71,7 @@ def test_a_step_is_remembered_if_the_transaction_of_the_handler_commits(gateway,
     assert set(find_steps(caller, claim.id)) == {"done"}
 
 
-def test_a_step_that_cannot_be_stored_leaves_the_transaction_of_the_handler_as_it_was(gateway, caller, shop):
+def test_unstorable_step_does_not_break_handler_transaction(gateway, caller, shop):
     claim = shop.claim_one(gateway)
     with transaction.atomic(), connection.cursor() as cursor:
         cursor.execute("create temporary table mine (id int) on commit drop")
@@ -82,8 +82,8 @@ def test_a_step_that_cannot_be_stored_leaves_the_transaction_of_the_handler_as_i
     assert set(find_steps(caller, claim.id)) == {"load"}
 
 
-def test_while_a_step_is_not_committed_the_lease_is_renewed_and_nobody_takes_the_job_away(gateway, rival, caller, shop):
-    """Otherwise what it did could be committed after another worker has done it again."""
+def test_uncommitted_step_allows_renewal_but_prevents_reclaim(gateway, rival, caller, shop):
+    """Otherwise the step's effects could commit after another worker has repeated them."""
     claim = shop.claim_one(gateway)
     with transaction.atomic():
         assert remember(caller, claim)
@@ -98,7 +98,7 @@ def test_while_a_step_is_not_committed_the_lease_is_renewed_and_nobody_takes_the
     assert find_steps(caller, claim.id) == {}
 
 
-def test_a_step_waits_for_a_reclaim_under_way_and_is_then_refused(gateway, rival, caller, shop):
+def test_step_waits_for_concurrent_reclaim_and_is_rejected(gateway, rival, caller, shop):
     claim = shop.claim_one(gateway)
     shop.lapse(claim)
     answers = []
@@ -129,7 +129,7 @@ def test_a_step_waits_for_a_reclaim_under_way_and_is_then_refused(gateway, rival
         ((Outcome.LOST, JobState.SCHEDULED), True),
     ],
 )
-def test_steps_go_with_the_job_and_stay_for_another_attempt_or_a_redrive(gateway, caller, shop, ending, is_kept):
+def test_steps_are_kept_only_for_retries_and_dead_letters(gateway, caller, shop, ending, is_kept):
     claim, other = shop.claim_one(gateway), shop.claim_one(gateway)
     for each in (claim, other):
         mark(gateway, each)
@@ -140,7 +140,7 @@ def test_steps_go_with_the_job_and_stay_for_another_attempt_or_a_redrive(gateway
     assert len(find_steps(caller, other.id)) == 2
 
 
-def test_the_steps_of_a_job_that_expires_between_attempts_go_with_it(gateway, caller, shop):
+def test_steps_are_deleted_when_job_expires(gateway, caller, shop):
     claim = shop.claim_one(gateway)
     mark(gateway, claim)
     remember(caller, claim)

@@ -1,4 +1,4 @@
-"""The doctor finds the jobs that wait for a person without wading through a million that are blocked."""
+"""Test that the doctor finds held and quarantined jobs without scanning a million blocked jobs."""
 
 import pytest
 
@@ -24,7 +24,7 @@ select number, (select min(id) from pgbroker.tenant), %s, %s, now(), now(), now(
 from generate_series(%s::int, %s::int) as number
 """
 
-#: The first 50,000 held jobs that have ended since; of those that live only the last 50,000 are held.
+#: The first 50,000 failed dependencies belong to finished jobs. Of the live jobs, only the last 50,000 are held.
 EDGES = """
 insert into pgbroker.job_dependency (job_id, depends_on_job_id, on_failure, failed_at)
 select number, 1, 2, case when number not between 50001 and 1000000 then now() end
@@ -57,7 +57,7 @@ def statistics(request, gateway):
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("name", ["find_held_dependants", "find_quarantined_jobs"])
-def test_it_keeps_to_its_index_and_its_batch(gateway, statistics, name, mode):
+def test_statement_uses_its_index_and_reads_only_its_batch(gateway, statistics, name, mode):
     gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
 
     plan = explain(gateway, name, {"batch": BATCH})

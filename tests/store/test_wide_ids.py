@@ -1,4 +1,4 @@
-"""B056: nothing in the broker is narrower than 64 bits."""
+"""B056: test that IDs and lease tokens work beyond 32 bits."""
 
 from collections.abc import Iterator
 
@@ -33,11 +33,11 @@ NARROW_COLUMNS = """
 
 @pytest.fixture
 def wide(rows: Rows) -> Iterator[Shop]:
-    """A shop all of whose ids are about to leave 32 bits."""
+    """A job helper for a database whose sequences are about to exceed 32 bits."""
     token = rows.one("select last_value from pgbroker.lease_token_seq")
     for (name,) in rows.gateway.connection.execute(SEQUENCES).fetchall():
         rows.run("select setval(%s::regclass, %s)", name, START)
-    for table in ("tenant", "queue", "job_type"):  # migrate has made rows of the declared names
+    for table in ("tenant", "queue", "job_type"):  # migrate has created rows for the declared names
         rows.run(f"delete from pgbroker.{table}")
     for name in ("one", "two", "default"):
         rows.run("insert into pgbroker.tenant (name) values (%s)", name)
@@ -59,7 +59,7 @@ def spec(**fields: object) -> JobSpec:
     return JobSpec(**given)
 
 
-def test_every_id_key_and_token_column_is_a_bigint_and_every_sequence_too(rows):
+def test_id_and_token_columns_and_sequences_are_bigint(rows):
     narrow = [name for (name,) in rows.gateway.connection.execute(NARROW_COLUMNS).fetchall()]
     assert narrow == []
     assert (
@@ -68,7 +68,7 @@ def test_every_id_key_and_token_column_is_a_bigint_and_every_sequence_too(rows):
     )
 
 
-def test_a_job_lives_its_whole_life_beyond_32_bits(gateway, rival, wide):
+def test_job_lifecycle_with_64_bit_ids(gateway, rival, wide):
     caller = CallerGateway()
     ids = [insert_job(caller, spec(), "{}") for _ in range(5)]
     assert max(ids) > LAST_NARROW
@@ -107,7 +107,7 @@ def test_a_job_lives_its_whole_life_beyond_32_bits(gateway, rival, wide):
     assert wide.rows.one("select count(*) from pgbroker.execution") == 8
 
 
-def test_an_edge_beyond_32_bits_is_released(gateway, wide):
+def test_dependency_is_released_with_64_bit_ids(gateway, wide):
     wide.fill(6)
     *_, parent, child = wide.claim(gateway, 6)
     assert not any(acknowledge_jobs(gateway, [verdict(child, Outcome.RELEASED, JobState.PENDING)]))
@@ -120,7 +120,7 @@ def test_an_edge_beyond_32_bits_is_released(gateway, wide):
     assert wide.rows.state_of(child.id) is JobState.PENDING
 
 
-def test_a_job_of_an_unknown_type_beyond_32_bits_is_parked_and_comes_back(gateway, wide):
+def test_unknown_type_is_parked_and_unparked_with_64_bit_ids(gateway, wide):
     job_id = insert_job(CallerGateway(), spec(), "{}")
     stranger = wide.rows.worker(knows=[])
     park_unknown_jobs(gateway, 10)

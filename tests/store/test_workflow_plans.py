@@ -1,4 +1,4 @@
-"""No statement that settles or folds wades, however many jobs wait: by EXPLAIN, with custom and with generic plans."""
+"""Test the custom and generic query plans of workflow maintenance statements with many blocked jobs."""
 
 from collections.abc import Iterator
 
@@ -12,13 +12,13 @@ from tests.maintenance.rows import Rows
 from tests.store.jobs import Shop
 from tests.store.plans import explain
 
-# The mark has the test database made, which no fixture of one module alone does.
+# The django_db mark is needed to create the test database. A module-scoped fixture alone doesn't trigger that.
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 BATCH = 100
 JOBS = 100_000
 
-#: Jobs 1 to 1,000 live and wait for nothing, the next 1,000 are dead; each later one is blocked by one of either kind.
+#: Jobs 1 to 1,000 are pending and the next 1,000 are dead. Each later job is blocked by one of those 2,000.
 PARENTS, DEAD = 1_000, 1_000
 
 FILL = """
@@ -154,7 +154,7 @@ def gateway(request, django_db_setup, django_db_blocker) -> Iterator[object]:
 
 @pytest.mark.parametrize("mode", ["custom", "generic"])
 @pytest.mark.parametrize("name", PARAMS)
-def test_a_statement_of_workflows_keeps_to_its_index_and_its_batch(gateway, name, mode):
+def test_statement_uses_its_index_and_reads_only_its_batch(gateway, name, mode):
     gateway.connection.execute(f"set plan_cache_mode = force_{mode}_plan")
 
     plan = explain(gateway, name, PARAMS[name])

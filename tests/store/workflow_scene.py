@@ -1,4 +1,4 @@
-"""Jobs that wait for jobs and groups, written by plain SQL, and what becomes of them, read back."""
+"""Build dependencies and run groups with plain SQL, and read back their state."""
 
 from typing import Any
 
@@ -15,13 +15,13 @@ _MOST_ROUNDS = 10_000
 
 
 class Workflow(Shop):
-    """A shop whose jobs wait for each other."""
+    """A job helper that also builds dependencies and run groups."""
 
     def __init__(self, rows: Rows) -> None:
         super().__init__(rows)
 
     def child(self, *parents: int, group: int | None = None, due_in: float = -60, **edge: Any) -> int:
-        """A blocked job with an edge on each of these jobs."""
+        """Create a blocked job that depends on each of ``parents``."""
         job_id = self.job(JobState.BLOCKED, due_in=due_in)
         for parent in parents:
             self.edge(job_id, job=parent, **edge)
@@ -41,7 +41,7 @@ class Workflow(Shop):
         deadline_in: float | None = None,
         reason: str | None = None,
     ) -> int:
-        """One more thing that the job waits for."""
+        """Add a dependency to ``child`` and block it."""
         self.rows.run("update pgbroker.job set state = 3, unmet = unmet + 1 where id = %s", child)
         return int(
             self.rows.one(
@@ -64,7 +64,7 @@ class Workflow(Shop):
         parent: int | None = None,
         fails_when_empty: bool = False,
     ) -> int:
-        """A run group; its members are counted as they join."""
+        """Create a run group. Members are counted through deltas as they join."""
         group_id = int(
             self.rows.one(
                 "insert into pgbroker.run_group (tenant_id, name, completion_policy, threshold, sealed_at, parent_id,"
@@ -95,7 +95,7 @@ class Workflow(Shop):
         )  # fmt: skip
 
     def end(self, job_id: int, state: JobState = JobState.DEAD, *, told: bool = True) -> int:
-        """The job ends, as an acknowledge would have it."""
+        """Archive the job in the given state, as an acknowledgement would."""
         self.rows.run(
             """
             with ended as (delete from pgbroker.job where id = %s returning *),
@@ -120,7 +120,7 @@ class Workflow(Shop):
         return job_id
 
     def kill(self, job_id: int) -> int:
-        """The job is dead, and nobody has been told yet."""
+        """Make the job a dead letter. Its dependents aren't updated yet."""
         return self.end(job_id, JobState.DEAD)
 
     def state(self, job_id: int) -> JobState | None:
@@ -133,7 +133,7 @@ class Workflow(Shop):
         return int(self.live(job_id)["unmet"])
 
     def edges(self, job_id: int) -> list[tuple[bool, bool, str | None]]:
-        """Of each edge whether it is satisfied, whether it has failed, and its reason."""
+        """Return (satisfied, failed, reason) for each dependency of the job."""
         return list(
             self.rows.gateway.connection.execute(
                 "select satisfied, failed_at is not null, reason from pgbroker.job_dependency where job_id = %s"
@@ -158,7 +158,7 @@ class Workflow(Shop):
         return GroupState(self.group_row(group_id)["state"])
 
     def settle(self, gateway: Gateway, batch: int = 100) -> Settled:
-        """Settle until nothing moves any more, each batch in a transaction."""
+        """Update dependents until there is no more work, with one transaction per batch."""
         done = []
         for _ in range(_MOST_ROUNDS):
             with gateway.transaction():
