@@ -20,7 +20,7 @@ def fill(count=10_000, arguments="'{}'"):
 
 
 def bloat():
-    """Leave one job in a hundred."""
+    """Fill the tables, delete 99% of the jobs and vacuum."""
     fill()
     run_sql(
         "delete from pgbroker.job where mod(id, 100) > 0; delete from pgbroker.job_payload where mod(job_id, 100) > 0;"

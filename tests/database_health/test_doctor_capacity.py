@@ -50,7 +50,7 @@ def test_replication_lag_is_that_of_the_slowest_standby(monkeypatch, seconds, le
 
 
 @pytest.mark.parametrize(("seconds", "level"), [(60, "ok"), (601, "warning"), (3601, "alarm"), (None, "unseen")])
-def test_a_long_vacuum(monkeypatch, seconds, level):
+def test_vacuum_level_depends_on_duration(monkeypatch, seconds, level):
     monkeypatch.setattr(tables, "read_vacuums", lambda _: [RunningVacuum("job", seconds, 0.5, "scanning heap")])
     assert check("vacuums").level == level
 
@@ -62,7 +62,7 @@ def test_payload_p95_samples_the_newest_jobs(large, level):
     assert (found.level, found.figures["sampled"]) == (level, 1000)
 
 
-def test_a_bloated_table(small_allowances):
+def test_bloated_table_raises_alarm_until_vacuum_full(small_allowances):
     bloat()
     found = check("sizes")
     assert (found.level, "pgbroker.job;" in found.remedy) == ("alarm", True)

@@ -60,7 +60,7 @@ def test_every_role_can_read_the_figures(roles, role):
         assert 0 < used < limit
 
 
-def test_a_running_vacuum_and_a_session_that_waits_for_it(roles):
+def test_running_vacuum_and_lock_wait_are_reported(roles):
     fill()
     with connected() as gateway, connected() as slow, connected() as waiting, ThreadPoolExecutor() as pool:
         slow.connection.execute("set vacuum_cost_delay = 100; set vacuum_cost_limit = 1", prepare=False)

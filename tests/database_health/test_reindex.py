@@ -166,7 +166,7 @@ def lock_tables():
 
 
 @pytest.mark.parametrize("change_schema", [migrate, lock_tables])
-def test_a_rebuild_gives_way_to_a_schema_change(change_schema):
+def test_schema_change_cancels_rebuild(change_schema):
     with ThreadPoolExecutor() as pool, open_transaction():
         rebuild = pool.submit(reindex.reindex, "default", [].append)
         wait_for_stall()

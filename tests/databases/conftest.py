@@ -1,4 +1,4 @@
-"""Workers in threads, as in the tests of the worker."""
+"""Fixtures shared with the worker tests."""
 
 from tests.maintenance.connections import gateway, rival, rows
 from tests.worker.handlers import declare, gate

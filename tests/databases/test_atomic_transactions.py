@@ -90,7 +90,7 @@ def test_a_timeout_after_a_commit_is_not_retried(declare, run_until_empty, booke
     assert (handle.status(), booked(), len(outcomes(handle))) == (JobState.DEAD, 1, 1)
 
 
-def test_savepoints_and_settings_do_not_count_as_ending_it(declare, run_until_empty, booked):
+def test_savepoints_and_settings_do_not_count_as_ending_transaction(declare, run_until_empty, booked):
     @declare(atomic=True)
     def pay(ctx):
         run("set transaction isolation level serializable")
@@ -155,7 +155,7 @@ def test_jobs_that_outlast_a_heartbeat_complete(isolated, heartbeats, declare, s
     assert rows.one("select (select count(*) from pgbroker.job_progress) + count(*) from pgbroker.job_step") == 0
 
 
-def test_a_handler_that_raises_the_level_itself_completes_at_no_cost(heartbeats, declare, run_until_empty, booked):
+def test_handler_raising_isolation_level_is_rerun_without_using_attempt(heartbeats, declare, run_until_empty, booked):
     @declare(atomic=True, max_attempts=1)
     def pay(ctx):
         run("set transaction isolation level repeatable read")
@@ -169,7 +169,7 @@ def test_a_handler_that_raises_the_level_itself_completes_at_no_cost(heartbeats,
 
 @pytest.fixture
 def waiting(isolated, declare, start, gate, settings):
-    """An atomic job that has written and waits at the gate, in a worker that notices nothing by itself."""
+    """An atomic job that has written and is paused, in a worker with rare heartbeats and no listener."""
     settings.PGBROKER = {**settings.PGBROKER, "LEASE_SECONDS": 600, "HEARTBEAT_SECONDS": 200, "LISTEN": False}
 
     @declare(atomic=True, timeout=3600)
@@ -194,7 +194,7 @@ def test_the_job_of_a_silent_worker_is_reclaimed_on_time_and_fenced(waiting, gat
     assert (booked(), outcomes(waiting)) == (1, [Outcome.LOST, Outcome.COMPLETED])
 
 
-def test_a_cancel_rolls_it_back(waiting, gate, booked):
+def test_cancel_rolls_back_atomic_job(waiting, gate, booked):
     waiting.cancel(actor="ada")
     gate.open()
     wait_until(lambda: waiting.status() is JobState.CANCELLED, "it has ended")

@@ -88,7 +88,7 @@ def test_jobs_and_commands_work(run_project, names):
 
     assert len(worked) == 16
     for each in worked:
-        # SERIALIZABLE may roll an atomic job back at no cost.
+        # SERIALIZABLE may roll back an atomic job without using an attempt.
         assert [outcome for outcome in each["outcomes"] if outcome != Outcome.INTERRUPTED] == [Outcome.COMPLETED], each
         assert each["result"][0] == ("0" if each["type"] in ("unlimited", "async") else "42s"), each
         assert each["result"][2] == user

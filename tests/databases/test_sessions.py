@@ -1,4 +1,4 @@
-"""Django's connections from one job to the next, and configurations that are refused."""
+"""Test the state of Django's connections between jobs, and unsupported configurations."""
 
 import asyncio
 import sys
@@ -52,7 +52,7 @@ def test_a_job_does_not_get_a_pooled_connection_that_the_server_has_closed(pool,
 
 
 @pytest.mark.parametrize(("own_limit", "limit"), [("0", "17s"), ("5min", "5min")])
-def test_the_server_ends_the_transaction_of_a_frozen_atomic_job(declare, run_until_empty, own_limit, limit):
+def test_atomic_job_gets_idle_in_transaction_timeout(declare, run_until_empty, own_limit, limit):
     show = "show idle_in_transaction_session_timeout"
     setting = declare("tests.set")(lambda: ask(f"select set_config('{show[5:]}', '{own_limit}', false)"))
     atomic, plain = (declare(f"tests.{n}", atomic=n == "a", timeout=7)(lambda: ask(show)) for n in "ab")
@@ -110,7 +110,7 @@ def test_without_autocommit_a_job_that_does_not_commit_its_writes_fails(declare,
     assert ArchivedJob.objects.get().error_class.endswith("OpenTransaction")
 
 
-def test_an_action_that_waits_for_a_lock_sees_the_change_under_repeatable_read(declare, rival, rows, monkeypatch):
+def test_action_waiting_for_lock_succeeds_under_repeatable_read(declare, rival, rows, monkeypatch):
     handle = declare("tests.idle")(lambda: None).enqueue()
     monkeypatch.setitem(connection.settings_dict["OPTIONS"], "isolation_level", psycopg.IsolationLevel.REPEATABLE_READ)
 

@@ -153,7 +153,7 @@ def test_an_unroutable_message_is_retried(rabbitmq, channel, configure, queue, b
     assert len(rabbitmq.take(queue)) == 2
 
 
-def test_an_existing_quorum_queue(rabbitmq, channel, configure, queue):
+def test_messages_are_delivered_to_existing_quorum_queue(rabbitmq, channel, configure, queue):
     channel.queue_declare(queue, durable=True, auto_delete=False, arguments={"x-queue-type": "quorum"})
     configure(url=rabbitmq.url, queue=queue)
     assert deliver(1, 2) == [None, None]

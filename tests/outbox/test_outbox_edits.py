@@ -46,7 +46,7 @@ def test_invalid_changes_are_refused(endpoint, change):
     assert sorted(endpoint.payloads) == [1, 2]
 
 
-def test_a_celery_task_stays_valid(configure):
+def test_edit_rejects_invalid_celery_task(configure):
     configure(url="dummy://", celery=True)
     with pytest.raises(InvalidPayload):
         edit(store({"task": "shop.add"}), payload={"args": []})

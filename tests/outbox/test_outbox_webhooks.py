@@ -44,13 +44,13 @@ def test_each_message_has_its_own_outcome_and_redirects_fail(endpoint):
     assert len(endpoint.payloads) == 6
 
 
-def test_a_client_error_rejects_the_message_unless_it_concerns_the_endpoint(endpoint):
+def test_client_error_rejects_message_unless_it_concerns_endpoint(endpoint):
     endpoint.respond = reply_with_payload
     assert deliver(400, 404, 409, 410, 429) == [MessageRejected] * 3 + [DeliveryFailed] * 2
     assert len(assert_enqueued(JOB_TYPE)) == 5
 
 
-def test_a_failure_holds_only_its_key_and_keeps_its_id(endpoint, broker_clock, settings):
+def test_failed_message_blocks_only_its_key_and_keeps_its_id(endpoint, broker_clock, settings):
     destinations = {**settings.PGBROKER["OUTBOX"], "other": endpoint.options}
     settings.PGBROKER = {"OUTBOX": destinations, "RETRY_ON": [KeyError], "NO_RETRY_ON": [Exception]}
     endpoint.respond = reply_with_payload
@@ -170,7 +170,7 @@ def test_informational_responses_are_skipped(endpoint):
 
 
 @pytest.mark.extended
-def test_a_refusal_before_the_body_is_read(endpoint, settings, monkeypatch):
+def test_413_before_body_is_sent_discards_message(endpoint, settings, monkeypatch):
     def refuse(request):
         request.reply(413)
         request.close_connection = True
@@ -188,7 +188,7 @@ def test_a_stored_message_that_cannot_be_sent_fails_alone(endpoint, damage):
     assert endpoint.payloads == [{"order_id": 7}]
 
 
-def test_a_stopped_delivery_has_no_frames_of_the_client(endpoint, monkeypatch):
+def test_interrupted_delivery_traceback_contains_no_secrets(endpoint, monkeypatch):
     def interrupt(*_):
         raise SystemExit
 

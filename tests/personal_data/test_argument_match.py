@@ -1,4 +1,4 @@
-"""The values that --match finds, and the set that holds the selected IDs."""
+"""Test which values --match finds, and the Owners mapping that stores the selected IDs."""
 
 import json
 from datetime import UTC, date, datetime

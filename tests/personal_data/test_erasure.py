@@ -33,7 +33,7 @@ def query(text, *params):
         return cursor.fetchall()
 
 
-def test_every_table_and_every_text_column_that_stays_is_declared(db):
+def test_every_table_and_retained_text_column_is_declared(db):
     columns = query(COLUMNS)
     assert sorted({table for table, _, _ in columns}) == sorted([*TABLES, *KEPT_TABLES])
     staying = {
@@ -106,7 +106,7 @@ def test_a_dry_run_counts_the_same_rows_and_changes_nothing(shop, selector):
 
 @pytest.mark.extended(except_ids=["tenant"])
 @either_selector
-def test_the_same_command_finishes_if_it_is_interrupted_after_every_change(shop, selector, monkeypatch):
+def test_erase_completes_when_rerun_after_each_interruption(shop, selector, monkeypatch):
     commit = Erasure._commit
 
     def commit_and_die(erasure, *arguments):
@@ -137,7 +137,7 @@ def test_a_tenant_narrows_a_match(shop):
     assert {line["table"] for line in before if line not in after} <= {"limit_key"}
 
 
-def test_dependents_and_run_groups_carry_on(shop):
+def test_dependents_and_run_groups_of_erased_job_continue(shop):
     with broker.run_group("nightly 7") as group:
         erased = shop.echo.using(group=group).enqueue(42)
         shop.echo.using(group=group).enqueue(420)
@@ -169,7 +169,7 @@ def test_a_shared_limit_still_applies_and_a_sequence_moves_on(shop, declare):
     assert (limited.status(), behind.status()) == (broker.JobState.PARKED, broker.JobState.COMPLETED)
 
 
-def test_an_erased_job_cannot_come_back(shop):
+def test_erased_job_cannot_be_redriven_or_cloned(shop):
     parent, dead = shop.die.enqueue(email=BOB), shop.die.enqueue(email=ADA)
     shop.echo.using(depends_on=[parent]).enqueue(ADA)
     run_jobs(raise_errors=False)
@@ -202,8 +202,8 @@ def test_a_file_that_cannot_be_deleted_is_reported_and_deleted_next_time(shop, m
     assert erase(*BY_MATCH).json["rows"] == {"payload_file": 1}
 
 
-def test_a_storage_that_lists_whole_paths(shop, monkeypatch):
-    """As AzureStorage of django-storages does."""
+def test_files_are_erased_if_storage_lists_full_paths(shop, monkeypatch):
+    """AzureStorage from django-storages lists files this way."""
     shop.echo.enqueue([LARGE, ADA])
     monkeypatch.setattr(FileSystemStorage, "listdir", lambda *_: ([], list(map(str, shop.files()))))
     assert (erase(*BY_MATCH).status, shop.files()) == (0, [])
@@ -218,7 +218,7 @@ def test_a_storage_that_fails_silently_is_reported(shop, monkeypatch, method):
     assert (erase(*BY_MATCH).status, shop.files()) == (0, [])
 
 
-def test_files_out_of_reach_are_reported(shop, settings):
+def test_unreachable_files_are_reported(shop, settings):
     shop.echo.enqueue(ADA, LARGE)
     configured = settings.PGBROKER
     settings.PGBROKER = {**configured, "PAYLOAD_STORAGE": None}
@@ -268,7 +268,7 @@ def test_erasure_needs_confirmation_and_its_own_transactions(shop, monkeypatch):
     assert run("pgbroker_erase", *BY_MATCH).rows == [["job", "1"], ["job_payload", "1"]]
 
 
-def test_a_tenants_audit_entries_are_scrubbed_after_retention_has_deleted_their_jobs(shop):
+def test_tenant_audit_entries_are_scrubbed_after_jobs_were_deleted(shop):
     for name, email in (("acme", ADA), ("globex", BOB)):
         handle = shop.echo.using(tenant=name).enqueue(email)
         broker.edit_job(handle.id, {"email": email, "text": "again"}, actor="ops", reason=email)

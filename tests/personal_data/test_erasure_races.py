@@ -181,7 +181,7 @@ def test_a_hold_waits_for_the_current_batch_and_stops_the_next(shop, monkeypatch
     assert models.ArchivedJob.objects.count() == models.Execution.objects.count() == 2
 
 
-def test_two_erasures_and_a_busy_worker(shop, start, monkeypatch):
+def test_concurrent_erasures_with_busy_worker_stay_consistent(shop, start, monkeypatch):
     monkeypatch.setattr(selection, "BATCH", 10)
     with broker.run_group("everyone") as group:
         for email in [ADA, BOB] * 40:

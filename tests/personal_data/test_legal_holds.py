@@ -53,7 +53,7 @@ def test_dead_letters_of_a_held_tenant_cannot_be_discarded(shop):
     assert (report.ids, [each.job_id for each in report.refusals]) == ((free,), [held])
 
 
-def test_retention_waits_for_the_release(gateway, rows, past):  # noqa: F811
+def test_retention_is_paused_until_hold_is_released(gateway, rows, past):  # noqa: F811
     past("execution", "execution_old", 120, 92)
     for age in (100, 200):
         rows.run(INSERT_EXECUTION, 1, age)

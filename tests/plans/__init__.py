@@ -1,1 +1,1 @@
-"""Statements at the size of years, an old transaction beside them, and ageing."""
+"""Tests at scale: query plans on large tables, throughput with an old snapshot, and priority ageing."""

@@ -1,4 +1,4 @@
-"""A worker at full speed on a stream that never ends, and where its claims start."""
+"""Helpers that keep a worker at full load and record where in the index its claims start."""
 
 import threading
 from collections.abc import Iterator
@@ -10,7 +10,7 @@ from django_pgbroker.store.claim import NO_FLOOR
 from django_pgbroker.worker.fetching.poller import Poll, QueuePoller
 from tests.maintenance.rows import Rows
 
-#: The producer fills up to here, so that a claim never finds less than it asks for.
+#: The producer keeps this many jobs waiting, so that every claim gets a full batch.
 _BACKLOG = 5_000
 _A_TIME = 500
 
@@ -31,7 +31,7 @@ def record_claims(monkeypatch: Any) -> list[bool]:
 
 @contextmanager
 def stream(job_type: str) -> Iterator[None]:
-    """Enqueue jobs of this type as fast as they are run, and announce them as ``enqueue`` does."""
+    """Enqueue jobs of this type as fast as they run, and notify workers as ``enqueue`` does."""
     rows = Rows(open_gateway("default", "test producer"))
     stopped = threading.Event()
     producer = threading.Thread(target=_produce, args=(rows, rows.queue(), rows.job_type(job_type), stopped))
@@ -65,7 +65,7 @@ def _produce(rows: Rows, queue_id: int, job_type_id: int, stopped: threading.Eve
 
 @contextmanager
 def old_snapshot() -> Iterator[None]:
-    """Another session reads, and stays in its transaction: what is deleted from now on cannot be cleared away."""
+    """Hold a snapshot open in another session, so that vacuum can't remove rows deleted from now on."""
     reader = open_gateway("default", "test reader", idle_in_transaction_session_timeout="0").connection
     try:
         reader.execute("begin isolation level repeatable read")

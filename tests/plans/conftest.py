@@ -1,4 +1,4 @@
-"""What these tests share with those of the statements and of the worker."""
+"""Fixtures shared with the store and worker tests."""
 
 from tests.maintenance.connections import gateway, rival, rows
 from tests.store.conftest import move_clock, shop

@@ -1,7 +1,7 @@
-"""A job of low priority is not starved (S10): it starts within its bound, whatever the stream of urgent ones.
+"""Test that ageing keeps low-priority jobs from starving behind a stream of urgent jobs (S10).
 
-The bound is the difference of the priorities times the ageing of the queue. Time is the clock of the broker, moved by
-the test, so that a bound of minutes takes no minutes.
+The maximum wait is the difference in priority times the queue's ageing. The tests move the database clock instead of
+waiting.
 """
 
 from collections.abc import Callable
@@ -19,7 +19,7 @@ A_STEP = 3
 
 
 class Stream:
-    """Jobs of priority 100 that come as fast as they are claimed, and one of priority 0 among them."""
+    """A job of priority 0 among jobs of priority 100 that arrive as fast as they are claimed."""
 
     def __init__(self, gateway: Gateway, shop: Shop, ageing_seconds: int) -> None:
         self._gateway = gateway
@@ -31,7 +31,7 @@ class Stream:
         return self._gateway.connection.execute(query, [priority]).fetchone()[0]
 
     def seconds_until_claimed(self, move_clock: Callable[..., None], limit_seconds: int) -> int | None:
-        """How long the job of priority 0 waits while every claim could be filled by urgent ones; None: too long."""
+        """Return how long the job of priority 0 waits, or None if it exceeds ``limit_seconds``."""
         move_clock("0 s", stands_still=True)
         low = self.enqueue(0)
         for waited in count(0, STEP_SECONDS):
@@ -47,24 +47,22 @@ class Stream:
         raise AssertionError("unreachable")
 
 
-def test_a_job_of_priority_zero_starts_within_its_ageing_bound_under_a_steady_stream_of_priority_100(
-    gateway, shop, move_clock
-):
+def test_low_priority_job_is_claimed_within_ageing_bound(gateway, shop, move_clock):
     waited = Stream(gateway, shop, AGEING_SECONDS).seconds_until_claimed(move_clock, BOUND_SECONDS + 2 * STEP_SECONDS)
 
     assert waited is not None, "it starved"
-    # The moment after the bound it goes before everything that has just come.
+    # Just after the bound, it sorts ahead of newly enqueued jobs.
     assert BOUND_SECONDS - STEP_SECONDS <= waited <= BOUND_SECONDS + STEP_SECONDS
 
 
-def test_it_is_the_ageing_of_the_queue_that_starts_it(gateway, shop, move_clock):
+def test_longer_ageing_delays_low_priority_job(gateway, shop, move_clock):
     stream = Stream(gateway, shop, 10 * AGEING_SECONDS)
     assert stream.seconds_until_claimed(move_clock, BOUND_SECONDS + 2 * STEP_SECONDS) is None
 
 
 @pytest.mark.parametrize("concurrency", [1, 4])
-def test_a_worker_starts_it_within_the_bound_too(declare, run_until_empty, rows, move_clock, concurrency):
-    """After the urgent jobs that came within its bound, and before all that came later."""
+def test_worker_starts_low_priority_job_within_ageing_bound(declare, run_until_empty, rows, move_clock, concurrency):
+    """It starts after the urgent jobs enqueued within the bound, and before those enqueued later."""
     started = []
     note = declare("tests.note")(lambda name: started.extend([name]))
     rows.queue()
@@ -81,6 +79,6 @@ def test_a_worker_starts_it_within_the_bound_too(declare, run_until_empty, rows,
 
     within = {f"after {second} s" for second in came if second < BOUND_SECONDS}
     before = started[: started.index("low")]
-    # Several slots start their jobs beside each other, each at most one job early or late.
+    # Slots start jobs concurrently, so each can be one job early or late.
     assert len(started) == len(came) + 1
     assert len(set(before) ^ within) <= 2 * (concurrency - 1)

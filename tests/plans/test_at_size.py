@@ -1,4 +1,4 @@
-"""The plans of the hot path hold with a million live jobs and ten million archived jobs."""
+"""Test hot-path query plans with a million live jobs and ten million archived jobs."""
 
 from collections.abc import Iterator
 from typing import NamedTuple
@@ -13,17 +13,17 @@ from tests.plans.years import Years
 from tests.store.scene import PATIENT, Scene
 from tests.store.statistics import BATCH, HONEST, NAMES, STATES, Size, most_rows
 
-# The mark has the test database made, which no fixture of one module alone does.
+# The django_db mark is needed to create the test database. A module-scoped fixture alone doesn't trigger that.
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
-#: What starts empty in every state; the history stays.
+#: The tables that are truncated for each state. The history tables are kept.
 LIVE = ("job", "job_payload", "job_dependency", "stat_minute")
 
 MODES = ["custom", "generic"]
 
 
 class Scale(NamedTuple):
-    """How many jobs are live, and how many are archived."""
+    """The numbers of live and archived jobs."""
 
     live: int
     archived: int
@@ -58,7 +58,7 @@ def scene(request, years, django_db_blocker) -> Iterator[Scene]:
 
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("name", NAMES)
-def test_a_statement_touches_its_batch_by_its_index_however_much_there_is(scene, name, mode):
+def test_statement_uses_its_index_and_reads_only_its_batch(scene, name, mode):
     plan = scene.explain(scene.insured, name, mode)
 
     assert not plan.read_whole, plan.text
@@ -72,7 +72,7 @@ def test_a_statement_touches_its_batch_by_its_index_however_much_there_is(scene,
 @pytest.mark.parametrize("scene", sorted(HONEST), indirect=True, scope="module")
 @pytest.mark.parametrize("mode", MODES)
 @pytest.mark.parametrize("name", NAMES)
-def test_with_honest_statistics_a_statement_needs_no_insurance_at_size(scene, name, mode):
+def test_statement_needs_no_planner_settings_with_accurate_statistics(scene, name, mode):
     plan = scene.explain(scene.plain, name, mode)
 
     assert plan.read_whole.isdisjoint({"job", "job_payload"}), plan.text
@@ -83,7 +83,7 @@ def test_with_honest_statistics_a_statement_needs_no_insurance_at_size(scene, na
 
 
 @pytest.mark.parametrize("mode", MODES)
-def test_a_job_is_found_in_the_oldest_partition_and_among_the_dead_by_its_key(scene, years, mode):
+def test_find_job_reads_one_row_for_oldest_job_and_dead_letter(scene, years, mode):
     _, history = years
     for job_id, state in ((history.oldest_id, 11), (-1, 13)):
         scene.work.params["find_job"] = {"id": job_id}
@@ -94,7 +94,7 @@ def test_a_job_is_found_in_the_oldest_partition_and_among_the_dead_by_its_key(sc
         assert plan.rows["archived_job"] == 1, plan.text
 
 
-def test_the_history_is_as_large_as_it_is_said_to_be(scene, years):
+def test_tables_have_the_intended_size(scene, years):
     scale, _ = years
     for table in ("archived_job", "execution"):
         assert scene.rows.one(f"select count(*) from pgbroker.{table}") >= scale.archived

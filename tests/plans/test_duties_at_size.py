@@ -1,4 +1,4 @@
-"""The plans of the duties hold with a million live jobs, two hundred thousand in each state. Run by ``make drill``."""
+"""Test maintenance query plans with a million live jobs, 200,000 in each state. Run with ``make drill``."""
 
 from collections.abc import Iterator
 
@@ -23,7 +23,7 @@ def patient_rows(broker_database) -> Iterator[Rows]:
 
 
 @pytest.mark.parametrize("state", plans.STATES, ids=lambda state: state.__name__)
-def test_the_statements_of_the_duties_use_their_index_among_a_million_jobs(gateway, patient_rows, state):
+def test_maintenance_statements_use_their_indexes_with_a_million_jobs(gateway, patient_rows, state):
     forget_statistics()
     state(patient_rows, JOBS_A_STATE // 4 if state is plans.many else JOBS_A_STATE)
     assert patient_rows.one("select count(*) from pgbroker.job") >= 5 * JOBS_A_STATE

@@ -1,4 +1,4 @@
-"""A worker skips the dead index entries that an old transaction keeps, and still finds an urgent job among them."""
+"""Test that a worker skips dead index entries kept by an old snapshot and still finds urgent jobs."""
 
 import pytest
 
@@ -11,10 +11,10 @@ pytestmark = pytest.mark.drill
 
 @pytest.fixture
 def quick_settings() -> None:
-    """The settings as they are by default."""
+    """Override the fixture to use the default settings."""
 
 
-def test_an_urgent_job_is_found_below_the_place_that_a_busy_worker_has_reached(declare, start, monkeypatch):
+def test_urgent_job_is_found_below_busy_workers_lower_bound(declare, start, monkeypatch):
     nothing = declare("tests.nothing")(lambda: None)
     from_head = record_claims(monkeypatch)
     with stream("tests.nothing"), old_snapshot():

@@ -1,4 +1,4 @@
-"""A history of years, built fast: partitions filled before they have a key, and then attached."""
+"""Build a large job history quickly by filling partitions before indexing and attaching them."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -7,10 +7,10 @@ from tests.maintenance.rows import Rows
 
 _WEEKS = 13
 
-#: Far enough back that no duty and no other test has a partition there.
+#: Far enough back that no maintenance task or other test has a partition there.
 _WEEKS_AGO = 60
 
-#: The two tables: the columns of theirs that matter, and what they hold. ``n`` numbers the rows of one partition.
+#: The start of the INSERT for each history table. ``n`` numbers the rows of one partition.
 _ROWS = {
     "archived_job_finished": (
         "insert into pgbroker.{name} (id, tenant_id, queue_id, job_type_id, created_at, available_at, finished_at,"
@@ -28,9 +28,9 @@ _KEYS = {"archived_job_finished": "id, state, finished_at", "execution": "job_id
 
 
 class Years:
-    """So many archived jobs and executions, spread over thirteen weeks, and one dead letter in a thousand.
+    """``count`` archived jobs and executions spread over 13 weeks, plus one dead letter per thousand.
 
-    Their ids are negative: whatever is enqueued is younger.
+    Their IDs are negative, so they sort before any job that a test enqueues.
     """
 
     def __init__(self, rows: Rows, count: int) -> None:
@@ -51,7 +51,7 @@ class Years:
 
     @property
     def oldest_id(self) -> int:
-        """The first job of all."""
+        """The ID of the oldest archived job."""
         return -self.count - self.count // 1000
 
     def _add_partition(self, parent: str, week: int) -> None:

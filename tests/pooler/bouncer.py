@@ -1,4 +1,4 @@
-"""A real PgBouncer in transaction mode before the server of this test run."""
+"""Run a real PgBouncer in transaction mode in front of the test database."""
 
 import os
 import shutil
@@ -14,7 +14,7 @@ from django.db import connections
 from tests.maintenance.waiting import wait_until
 from tests.scenarios.processes import database_of_this_run
 
-#: Set in CI: there a missing PgBouncer is a failure.
+#: When this environment variable is set, as it is in CI, a missing PgBouncer fails the test instead of skipping it.
 REQUIRED = "PGBROKER_REQUIRE_POOLER"
 
 _CONFIGURATION = """
@@ -36,15 +36,15 @@ server_login_retry = 1
 
 
 class Bouncer:
-    """Listens on loopback; may be killed and started again on the same port.
+    """A PgBouncer process on the loopback interface. It can be killed and restarted on the same port.
 
     Args:
-        folder: for its configuration and its log.
-        port: from ``reserved_port()``.
-        pool_size: how many server connections all clients share.
+        folder: The directory for its configuration and log.
+        port: A port from ``reserved_port()``.
+        pool_size: The number of server connections that all clients share.
 
     Attributes:
-        direct: the test database without it, as Django's settings want it.
+        direct: Django settings for connecting to the test database directly.
     """
 
     def __init__(self, folder: Path, port: int, pool_size: int) -> None:
@@ -82,7 +82,7 @@ class Bouncer:
         return self
 
     def kill(self) -> None:
-        """End it in the middle of whatever its clients do."""
+        """Kill the process without waiting for its clients."""
         if self._process is not None:
             self._process.kill()
             self._process.wait(60)
@@ -93,7 +93,7 @@ class Bouncer:
 
     @property
     def database(self) -> dict[str, Any]:
-        """The test database through it, as Django's settings want it."""
+        """Django settings for connecting to the test database through PgBouncer."""
         return {
             **self.direct,
             "HOST": "127.0.0.1",
@@ -103,11 +103,11 @@ class Bouncer:
         }
 
     def connect(self) -> psycopg.Connection[tuple[Any, ...]]:
-        """Another client of the same pool."""
+        """Open another client connection to the same pool."""
         return self._connect(self.database["NAME"], self.database["USER"] or "postgres")
 
     def count_waiting(self) -> int:
-        """How many clients wait for a server connection."""
+        """Return the number of clients waiting for a server connection."""
         with self._connect("pgbouncer", "admin") as console:
             cursor = console.execute("show pools")
             assert cursor.description
@@ -133,7 +133,7 @@ class Bouncer:
 
 
 def find_program() -> str:
-    """The program; without it the test is skipped, or fails where it must not be missing."""
+    """Return the path of pgbouncer. If it isn't installed, skip the test, or fail it if PgBouncer is required."""
     found = shutil.which("pgbouncer", path=f"{os.environ.get('PATH', '')}:/usr/sbin")
     if found is None:
         missing = "no pgbouncer on this machine; install it (apt-get install pgbouncer) to run this test"
@@ -144,6 +144,6 @@ def find_program() -> str:
 
 
 def _account_for(host: str) -> str:
-    """It refuses to run as root: the owner of the server's socket may come to it, and is not root either."""
+    """Pick a user for PgBouncer, which won't run as root. Prefer the owner of the server's socket, who can connect."""
     owner = Path(host).owner() if host.startswith("/") else "root"
     return "nobody" if owner == "root" else owner

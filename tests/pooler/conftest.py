@@ -1,4 +1,4 @@
-"""PgBouncer before the test database, workers that know of nothing else, and the test's own alias put behind it."""
+"""Fixtures that start PgBouncer and connect workers, or the test process itself, through it."""
 
 import json
 from collections.abc import Callable, Iterator
@@ -26,7 +26,7 @@ POOLED = {"TRANSACTION_POOLER": True}
 
 @pytest.fixture
 def bounce(broker_database: None, tmp_path: Path) -> Iterator[Callable[[int], Bouncer]]:
-    """Starts PgBouncer with a pool of a size; it is killed at the end."""
+    """Yield a function that starts PgBouncer with the given pool size. It is killed at teardown."""
     started: list[Bouncer] = []
     ports = ExitStack()
 
@@ -43,19 +43,19 @@ def bounce(broker_database: None, tmp_path: Path) -> Iterator[Callable[[int], Bo
 
 @pytest.fixture
 def bouncer(bounce: Callable[[int], Bouncer]) -> Bouncer:
-    """With three server connections, fewer than its clients."""
+    """A PgBouncer with three server connections, fewer than it has clients."""
     return bounce(3)
 
 
 @pytest.fixture
 def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
-    """Starts workers behind a bouncer; killed at the end, when the history of every job must make sense."""
+    """Yield a function that starts a worker behind PgBouncer. Teardown kills the workers and checks job history."""
     started: list[ManageProcess] = []
 
     def start(bouncer: Bouncer, *arguments: str, wait: bool = True, **settings: Any) -> ManageProcess:
         process = ManageProcess(
             ("pgbroker_worker", *arguments),
-            # a heartbeat queues for a server connection like everybody else
+            # Heartbeats wait for a server connection like any other client.
             {**POOLED, **settings},
             bouncer.database,
             {"DJANGO_SETTINGS_MODULE": "tests.pooler.settings", "POOLER_DIRECT": json.dumps(bouncer.direct)},
@@ -72,7 +72,7 @@ def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
 
 @contextmanager
 def moved_behind(bouncer: Bouncer) -> Iterator[None]:
-    """Within the block the alias ``default`` of this process goes through the bouncer, in all its threads."""
+    """Route the ``default`` alias through PgBouncer in all threads of this process."""
     given = connection.settings_dict
     before = dict(given)
     connection.close()
@@ -88,7 +88,7 @@ def moved_behind(bouncer: Bouncer) -> Iterator[None]:
 
 @pytest.fixture
 def behind(bouncer: Bouncer, settings: Any) -> Iterator[Bouncer]:
-    """This process is behind the bouncer, and its settings say so."""
+    """Route this process through PgBouncer and enable TRANSACTION_POOLER."""
     settings.PGBROKER = POOLED
     with moved_behind(bouncer):
         yield bouncer

@@ -1,4 +1,4 @@
-"""Settings of the processes that a test of the pooler starts: those of the scenarios, and a direct alias."""
+"""Settings for subprocesses of the pooler tests: the scenario settings plus a direct database alias."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""What uses Django's connection or the announcer's, with everything of this process behind PgBouncer."""
+"""Test code that uses Django's connection or the notifier's, with this whole process behind PgBouncer."""
 
 from io import StringIO
 
@@ -26,7 +26,7 @@ pytestmark = pytest.mark.slow
 __all__ = ["gate", "run_until_empty", "start"]
 
 
-def test_a_job_commits_with_its_caller_and_new_names_are_made_meanwhile(behind, declare):
+def test_enqueue_with_new_names_follows_callers_transaction(behind, declare):
     noop = declare("tests.noop")(lambda: 1)
     with transaction.atomic():
         undone = noop.using(queue="new", tenant="first").enqueue()
@@ -39,7 +39,7 @@ def test_a_job_commits_with_its_caller_and_new_names_are_made_meanwhile(behind, 
     assert all(traces == CLEAN for traces in read_traces(behind).values())
 
 
-def test_keys_and_quotas_leave_nothing_on_the_server_connection(behind, declare, settings):
+def test_keys_and_quotas_leave_no_session_state(behind, declare, settings):
     settings.PGBROKER = {**settings.PGBROKER, "TENANTS": {"limited": {"enqueue_rate": RateLimit(1, per=3600)}}}
     sync = declare("tests.sync", debounce=Debounce(3600))(lambda k: 1)
     for producer in (sync, sync.using(tenant="limited")):
@@ -49,7 +49,7 @@ def test_keys_and_quotas_leave_nothing_on_the_server_connection(behind, declare,
     assert all(traces == CLEAN for traces in read_traces(behind).values())
 
 
-def test_a_queue_is_announced_through_it_and_heard_on_a_direct_connection(behind):
+def test_notification_sent_through_pooler_reaches_direct_listener(behind):
     with as_alias(behind.direct) as direct, open_connection(direct, "ear") as ear:
         ear.execute("listen pgbroker_wake")
         announce("default", "mail")
@@ -77,14 +77,14 @@ def test_a_worker_retries_a_failure_and_keeps_the_errors(behind, declare, run_un
     assert list(found) == [(Outcome.FAILED, 1), (Outcome.FAILED, 2), (Outcome.COMPLETED, 3)]
 
 
-def test_duties_hold_no_lock_for_longer_than_their_transaction(behind, declare, rows):
+def test_maintenance_leaves_no_advisory_locks(behind, declare, rows):
     call_command("pgbroker_reaper", "--once", stdout=StringIO())
     call_command("pgbroker_scheduler", "--once", stdout=StringIO())
     assert rows.one("select count(*) from pg_locks where locktype = 'advisory'") == 0
     assert all(traces == CLEAN for traces in read_traces(behind).values())
 
 
-def test_the_doctor_sees_as_much_as_on_a_direct_connection(bouncer, declare, settings):
+def test_doctor_runs_same_checks_as_on_direct_connection(bouncer, declare, settings):
     declare("tests.noop")(lambda: 1).enqueue()
     directly = examine().findings
     settings.PGBROKER = POOLED
@@ -97,13 +97,13 @@ def test_the_doctor_sees_as_much_as_on_a_direct_connection(bouncer, declare, set
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_the_admin_shows_its_pages(behind, operator, model):
+def test_admin_pages_load(behind, operator, model):
     row = make_row(model)
     for address in (list_url(model), address_of(model, row)):
         assert operator.get(address).status_code == 200
 
 
-def test_an_own_connection_of_django_is_where_it_should_be(behind):
-    """The other tests here are worth nothing unless this holds."""
+def test_django_connection_goes_through_pooler(behind):
+    """The other tests in this module rely on this."""
     connection.ensure_connection()
     assert connections["default"].connection.info.port == behind.port

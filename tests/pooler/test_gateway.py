@@ -1,4 +1,4 @@
-"""The gateway behind PgBouncer: what it leaves on the server, and what it minds of what others have left there."""
+"""Test that the gateway leaves no session state behind PgBouncer and isn't affected by other clients' state."""
 
 import psycopg
 import pytest
@@ -28,7 +28,7 @@ OURS = {
 
 @pytest.fixture
 def bouncer(bounce):
-    """One server connection, so that every client meets what the last one has left."""
+    """A pool of one server connection, so that each client inherits the previous client's state."""
     return bounce(1)
 
 
@@ -43,7 +43,7 @@ def show(gateway, name):
     return gateway.connection.execute("select current_setting(%s)", [name]).fetchone()[0]
 
 
-def test_each_kind_of_statement_leaves_nothing_behind(gateway, bouncer):
+def test_statements_leave_no_session_state(gateway, bouncer):
     assert gateway.fetch_one("is_installed") == (True,)
     with gateway.transaction():
         gateway.fetch("find_busiest_queue")
@@ -53,8 +53,8 @@ def test_each_kind_of_statement_leaves_nothing_behind(gateway, bouncer):
     assert list(read_traces(bouncer).values()) == [CLEAN]
 
 
-def test_a_flush_behind_the_end_of_a_pipeline_does_not_keep_the_server_connection(gateway, bouncer, monkeypatch):
-    """What psycopg sends now and then, sent every time."""
+def test_flush_after_pipeline_does_not_pin_server_connection(gateway, bouncer, monkeypatch):
+    """Always send the extra flush request that psycopg only sends occasionally."""
     let_go = gateway._let_go
 
     def flush_and_let_go():
@@ -70,7 +70,7 @@ def test_a_flush_behind_the_end_of_a_pipeline_does_not_keep_the_server_connectio
         assert other.execute("select 1").fetchone() == (1,)
 
 
-def test_what_another_client_has_set_disturbs_no_transaction(gateway, bouncer):
+def test_other_clients_settings_do_not_affect_transactions(gateway, bouncer):
     with bouncer.connect() as other:
         for name, value in {
             "default_transaction_isolation": "serializable", "enable_seqscan": "on", "enable_sort": "on",
@@ -90,7 +90,7 @@ def test_what_another_client_has_set_disturbs_no_transaction(gateway, bouncer):
         other.execute("discard all")
 
 
-def test_an_error_rolls_back_and_the_gateway_goes_on(gateway, bouncer):
+def test_gateway_is_usable_after_error(gateway, bouncer):
     with pytest.raises(errors.UndefinedFunction), gateway.transaction():
         gateway.connection.execute("select no_such_function()")
     with pytest.raises(errors.DivisionByZero), gateway.pipelined_transaction():
@@ -101,7 +101,7 @@ def test_an_error_rolls_back_and_the_gateway_goes_on(gateway, bouncer):
     assert list(read_traces(bouncer).values()) == [CLEAN]
 
 
-def test_a_transaction_within_a_transaction_is_a_savepoint(gateway):
+def test_nested_transaction_is_a_savepoint(gateway):
     with gateway.transaction():
         gateway.connection.execute("insert into pgbroker.queue (name) values ('kept')")
         with pytest.raises(errors.UniqueViolation), gateway.transaction():
@@ -112,19 +112,19 @@ def test_a_transaction_within_a_transaction_is_a_savepoint(gateway):
         assert cursor.fetchall() == [("kept",)]
 
 
-def test_the_number_of_its_server_process_is_not_known(gateway):
+def test_backend_process_id_is_unknown(gateway):
     with gateway.transaction():
         real = gateway.connection.execute("select pg_backend_pid()").fetchone()[0]
     assert gateway.connection.info.backend_pid != real, "PgBouncer invents one"
     assert gateway.process_id is None
 
 
-def test_people_see_what_it_is_for(gateway):
+def test_application_name_is_set(gateway):
     with gateway.transaction():
         assert show(gateway, "application_name") == "pgbroker test"
 
 
-def test_a_role_is_assumed_for_the_transaction_alone(behind):
+def test_role_is_assumed_per_transaction(behind):
     connection.settings_dict["OPTIONS"]["assume_role"] = "pg_monitor"
     gateway = open_gateway("default", "test")
     try:
@@ -135,7 +135,7 @@ def test_a_role_is_assumed_for_the_transaction_alone(behind):
     assert list(read_traces(behind).values()) == [CLEAN]
 
 
-def test_options_that_the_pooler_would_refuse_are_not_sent(behind, monkeypatch):
+def test_startup_options_are_not_sent_to_pooler(behind, monkeypatch):
     monkeypatch.setenv("PGOPTIONS", "-c work_mem=6MB")
     connection.settings_dict["OPTIONS"]["options"] = "-c work_mem=5MB"
     gateway = open_gateway("default", "test")
@@ -145,7 +145,7 @@ def test_options_that_the_pooler_would_refuse_are_not_sent(behind, monkeypatch):
         gateway.connection.close()
 
 
-def test_a_statement_and_the_wait_for_a_server_connection_are_bounded(behind):
+def test_statement_and_pool_wait_time_out(behind):
     gateway = open_gateway("default", "test", statement_timeout="2s")
     try:
         with pytest.raises(errors.QueryCanceled), gateway.transaction():
@@ -159,7 +159,7 @@ def test_a_statement_and_the_wait_for_a_server_connection_are_bounded(behind):
         gateway.connection.close()
 
 
-def test_a_direct_alias_beside_it_is_as_ever(bouncer, settings):
+def test_direct_alias_keeps_session_settings(bouncer, settings):
     with as_alias(bouncer.database) as pooled:
         settings.PGBROKER = {**POOLED, "DATABASE": pooled, "LISTEN_DATABASE": "default"}
         assert_is_direct("default")
@@ -174,8 +174,8 @@ def assert_is_direct(alias):
         gateway.connection.close()
 
 
-def test_a_pooler_that_nobody_told_of_is_why_it_is_asked_for(bouncer):
-    """What would happen: the settings of one connection are those of the next client."""
+def test_settings_leak_without_transaction_pooler_setting(bouncer):
+    """This is why TRANSACTION_POOLER is needed: without it, the next client inherits the session settings."""
     with moved_behind(bouncer):
         gateway = open_gateway("default", "test")
         gateway.connection.close()
@@ -184,7 +184,7 @@ def test_a_pooler_that_nobody_told_of_is_why_it_is_asked_for(bouncer):
     assert traces.settings["enable_seqscan"] == "off"
 
 
-def test_a_transaction_that_stands_still_is_ended_by_the_server_where_it_knows_how(behind):
+def test_transaction_timeout_applies_on_postgresql_17_and_later(behind):
     gateway = open_gateway("default", "test", transaction_timeout="3s")
     try:
         if gateway.connection.info.server_version < 170_000:

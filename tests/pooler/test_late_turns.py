@@ -1,4 +1,7 @@
-"""A turn that is committed after its worker has reconnected: no pooler tells which server process to end."""
+"""Test poll cycles that commit after their worker has reconnected.
+
+Behind a pooler, the worker doesn't know which backend to terminate, so it has to check again later.
+"""
 
 import os
 import socket
@@ -46,7 +49,7 @@ def claim_one(session):
 
 @pytest.fixture
 def lose_turn(session, rows):
-    """Cuts the connection of a turn that waits for a lock in its acknowledge; its claims come behind that."""
+    """Return a function that disconnects a poll cycle while its acknowledgement, sent before its claim, is blocked."""
     threads = []
 
     def lose(verdict):
@@ -65,7 +68,7 @@ def lose_turn(session, rows):
 
         threads.append(threading.Thread(target=take))
         threads[-1].start()
-        # The server can wait for the lock before the commit has been sent. A cut at that point would roll back.
+        # The server can wait for the lock before the commit has been sent. Disconnecting then would roll back.
         wait_until(lambda: sent.is_set() and rows.one(WAITING), "the turn is sent and waits")
         with socket.socket(fileno=os.dup(session.gateway.connection.fileno())) as cut:
             cut.shutdown(socket.SHUT_RDWR)
@@ -77,16 +80,14 @@ def lose_turn(session, rows):
 
 @pytest.fixture
 def locked(rows):
-    """Locks the history until it is told to let go."""
+    """Lock the execution table and yield a function that releases the lock."""
     rows.run("begin")
     rows.run("lock table pgbroker.execution in exclusive mode")
     yield lambda: rows.run("commit")
     rows.gateway.connection.rollback()
 
 
-def test_what_a_late_turn_has_claimed_is_found_by_a_later_look_and_goes_back_uncounted(
-    session, noop, locked, lose_turn, monkeypatch
-):
+def test_claims_of_late_commit_are_released_without_using_attempt(session, noop, locked, lose_turn, monkeypatch):
     monkeypatch.setattr(recovery, "_LATE_SECONDS", (0, 0))
     noop.enqueue()
     claimed = claim_one(session)
@@ -112,7 +113,7 @@ def test_what_a_late_turn_has_claimed_is_found_by_a_later_look_and_goes_back_unc
     assert ArchivedJob.objects.get(pk=claimed.id).state == JobState.COMPLETED
 
 
-def test_looks_have_an_end_and_never_take_what_the_worker_holds(session, noop, monkeypatch):
+def test_late_checks_are_limited_and_keep_in_flight_jobs(session, noop, monkeypatch):
     monkeypatch.setattr(recovery, "_LATE_SECONDS", (0,))
     held, stray = noop.enqueue(), None
     claimed = claim_one(session)
@@ -128,7 +129,7 @@ def test_looks_have_an_end_and_never_take_what_the_worker_holds(session, noop, m
     assert stray.status() is JobState.RUNNING, "its lease brings it back"
 
 
-def test_a_direct_connection_needs_no_later_look(noop, broker_database, monkeypatch):
+def test_direct_connection_needs_no_late_check(noop, broker_database, monkeypatch):
     monkeypatch.setattr(recovery, "_LATE_SECONDS", (0,))
     direct = open_session(WorkerOptions(parse_queues("default")))
     try:

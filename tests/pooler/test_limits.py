@@ -1,4 +1,4 @@
-"""Limits pass state between the statements of one transaction, which must not reach the pool's next client."""
+"""Test that the state that limits pass between statements doesn't leak to the pool's next client."""
 
 import pytest
 

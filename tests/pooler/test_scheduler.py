@@ -1,4 +1,4 @@
-"""The scheduler behind PgBouncer makes what is due once, on Django's connection, and leaves nothing on the server."""
+"""Test the scheduler behind PgBouncer."""
 
 from datetime import timedelta
 
@@ -19,7 +19,7 @@ GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on
 
 @pytest.fixture
 def bouncer(bounce):
-    """One server connection, so that every client meets what the last one has left."""
+    """A pool of one server connection, so that each client inherits the previous client's state."""
     return bounce(1)
 
 
@@ -30,7 +30,7 @@ def gateway(behind):
     opened.connection.close()
 
 
-def test_occurrences_are_made_once_and_nothing_is_left_on_the_server(schedules, gateway, bouncer):
+def test_occurrences_are_created_once_and_leave_no_session_state(schedules, gateway, bouncer):
     schedules.set_clock(NOON)
     create_schedule("plain", MINUTELY, actor="olga")
     create_schedule("group", {**GROUP, "cron": "* * * * *", "tz": "UTC"}, actor="olga")

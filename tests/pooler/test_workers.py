@@ -1,4 +1,4 @@
-"""Workers that reach the database through PgBouncer in transaction mode alone (B055)."""
+"""Test worker processes that connect through PgBouncer in transaction mode (B055)."""
 
 import json
 import signal
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 FAULTS = ("Traceback", "already exists", "does not exist", "lease.lost", "worker.database_lost", "maintenance.failed")
 
-#: What careless clients leave on the server connections of a pool.
+#: Session settings that other clients might leave on the pool's server connections.
 SPOILED = (
     "default_transaction_isolation = serializable",
     "enable_seqscan = on",
@@ -48,7 +48,7 @@ def assert_none_says(workers, *faults):
             assert not worker.says(fault), worker.output
 
 
-def test_b055_200_jobs_run_once_and_leave_no_trace(bouncer, start, story, rows):
+def test_b055_200_jobs_run_once_and_leave_no_session_state(bouncer, start, story, rows):
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(4)]
     for worker in workers:
         worker.wait_until_ready()
@@ -70,9 +70,7 @@ def test_b055_200_jobs_run_once_and_leave_no_trace(bouncer, start, story, rows):
     assert [worker.wait() for worker in workers] == [0] * 4
 
 
-def test_b055_a_worker_that_listens_directly_hears_of_a_job_although_polls_are_a_minute_apart(
-    bouncer, start, story, rows
-):
+def test_b055_direct_listener_wakes_worker_before_next_poll(bouncer, start, story, rows):
     rarely = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
     worker = start(bouncer, "--concurrency", "1", LISTEN_DATABASE="direct", **rarely)
     listener = "select 1 from pg_stat_activity where application_name like 'pgbroker listener%%'"
@@ -83,7 +81,7 @@ def test_b055_a_worker_that_listens_directly_hears_of_a_job_although_polls_are_a
     assert_none_says([worker], *FAULTS, "listener.none")
 
 
-def test_b055_a_worker_that_cannot_listen_says_so_once_and_finds_jobs_by_polling(bouncer, start, story, rows):
+def test_b055_worker_without_listener_logs_once_and_polls(bouncer, start, story, rows):
     worker = start(bouncer, "--concurrency", "1")
     for _ in range(3):
         handle = story.enqueue(jobs.quick)
@@ -95,7 +93,7 @@ def test_b055_a_worker_that_cannot_listen_says_so_once_and_finds_jobs_by_polling
 
 
 @pytest.mark.extended
-def test_a_drain_lets_what_runs_finish_and_hands_back_what_has_not_begun(bouncer, start, story):
+def test_drain_finishes_running_job_and_leaves_others_pending(bouncer, start, story):
     worker = start(bouncer, "--concurrency", "1")
     first = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun"), "it runs")
@@ -109,7 +107,7 @@ def test_a_drain_lets_what_runs_finish_and_hands_back_what_has_not_begun(bouncer
 
 
 @pytest.mark.extended
-def test_a_second_signal_hands_everything_back_at_once(bouncer, start, story):
+def test_second_signal_releases_running_job(bouncer, start, story):
     worker = start(bouncer, "--concurrency", "1")
     handle = story.enqueue(jobs.stubborn)
     wait_until(lambda: story.count("begun"), "it runs")
@@ -131,7 +129,7 @@ def test_the_job_of_a_killed_worker_completes_elsewhere(bouncer, start, story):
 
 
 @pytest.mark.extended
-def test_a_pooler_that_is_killed_and_comes_back_under_load_loses_nothing(bouncer, start, story):
+def test_no_job_is_lost_when_pooler_restarts_under_load(bouncer, start, story):
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(2)]
     for worker in workers:
         worker.wait_until_ready()
@@ -151,7 +149,7 @@ def test_a_pooler_that_is_killed_and_comes_back_under_load_loses_nothing(bouncer
 
 
 @pytest.mark.extended
-def test_server_connections_that_are_killed_behind_the_pooler_lose_nothing(bouncer, start, story, rows):
+def test_no_job_is_lost_when_server_connections_are_killed(bouncer, start, story, rows):
     worker = start(bouncer, "--concurrency", "4")
     handles = [story.enqueue(jobs.sleepy, seconds=0.02) for _ in range(150)]
     own = [rows.one("select pg_backend_pid()")]
@@ -166,7 +164,7 @@ def test_server_connections_that_are_killed_behind_the_pooler_lose_nothing(bounc
 
 
 @pytest.mark.extended
-def test_three_workers_with_one_server_connection_between_them_wait_for_each_other_and_go_on(bounce, start, story):
+def test_three_workers_can_share_one_server_connection(bounce, start, story):
     bouncer = bounce(1)
     workers = [start(bouncer, "--concurrency", "4", wait=False) for _ in range(3)]
     for worker in workers:
@@ -179,7 +177,7 @@ def test_three_workers_with_one_server_connection_between_them_wait_for_each_oth
 
 
 @pytest.mark.extended
-def test_another_client_that_spoils_the_server_connections_disturbs_nothing(bounce, start, story):
+def test_other_clients_session_settings_do_not_affect_worker(bounce, start, story):
     bouncer = bounce(1)
     worker = start(bouncer, "--concurrency", "2")
     with bouncer.connect() as other:
@@ -192,7 +190,7 @@ def test_another_client_that_spoils_the_server_connections_disturbs_nothing(boun
 
 
 @pytest.mark.extended
-def test_a_fresh_database_is_migrated_through_it_and_the_doctor_sees_all_of_it(bouncer, rows):
+def test_migrate_worker_and_doctor_run_through_pooler_on_new_database(bouncer, rows):
     rows.run("drop database if exists pgbroker_pooled")
     rows.run("create database pgbroker_pooled")
     database = {**bouncer.database, "NAME": "pgbroker_pooled"}

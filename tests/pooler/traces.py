@@ -1,16 +1,16 @@
-"""What clients have left on the server connections of a pool."""
+"""Read the session state that clients have left on a pool's server connections."""
 
 from contextlib import ExitStack
 from typing import Any, NamedTuple
 
 from tests.pooler.bouncer import Bouncer
 
-#: PgBouncer gives each client its own values of these.
+#: PgBouncer tracks these settings per client.
 TRACKED = {"application_name", "client_encoding", "DateStyle", "standard_conforming_strings", "TimeZone"}
 
 
 class Traces(NamedTuple):
-    """What one server connection still has of its former clients."""
+    """The session state left on one server connection."""
 
     settings: dict[str, str]
     role: str
@@ -19,12 +19,12 @@ class Traces(NamedTuple):
     advisory_locks: list[int]
 
 
-#: A server connection that nobody has used.
+#: The state of an unused server connection.
 CLEAN = Traces({}, "none", [], [], [])
 
 
 def read_traces(bouncer: Bouncer) -> dict[int, Traces]:
-    """The traces on every server connection of the pool, by process id: each is held until all have been read."""
+    """Return the state of every server connection by process ID. Each stays reserved until all have been read."""
     found = {}
     with ExitStack() as held:
         for _ in range(bouncer.pool_size):

@@ -1,4 +1,4 @@
-"""Jobs reach the database of their queue exactly once, and their handles follow them."""
+"""Test that jobs reach their queue's database exactly once and that their handles follow them."""
 
 import threading
 from dataclasses import dataclass
@@ -161,7 +161,7 @@ def test_a_repeated_delivery_creates_no_second_job(report, forward, work, monkey
 
 
 @pytest.mark.parametrize("has_stored", [False, True])
-def test_a_cancel_that_races_the_delivery_wins(report, start, monkeypatch, has_stored):
+def test_cancel_wins_race_with_forwarding(report, start, monkeypatch, has_stored):
     store, paused, resume = forwarder.store_as_tenants, threading.Event(), threading.Event()
 
     def pause(jobs):
@@ -182,7 +182,7 @@ def test_a_cancel_that_races_the_delivery_wins(report, start, monkeypatch, has_s
     assert (live("jobs"), handle.status()) == ([], JobState.CANCELLED)
 
 
-def test_actions_follow_ids(report, local, forward):
+def test_actions_find_database_by_job_id(report, local, forward):
     forwarded = in_transaction(report)
     forward()
     handles = [forwarded, in_transaction(report), report.enqueue(), local.enqueue()]
@@ -193,7 +193,7 @@ def test_actions_follow_ids(report, local, forward):
     assert live("default") == live("jobs") == []
 
 
-def test_actions_follow_queues(report, local):
+def test_actions_find_database_by_queue(report, local):
     report.enqueue()
     broker.pause_queue("reports", actor="ops")
     assert Queue.objects.using("jobs").get(name="reports").paused_at
@@ -236,7 +236,7 @@ def test_a_debounced_job_gets_the_newest_arguments(declare, forward):
     assert JobPayload.objects.using("jobs").get().arguments["revision"] == 2
 
 
-def test_an_idempotency_key_holds_on_both_paths(report, forward):
+def test_idempotency_key_applies_to_direct_and_forwarded_jobs(report, forward):
     keyed = report.using(idempotency_key="k")
     first, second = in_transaction(keyed), in_transaction(keyed)
     assert (second, second.is_duplicate) == (first, True)
@@ -338,7 +338,7 @@ def test_a_workflow_runs_in_the_database_of_its_tenants_queue(local, settings, n
     assert set(ArchivedJob.objects.using("jobs").values_list("tenant__name", "state")) == {("t", JobState.COMPLETED)}
 
 
-def test_a_task_has_one_id_for_its_caller_its_context_and_its_signals(settings, monkeypatch):
+def test_task_id_is_same_for_caller_context_and_signals(settings, monkeypatch):
     monkeypatch.setattr(registry, "_by_name", dict(registry._by_name))
     settings.TASKS = {"default": {"BACKEND": BROKER, "QUEUES": ["reports"]}}
     seen = []

@@ -1,4 +1,4 @@
-"""Each admin page shows and changes one database."""
+"""Test that each admin page shows and changes only the selected database."""
 
 import re
 from html import unescape
@@ -55,7 +55,7 @@ def test_every_link_stays_in_the_selected_database(admin_client, report, declare
 
 
 @pytest.mark.parametrize("headers", [{}, {"X-Pgbroker-Refresh": "1"}])
-def test_a_button_acts_on_its_own_tabs_database(admin_client, stored, headers):
+def test_action_uses_database_of_page_it_was_rendered_on(admin_client, stored, headers):
     queue = Queue.objects.using("jobs").get(name="reports")
     page = admin_client.get(f"{ROOT}?database=jobs", headers=headers)
     [button] = [url for url in find_urls(page.text, "action") if f"/{queue.pk}/pause/" in url]
@@ -74,7 +74,7 @@ def test_job_actions_change_one_database(admin_client, stored, path):
     assert [ArchivedJob.objects.using(alias).count() for alias in ALIASES] == [0, 1]
 
 
-def test_a_search_follows_an_id_but_not_another_number(admin_client, stored, report):
+def test_search_switches_database_only_for_ids(admin_client, stored, report):
     assert listed(admin_client.get(f"{ROOT}job/?q={stored.remote}", follow=True)) == [stored.remote]
     assert listed(admin_client.get(f"{ROOT}job/@jobs/?q={stored.local}", follow=True)) == [stored.local]
     job = report.enqueue(user=987654)
@@ -136,7 +136,7 @@ def test_the_replica_only_serves_its_primary(admin_client, stored, settings):
     assert listed(admin_client.get(f"{ROOT}job/@jobs/")) == [stored.remote]
 
 
-def test_one_database_has_no_switch(admin_client, settings):
+def test_database_switcher_is_hidden_with_one_database(admin_client, settings):
     settings.PGBROKER = {}
     assert "/@" not in admin_client.get(f"{ROOT}queue/").text
     assert admin_client.get(f"{ROOT}queue/@jobs/").status_code == 404

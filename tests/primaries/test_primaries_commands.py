@@ -1,4 +1,4 @@
-"""Commands and monitoring views with several databases."""
+"""Test management commands and monitoring views with several databases."""
 
 import json
 from contextlib import contextmanager
@@ -128,7 +128,7 @@ def test_ids_of_several_databases_are_refused(stored):
     assert not any(ArchivedJob.objects.using(alias).exists() for alias in ALIASES)
 
 
-def test_other_commands_say_which_database_they_use(stored, settings):
+def test_single_database_commands_report_which_database_they_use(stored, settings):
     assert "'default'" in run("workers list --json").err
     assert run("workers list --database jobs").err == ""
     settings.PGBROKER = {"QUEUE_DATABASES": {"*": "jobs"}}
@@ -206,7 +206,7 @@ def get(rf, settings):
     return lambda view, query="": view(rf.get(f"/?{query}", headers={"Authorization": f"Bearer {'t' * 40}"}))
 
 
-def test_the_backlog_follows_its_queues(stored, get):
+def test_backlog_view_reads_databases_of_requested_queues(stored, get):
     expected = {"": 3, "queues=reports": 1, "queues=reports,default": 2, "queues=outbox": 1, "database=default": 2}
     assert {query: json.loads(get(views.backlog, query).content)["pending"] for query in expected} == expected
     for query in ("queues=", "queue=reports", "database=other", "database=", "database=jobs&database=default"):

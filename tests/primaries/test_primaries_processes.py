@@ -1,4 +1,4 @@
-"""Real worker processes on two databases."""
+"""Test real worker processes with two databases."""
 
 import signal
 
@@ -49,7 +49,7 @@ def test_one_command_empties_all_databases(bounce, worker):
 
 
 @pytest.mark.extended
-def test_a_worker_uses_the_database_of_its_queue_and_warns_if_nothing_forwards(worker):
+def test_worker_uses_its_queues_database_and_warns_without_forwarder(worker):
     process = worker("--queues", "reports").wait_until_ready()
     assert (Worker.objects.using("default").count(), Worker.objects.using("jobs").count()) == (0, 1)
     wait_until(lambda: process.says("outbox --database default"), "the warning is logged")

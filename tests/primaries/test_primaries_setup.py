@@ -1,4 +1,4 @@
-"""Settings, checks, workers, schedules, Django tasks and test helpers follow the map."""
+"""Test QUEUE_DATABASES with system checks, workers, schedules, Django tasks and the test helpers."""
 
 from functools import partial
 
@@ -47,7 +47,7 @@ def test_aliases_that_would_share_ids_are_refused():
         read_settings({"QUEUE_DATABASES": {"a": "jobs", "b": twin}}, ["default", "jobs", twin])
 
 
-def test_the_id_range_is_stable_and_migrating_again_keeps_counting(report):
+def test_id_range_is_stable_and_migrating_again_keeps_sequence(report):
     first = report.enqueue().id
     prepare_database("jobs")
     assert (first, report.enqueue().id) == (8590000000000001, first + 1)
@@ -69,7 +69,7 @@ def test_a_queue_is_created_only_in_its_database(report):
     assert set(Queue.objects.using("jobs").values_list("name", flat=True)) == {"outbox", "reports"}
 
 
-def test_checks(declare, monkeypatch):
+def test_checks_report_duplicate_database_and_remote_atomic_job(declare, monkeypatch):
     assert check_settings(None) == []
     declare("tests.pay", queue="reports", atomic=True)(lambda: None)
     with monkeypatch.context() as patch:
@@ -125,7 +125,7 @@ def test_a_schedule_never_strands_jobs_in_the_wrong_database(report, settings):
     assert not Job.objects.using("jobs").exists()
 
 
-def test_the_test_helpers_see_through_forwarding(report):
+def test_testing_helpers_handle_forwarded_jobs(report):
     prepare_database("jobs")
     with transaction.atomic(), transaction.atomic("jobs"), freeze_clock() as clock:
         handle = report.using(delay=60).enqueue(4)

@@ -1,3 +1,5 @@
+"""Test retention with ``detach``, which keeps old partitions as standalone tables."""
+
 import pytest
 from django.core.management import call_command
 
@@ -40,7 +42,7 @@ def test_rows_in_a_default_partition_are_not_deleted(history, shop):
     assert history.kept_after(200) == {job.id}
 
 
-def test_commands_that_cannot_see_the_tables_say_so(detach, shop, gateway):
+def test_commands_report_detached_tables_they_cannot_process(detach, shop, gateway):
     tables = detach()
     for ran in (erase(*BY_MATCH), shop.export(*BY_MATCH)[0]):
         assert (ran.status, [each["object"] for each in ran.json["problems"]]) == (3, tables)

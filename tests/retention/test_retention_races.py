@@ -1,4 +1,4 @@
-"""Retention rules against legal holds, redrives and each other, in both orders."""
+"""Test retention rules racing with legal holds, redrives and each other, in both orders."""
 
 from concurrent.futures import ThreadPoolExecutor
 
@@ -41,7 +41,7 @@ def is_intact(job_id):
     return models.Job.objects.filter(id=job_id).exists() and all(each.exists() for each in rows)
 
 
-def test_a_hold_pauses_every_period(history, shop):
+def test_legal_hold_pauses_all_retention_rules(history, shop):
     history.configure(**SHORTEST, detach=True)
     shop.plant("acme", ADA)
     hold("acme")
@@ -83,7 +83,7 @@ def test_a_hold_is_only_confirmed_after_the_batch_in_progress(dead, gateway, row
         assert placing.result(60).status == 0
 
 
-def test_an_open_redrive_keeps_its_job(dead):
+def test_uncommitted_redrive_keeps_its_job(dead):
     with transaction.atomic():
         broker.redrive_jobs([dead], actor="ops")
         maintain()

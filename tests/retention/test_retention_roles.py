@@ -41,7 +41,7 @@ def test_a_worker_applies_the_rules(history, roles, jobs, settings, *, is_pooled
 
 
 @pytest.mark.parametrize(("minimum", "is_allowed"), [(None, False), (31, False), (30, True)])
-def test_the_owner_decides_how_much_of_the_audit_log_a_worker_can_delete(history, roles, rows, minimum, is_allowed):
+def test_audit_min_days_limits_what_a_worker_can_delete(history, roles, rows, minimum, is_allowed):
     history.configure(audit_days=30)
     history.age(40)
     run_sql("update pgbroker.installation set audit_min_days = %s", [minimum])
@@ -53,7 +53,7 @@ def test_the_owner_decides_how_much_of_the_audit_log_a_worker_can_delete(history
         assert (examine_retention(Subject("default", rows.gateway)).level is Level.OK) == is_allowed
 
 
-def test_the_functions_keep_recent_and_held_history(history, roles, jobs, shop):
+def test_sql_functions_keep_recent_and_held_history(history, roles, jobs, shop):
     trim = ("select pgbroker.trim_history(%(ids)s::bigint[], %(ids)s::bigint[], %(ids)s::bigint[])", {"ids": jobs})
     before = shop.dump()
     with roles.connect("worker") as client:

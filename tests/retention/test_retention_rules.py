@@ -1,4 +1,4 @@
-"""Which records each period deletes, and which it must keep."""
+"""Test which records each retention period deletes and which it must keep."""
 
 from datetime import timedelta
 
@@ -163,7 +163,7 @@ def test_a_workflow_can_be_redriven_while_its_dead_letter_is_kept(history, shop,
     assert last.result() == 2
 
 
-def test_a_dead_letter_is_kept_for_a_held_dependent_but_not_for_a_cancelled_one(history, shop, flaky):
+def test_dead_letter_is_kept_for_held_dependent_but_not_cancelled_one(history, shop, flaky):
     history.configure(**SHORTEST)
     awaited = flaky.enqueue()
     shop.echo.using(depends_on=[broker.Dependency(awaited, on_failure="hold")]).enqueue()
@@ -182,7 +182,7 @@ def test_a_chain_never_returns_the_result_of_an_earlier_step(history, shop):
         group.results()
 
 
-def test_any_process_continues_a_pass_and_a_finished_partition_is_not_read_again(history, shop, gateway):
+def test_pass_resumes_across_processes_and_skips_finished_partitions(history, shop, gateway):
     def batches():
         sizes = []
         with gateway.transaction():

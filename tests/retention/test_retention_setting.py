@@ -1,3 +1,5 @@
+"""Test validation of the RETENTION setting."""
+
 import pytest
 
 from django_pgbroker.conf import read_settings
@@ -38,7 +40,7 @@ def rule(**fields):
         ({"detach": True, **rule(queue="mail", days=365)}, "365"),
     ],
 )
-def test_a_mistake_is_named(retention, named):
+def test_invalid_setting_error_names_the_problem(retention, named):
     with pytest.raises(ConfigurationError, match=named):
         read(retention, QUEUES=["default", "mail"])
 

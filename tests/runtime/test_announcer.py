@@ -1,4 +1,4 @@
-"""NOTIFY after the commit, from a thread, coalesced with a leading and a trailing edge, and never in the way."""
+"""Test the notifier, which sends coalesced NOTIFY messages from a background thread after commit."""
 
 import os
 import subprocess
@@ -33,22 +33,22 @@ ANNOUNCERS = "from pg_stat_activity where application_name = 'pgbroker announcer
 
 
 class Undo(Exception):
-    """Ends an atomic block with a rollback."""
+    """Raised to roll back an atomic block."""
 
 
 class Ear:
-    """Listens as a worker does."""
+    """Listens for wake-up notifications, as a worker does."""
 
     def __init__(self, own):
         self.own = own
         own.execute(f"listen {CHANNEL}")
 
     def hear(self, seconds=30.0):
-        """The next announced queue, or None."""
+        """Return the queue name of the next notification, or None on timeout."""
         return next((notify.payload for notify in self.own.notifies(timeout=seconds, stop_after=1)), None)
 
     def hear_all(self):
-        """Everything announced so far: what this process is about to send is sent first."""
+        """Flush this process's pending notifications and return all queue names received so far."""
         assert flush_announcements(60)
         # psycopg 3.2.2 drops notifications that arrive while the listening connection runs a statement.
         with open_connection("default", "end marker") as other:
@@ -63,20 +63,20 @@ class Ear:
 
 @pytest.fixture
 def ear(broker_database):
-    # An earlier test may have left announcements for a removed alias, which fail everything sent with them.
+    # An earlier test may have left notifications for a removed alias, which would fail the whole batch.
     assert close_announcer(60)
     connection.ensure_connection()
     with open_connection("default", "ear") as own:
         yield Ear(own)
 
 
-def test_a_job_in_autocommit_is_announced_by_the_name_of_its_queue(ear):
+def test_enqueue_in_autocommit_notifies_queue(ear):
     work.using(queue="critical").enqueue()
 
     assert ear.hear() == "critical"
 
 
-def test_a_job_is_announced_after_the_commit_and_not_before(ear):
+def test_notification_is_sent_only_after_commit(ear):
     with transaction.atomic():
         work.enqueue()
         assert ear.hear_all() == []
@@ -84,7 +84,7 @@ def test_a_job_is_announced_after_the_commit_and_not_before(ear):
     assert ear.hear() == "default"
 
 
-def test_a_rollback_announces_nothing(ear):
+def test_rollback_sends_no_notification(ear):
     with suppress(Undo), transaction.atomic():
         work.enqueue()
         raise Undo
@@ -92,7 +92,7 @@ def test_a_rollback_announces_nothing(ear):
     assert ear.hear_all() == []
 
 
-def test_a_savepoint_that_is_rolled_back_announces_nothing(ear):
+def test_savepoint_rollback_sends_no_notification(ear):
     with transaction.atomic(), suppress(Undo), transaction.atomic():
         work.enqueue()
         raise Undo
@@ -110,7 +110,7 @@ def test_no_notify_is_sent_on_the_callers_connection(ear):
     assert connection.connection.info.backend_pid not in {after_commit.pid, in_autocommit.pid}
 
 
-def test_a_burst_is_few_announcements_and_its_last_job_is_among_them(ear, monkeypatch):
+def test_burst_is_coalesced_into_first_and_last_notification(ear, monkeypatch):
     now = time.monotonic()
     with monkeypatch.context() as patch:
         patch.setattr(
@@ -125,14 +125,14 @@ def test_a_burst_is_few_announcements_and_its_last_job_is_among_them(ear, monkey
     assert ear.hear_all() == ["default"]
 
 
-def test_queues_are_announced_each_by_its_name(ear):
+def test_each_queue_gets_its_own_notification(ear):
     for queue in ("a", "b", "a", "c"):
         announce("default", queue)
 
     assert set(ear.hear_all()) == {"a", "b", "c"}
 
 
-def test_a_manual_transaction_announces_nothing_since_nobody_knows_its_commit(ear):
+def test_manual_transaction_sends_no_notification(ear):
     connection.set_autocommit(False)
     try:
         work.enqueue()
@@ -143,7 +143,7 @@ def test_a_manual_transaction_announces_nothing_since_nobody_knows_its_commit(ea
     assert ear.hear_all() == []
 
 
-def test_a_raw_begin_announces_nothing_since_nobody_knows_its_commit(ear):
+def test_raw_begin_sends_no_notification(ear):
     with connection.cursor() as cursor:
         cursor.execute("begin")
         work.enqueue()
@@ -152,7 +152,7 @@ def test_a_raw_begin_announces_nothing_since_nobody_knows_its_commit(ear):
     assert ear.hear_all() == []
 
 
-def test_listening_may_be_switched_off(ear, settings):
+def test_listen_false_disables_notifications(ear, settings):
     settings.PGBROKER = {"LISTEN": False}
 
     work.enqueue()
@@ -160,7 +160,7 @@ def test_listening_may_be_switched_off(ear, settings):
     assert ear.hear_all() == []
 
 
-def test_a_resumed_queue_is_announced(ear):
+def test_resuming_queue_sends_notification(ear):
     work.enqueue()
     pause_queue("default", actor="ada")
     ear.hear_all()
@@ -170,37 +170,37 @@ def test_a_resumed_queue_is_announced(ear):
     assert ear.hear() == "default"
 
 
-def test_the_connection_and_the_thread_end_when_there_is_no_work(ear):
+def test_idle_connection_is_closed_in_tests(ear):
     announce("default", "default")
     assert ear.hear() == "default"
 
     wait_until(lambda: ear.own.execute(f"select count(*) {ANNOUNCERS}").fetchone() == (0,), "it is closed")
 
 
-def test_outside_of_a_test_run_the_connection_waits_for_the_next_announcement_until_it_is_closed(ear, monkeypatch):
+def test_idle_connection_stays_open_outside_tests(ear, monkeypatch):
     monkeypatch.delattr(mail, "outbox")
     announce("default", "default")
     assert ear.hear() == "default"
     [first] = ear.own.execute(f"select pid {ANNOUNCERS}").fetchall()
-    time.sleep(2 * IDLE_SECONDS_IN_TESTS)  # the pause is the case: a connection that ends too soon would be gone
+    time.sleep(2 * IDLE_SECONDS_IN_TESTS)  # long enough for an idle timeout to have closed the connection
 
     announce("default", "default")
     assert ear.hear() == "default"
     assert ear.own.execute(f"select pid {ANNOUNCERS}").fetchall() == [first]
 
     assert close_announcer(60)
-    # the server's process ends a moment after its connection
+    # The backend exits shortly after its connection closes.
     wait_until(lambda: ear.own.execute(f"select count(*) {ANNOUNCERS}").fetchone() == (0,), "it is closed")
 
 
-def test_it_begins_again_after_it_has_ended(ear):
+def test_notifier_restarts_after_close(ear):
     for _ in range(2):
         announce("default", "default")
         assert ear.hear() == "default"
         assert close_announcer(60)
 
 
-def test_a_killed_connection_costs_no_announcement(ear):
+def test_notification_is_delivered_after_connection_is_killed(ear):
     announce("default", "first")
     assert ear.hear() == "first"
     assert flush_announcements(60)
@@ -213,14 +213,14 @@ def test_a_killed_connection_costs_no_announcement(ear):
     assert ear.hear() == "second"
 
 
-def test_an_alias_that_cannot_be_reached_never_harms_the_caller(ear):
+def test_unknown_alias_does_not_affect_caller(ear):
     announce("no such alias", "default")
     work.enqueue()
 
     assert ear.hear() == "default"
 
 
-def test_a_hook_of_somebody_else_that_fails_does_not_cost_the_announcement(ear):
+def test_failing_robust_on_commit_hook_does_not_prevent_notification(ear):
     def fail():
         raise RuntimeError("a hook")
 
@@ -232,7 +232,7 @@ def test_a_hook_of_somebody_else_that_fails_does_not_cost_the_announcement(ear):
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.. may lead to deadlocks:DeprecationWarning")
-def test_a_forked_child_announces_by_itself_and_leaves_the_parents_connection_alone(ear):
+def test_forked_child_notifies_without_breaking_parent_connection(ear):
     announce("default", "parent")
     assert ear.hear() == "parent"
 
@@ -260,7 +260,7 @@ announce("default", "short")
 """
 
 
-def test_a_process_that_ends_at_once_still_announces(ear):
+def test_notification_is_sent_before_process_exits(ear):
     settings = connection.settings_dict
     environment = {**os.environ, "DJANGO_SETTINGS_MODULE": "example_project.settings", "TEST_NAME": settings["NAME"]}
 
@@ -269,7 +269,7 @@ def test_a_process_that_ends_at_once_still_announces(ear):
     assert ear.hear() == "short"
 
 
-def test_an_enqueue_by_name_is_announced_too(ear):
+def test_enqueue_by_name_sends_notification(ear):
     enqueue("tests.announcer.work", queue="named")
 
     assert ear.hear() == "named"

@@ -1,11 +1,11 @@
-"""The waits between two tries to reach a database that is away."""
+"""Test the backoff between attempts to reconnect to the database."""
 
 import pytest
 
 from django_pgbroker.runtime.backoff_timer import BackoffTimer
 
 
-def test_waits_double_from_the_first_to_the_cap_and_at_least_half_of_each_is_certain():
+def test_delay_doubles_up_to_cap_with_at_most_half_jitter():
     timer = BackoffTimer(first_seconds=0.1, cap_seconds=5.0)
     waits = [timer.next_seconds() for _ in range(12)]
     for step, wait in enumerate(waits):
@@ -14,7 +14,7 @@ def test_waits_double_from_the_first_to_the_cap_and_at_least_half_of_each_is_cer
     assert sum(waits) > 15, "twelve tries take long: no busy loop"
 
 
-def test_a_reset_begins_again_with_the_shortest_wait():
+def test_reset_restores_shortest_delay():
     timer = BackoffTimer()
     for _ in range(10):
         timer.next_seconds()
@@ -22,12 +22,12 @@ def test_a_reset_begins_again_with_the_shortest_wait():
     assert timer.next_seconds() <= 0.1
 
 
-def test_processes_that_lost_the_same_server_do_not_come_back_at_the_same_moment():
+def test_timers_have_different_jitter():
     timers = [BackoffTimer() for _ in range(20)]
     assert len({timer.next_seconds() for timer in timers}) == 20
 
 
 @pytest.mark.parametrize("cap", [0.25, 0.1])
-def test_no_wait_is_longer_than_the_cap(cap):
+def test_delay_never_exceeds_cap(cap):
     timer = BackoffTimer(first_seconds=0.1, cap_seconds=cap)
     assert max(timer.next_seconds() for _ in range(50)) <= cap

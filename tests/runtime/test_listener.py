@@ -1,4 +1,4 @@
-"""Hearing that a queue has work, through everything that can happen to a connection (B046, B060)."""
+"""Test the listener that receives wake-up notifications, including reconnecting (B046, B060)."""
 
 import logging
 from collections.abc import Iterator
@@ -45,7 +45,7 @@ def notify(rows, queue):
     rows.run("select pg_notify(%s, %s)", CHANNEL, queue)
 
 
-def test_it_asks_for_a_look_at_everything_when_it_is_connected_and_then_names_queues(rows, heard):
+def test_listener_wakes_all_queues_on_connect_then_notified_queues(rows, heard):
     with listening(heard):
         assert heard.get(timeout=60) is None
         for queue in ("mail", "default", "mail"):
@@ -53,7 +53,7 @@ def test_it_asks_for_a_look_at_everything_when_it_is_connected_and_then_names_qu
         assert [heard.get(timeout=60) for _ in range(3)] == ["mail", "default", "mail"]
 
 
-def test_it_does_not_hear_other_channels(rows, heard):
+def test_other_channels_are_ignored(rows, heard):
     with listening(heard):
         heard.get(timeout=60)
         rows.run("select pg_notify('elsewhere', 'x')")
@@ -61,7 +61,7 @@ def test_it_does_not_hear_other_channels(rows, heard):
         assert heard.get(timeout=60) == "mail"
 
 
-def test_a_connection_that_was_cut_comes_back_by_itself_with_a_look_at_what_was_missed(rows, heard, caplog):
+def test_listener_reconnects_and_wakes_all_queues(rows, heard, caplog):
     with caplog.at_level(logging.INFO, "django_pgbroker"), listening(heard):
         heard.get(timeout=60)
         for queue in ("first", "second"):
@@ -72,7 +72,7 @@ def test_a_connection_that_was_cut_comes_back_by_itself_with_a_look_at_what_was_
     assert events(caplog) == ["listener.lost", "listener.back"] * 2
 
 
-def test_while_it_cannot_connect_it_tries_again_ever_more_rarely_and_says_so_once(rows, heard, caplog, monkeypatch):
+def test_reconnect_backs_off_and_logs_once(rows, heard, caplog, monkeypatch):
     with caplog.at_level(logging.INFO, "django_pgbroker"), listening(heard) as listener:
         heard.get(timeout=60)
         waits = []
@@ -90,8 +90,8 @@ def test_while_it_cannot_connect_it_tries_again_ever_more_rarely_and_says_so_onc
     assert waits[-1] >= 0.8, "no busy loop"
 
 
-def test_an_error_that_is_none_of_the_driver_does_not_end_it(rows, heard, monkeypatch, caplog):
-    """Settings may fetch a password from somewhere that is away."""
+def test_listener_survives_non_database_error(rows, heard, monkeypatch, caplog):
+    """For example, settings might fetch the password from a service that is down."""
     failures = []
     params = DatabaseWrapper.get_connection_params
 
@@ -108,7 +108,7 @@ def test_an_error_that_is_none_of_the_driver_does_not_end_it(rows, heard, monkey
     assert "the vault is away" in caplog.text
 
 
-def test_a_stop_ends_it_within_about_a_second_and_closes_its_connection(rows, heard):
+def test_stop_ends_thread_and_closes_connection(rows, heard):
     with listening(heard):
         heard.get(timeout=60)
         assert rows.one(BACKEND)
@@ -117,7 +117,7 @@ def test_a_stop_ends_it_within_about_a_second_and_closes_its_connection(rows, he
         heard.get_nowait()
 
 
-def test_a_stop_while_it_waits_for_its_next_try_is_as_good_as_any_other(heard, monkeypatch):
+def test_stop_works_during_reconnect_backoff(heard, monkeypatch):
     def fail(_wrapper):
         raise RuntimeError("the vault is away")
 

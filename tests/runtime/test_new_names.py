@@ -1,4 +1,4 @@
-"""Names used for the first time get their rows outside the caller's transaction, and block nobody."""
+"""Test that rows for new queue, tenant and job type names are created outside the caller's transaction."""
 
 import socket
 import threading
@@ -20,7 +20,7 @@ def work() -> None: ...
 
 
 class Undo(Exception):
-    """Ends an atomic block with a rollback."""
+    """Raised to roll back an atomic block."""
 
 
 @pytest.fixture
@@ -32,7 +32,7 @@ def other(broker_database):
 
 @contextmanager
 def no_more_connections():
-    """New connections reach a server that never answers, as a pooler that is full; those that are open work on."""
+    """Point new connections at a socket that never responds, like a full pooler. Open connections keep working."""
     address = {key: connection.settings_dict[key] for key in ("HOST", "PORT")}
     with socket.create_server(("127.0.0.1", 0)) as silent:
         connection.settings_dict.update(HOST="127.0.0.1", PORT=silent.getsockname()[1])
@@ -46,7 +46,7 @@ def names(own, table):
     return {row[0] for row in own.execute(f"select name from pgbroker.{table}").fetchall()}
 
 
-def test_rows_of_new_names_outlive_the_rollback_of_the_transaction_that_needed_them(other):
+def test_new_name_rows_survive_callers_rollback(other):
     with suppress(Undo), transaction.atomic():
         work.using(queue="fresh", tenant="acme").enqueue()
         raise Undo
@@ -65,7 +65,7 @@ def test_in_autocommit_no_second_connection_is_needed(other):
     assert "fresh" in names(other, "queue")
 
 
-def test_an_open_transaction_that_used_a_new_name_first_blocks_no_other_first_user(other):
+def test_open_transaction_using_new_name_does_not_block_others(other):
     with transaction.atomic():
         work.using(queue="fresh").enqueue()
         other.execute("set lock_timeout = '100ms'")
@@ -85,7 +85,7 @@ def test_a_new_queue_gets_its_ageing_from_the_settings(other, settings):
     assert ageing["slow"] == 900
 
 
-def test_repeatable_read_with_an_older_snapshot_is_a_conflict_that_a_second_try_settles(other):
+def test_repeatable_read_raises_conflict_and_retry_succeeds(other):
     def enqueue_in_snapshot():
         with transaction.atomic():
             with connection.cursor() as cursor:
@@ -100,7 +100,7 @@ def test_repeatable_read_with_an_older_snapshot_is_a_conflict_that_a_second_try_
     assert other.execute("select id from pgbroker.job").fetchall() == [(handle.id,)]
 
 
-def test_a_name_held_by_an_open_transaction_is_a_conflict_after_the_lock_time_out(other, monkeypatch):
+def test_name_locked_by_open_transaction_raises_conflict_after_timeout(other, monkeypatch):
     monkeypatch.setattr("django_pgbroker.store.names.LOCK_TIMEOUT_MILLISECONDS", 50)
 
     with other.transaction(force_rollback=True):
@@ -112,7 +112,7 @@ def test_a_name_held_by_an_open_transaction_is_a_conflict_after_the_lock_time_ou
     assert isinstance(raised.value, OperationalError)
 
 
-def test_without_a_second_connection_the_error_asks_to_declare_the_name(other, monkeypatch):
+def test_error_suggests_declaring_name_if_second_connection_fails(other, monkeypatch):
     monkeypatch.setattr(new_names, "LIMIT_SECONDS", 0.1)
 
     with transaction.atomic():
@@ -134,7 +134,7 @@ def test_declared_names_have_rows_before_the_first_job(other, settings):
     assert "default" in names(other, "tenant")
 
 
-def test_two_first_users_at_once_both_succeed(other):
+def test_concurrent_first_uses_all_succeed(other):
     barrier = threading.Barrier(4)
     handles = []
 

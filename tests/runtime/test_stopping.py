@@ -1,4 +1,4 @@
-"""The first signal drains, the second aborts, whenever they come."""
+"""Test shutdown signal handling: the first signal drains and the second aborts."""
 
 import signal
 import subprocess
@@ -17,7 +17,7 @@ def flags(stopping):
     return stopping.drain.is_set(), stopping.abort.is_set()
 
 
-def test_nothing_is_asked_at_first():
+def test_flags_are_initially_clear():
     assert flags(Stopping()) == (False, False)
 
 
@@ -32,7 +32,7 @@ def test_the_first_signal_drains_and_the_second_aborts(first, second):
         assert flags(stopping) == (True, True)
 
 
-def test_where_somebody_else_says_when_to_abort_signals_only_drain():
+def test_signals_only_drain_without_escalation():
     stopping = Stopping()
     with stopping.on_signals(escalates=False):
         for _ in range(3):
@@ -42,7 +42,7 @@ def test_where_somebody_else_says_when_to_abort_signals_only_drain():
     assert flags(stopping) == (True, True)
 
 
-def test_a_signal_after_an_order_to_drain_aborts():
+def test_signal_after_drain_request_aborts():
     stopping = Stopping()
     stopping.request_drain()
     with stopping.on_signals():
@@ -50,13 +50,13 @@ def test_a_signal_after_an_order_to_drain_aborts():
     assert flags(stopping) == (True, True)
 
 
-def test_an_abort_is_a_drain_too():
+def test_abort_implies_drain():
     stopping = Stopping()
     stopping.request_abort()
     assert flags(stopping) == (True, True)
 
 
-def test_every_change_is_told_after_the_flag_is_set():
+def test_on_change_is_called_after_flag_is_set():
     seen = []
     stopping = Stopping(on_change=lambda: seen.append(flags(stopping)))
     stopping.request_drain()
@@ -64,7 +64,7 @@ def test_every_change_is_told_after_the_flag_is_set():
     assert seen == [(True, False), (True, True)]
 
 
-def test_the_handlers_that_were_there_before_are_back_after_the_block():
+def test_previous_signal_handlers_are_restored():
     before = [signal.getsignal(number) for number in SIGNALS]
     stopping = Stopping()
     with stopping.on_signals():
@@ -75,7 +75,7 @@ def test_the_handlers_that_were_there_before_are_back_after_the_block():
     assert [signal.getsignal(number) for number in SIGNALS] == before
 
 
-def test_signals_can_only_be_taken_in_the_main_thread():
+def test_on_signals_requires_main_thread():
     raised = []
 
     def take():
@@ -91,7 +91,7 @@ def test_signals_can_only_be_taken_in_the_main_thread():
     assert len(raised) == 1
 
 
-#: The second signal arrives in the first line of Python that runs within the first one's handler, then in the next …
+#: A script that delivers a second signal at each line of the first signal's handler in turn.
 NESTED = """
 import signal, sys
 from django_pgbroker.runtime.stopping import Stopping
@@ -120,7 +120,7 @@ print("interrupted at", steps - 1, "lines")
 """
 
 
-def test_a_second_signal_within_the_handler_of_the_first_does_not_lock_up_the_process():
+def test_nested_signal_does_not_deadlock():
     done = subprocess.run([sys.executable, "-c", NESTED], capture_output=True, text=True, timeout=60, check=False)
     assert done.returncode == 0, done.stderr
     assert int(done.stdout.split()[2]) > 3

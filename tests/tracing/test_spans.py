@@ -135,7 +135,7 @@ def test_overlapping_async_jobs_keep_their_own_traces(spans, declare, echo, run_
         pytest.param(lambda echo: chain(echo.s(), chord([echo.s(), echo.s()], echo.s())).enqueue(), 4, id="workflow"),
     ],
 )
-def test_other_ways_to_enqueue(spans, echo, run_until_empty, enqueue, count):
+def test_async_batch_and_workflow_enqueues_continue_the_trace(spans, echo, run_until_empty, enqueue, count):
     with spans.start("request") as request:
         enqueue(echo)
     run_until_empty()
@@ -150,7 +150,7 @@ def test_a_batch_has_one_span_with_the_shared_attributes(spans, echo):
     assert not {"messaging.destination.name", "messaging.message.id"} & set(send.attributes)
 
 
-def test_a_django_task(spans, settings, monkeypatch, request, run_until_empty):
+def test_django_task_continues_the_trace(spans, settings, monkeypatch, request, run_until_empty):
     monkeypatch.setattr(registry, "_by_name", {})
     request.addfinalizer(lambda: [signal.disconnect(report_failure) for signal in (job_dead, job_cancelled)])
     settings.TASKS = {"default": {"BACKEND": api.BROKER}}
@@ -214,7 +214,7 @@ def test_a_failed_commit_is_an_error(spans, declare, run_until_empty):
     assert spans.of(handle)[0].attributes["error.type"].endswith("IntegrityError")
 
 
-def test_the_span_of_an_abandoned_handler_ends_without_it(spans, settings, declare, gate, start):
+def test_span_ends_when_handler_is_abandoned(spans, settings, declare, gate, start):
     settings.PGBROKER = {**TRACED, "STOP_GRACE_SECONDS": 0.2}
 
     @declare(timeout=1, max_attempts=1)

@@ -1,4 +1,4 @@
-"""Migrate, enqueue, run a worker and the commands, and print what became of the jobs as JSON."""
+"""Migrate, enqueue jobs, run a worker and some commands, and print the jobs' outcomes as JSON."""
 
 import json
 from contextlib import suppress

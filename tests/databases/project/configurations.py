@@ -18,7 +18,7 @@ def options(**values):
 
 
 def on_server(**created):
-    """The test creates the database this way. The settings stay the same."""
+    """Return a configuration that only affects how the test creates the database."""
 
     def configure(settings):
         pass

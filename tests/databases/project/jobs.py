@@ -1,4 +1,4 @@
-"""One handler for each way to run. Each writes a row to every writable database and returns its session's settings."""
+"""Handlers for each execution mode. They write to every writable database and return their session settings."""
 
 from asgiref.sync import sync_to_async
 from django.conf import settings

@@ -1,4 +1,4 @@
-"""The test names the database and the configurations in the environment."""
+"""Settings built from the database and configuration names that the test passes in the environment."""
 
 import json
 import os
