@@ -1,4 +1,4 @@
-"""Every address of a verb in the admin, found in the screens themselves, with a row that the verb can be done to."""
+"""The URL of every admin action, discovered from the registered admin classes, with a row to apply it to."""
 
 from dataclasses import dataclass
 from typing import Any
@@ -14,13 +14,13 @@ from tests import factories
 
 APP = "django_pgbroker"
 
-#: The form of a schedule.
+#: Valid data for the schedule form.
 SCHEDULE: dict[str, Any] = {
     "job": "shop.send_receipt", "arguments": '{"order_id": 7}', "cron": "0 9 * * *", "tz": "UTC",
     "missing": "next_valid", "repeated": "first", "day_rule": "either", "misfire": "run_once", "overlap": "allow",
 }  # fmt: skip
 
-#: What a confirmation must be given for the verb to be done.
+#: The form values that each action requires on its confirmation page.
 VALUES: dict[str, dict[str, Any]] = {
     "job.postpone": {"delay": "5"},
     "job.set_priority": {"priority": "7"},
@@ -44,7 +44,7 @@ VALUES: dict[str, dict[str, Any]] = {
 
 @dataclass(frozen=True)
 class Address:
-    """One address."""
+    """The URL of an action on one model, either for a single row or for the list."""
 
     model: str
     verb: Verb
@@ -55,11 +55,11 @@ class Address:
         return f"{self.model}-{self.verb.name}-{'one' if self.is_for_one else 'list'}"
 
     def of(self, row: Any) -> str:
-        """For this row, or for the list."""
+        """Return the URL. ``row`` is ignored for an action on the list."""
         return reverse(f"admin:{self.url_name}", args=(row.pk,) if self.is_for_one else ())
 
     def make_row(self) -> Any:
-        """A row that the verb can be done to."""
+        """Create a row that the action applies to."""
         factories.QueueFactory(name="other")
         if self.model == "queue":
             factories.QueueFactory(name="default")
@@ -85,7 +85,7 @@ class Address:
 
 
 def make_other(verb: Verb) -> Any:
-    """A signal, a limit, or a schedule, disabled for who enables it."""
+    """Create a signal, a limit or a schedule. The schedule is disabled if the action enables it."""
     if verb.name == "signal.send":
         return factories.SignalFactory()
     if verb.subject == "limit":
@@ -94,7 +94,7 @@ def make_other(verb: Verb) -> Any:
 
 
 def make_group(verb: Verb) -> Any:
-    """An open run group with a member that can be cancelled and one that can be redriven."""
+    """Create an open run group with one member that can be cancelled and one that can be redriven."""
     group = factories.RunGroupFactory(
         sealed_at=None if verb.name == "run_group.seal" else factories.timezone.now(), member_count=2, failed_count=1
     )
@@ -104,7 +104,7 @@ def make_group(verb: Verb) -> Any:
 
 
 def make_error(verb: Verb) -> Any:
-    """An error with a dead letter, muted for who unmutes it, quarantined for who releases it."""
+    """Create an error group with a dead letter, muted or quarantined if the action requires it."""
     factories.ArchivedJobFactory(dead=True)
     column = {"error.unmute": "muted_at", "error.release": "quarantined_at"}.get(verb.name)
     given = {column: factories.timezone.now()} if column else {}
@@ -112,7 +112,7 @@ def make_error(verb: Verb) -> Any:
 
 
 def make_job(model: str, states: frozenset[JobState]) -> Any:
-    """A job for the screen of ``model``, in one of the states."""
+    """Create a job for the admin page of ``model``, in one of ``states``."""
     if model == "job":
         state = next(state for state in sorted(states) if state in (0, 2, 4))
         return factories.JobFactory(state=state, attempt=1 if state is JobState.SCHEDULED else 0)
@@ -122,7 +122,7 @@ def make_job(model: str, states: frozenset[JobState]) -> Any:
 
 
 def find_addresses() -> list[Address]:
-    """All of them, as the default site has them."""
+    """Return the action URLs of the default admin site."""
     found = []
     for model in apps.get_app_config(APP).get_models():
         screen = admin.site._registry.get(model)
@@ -137,7 +137,7 @@ def find_addresses() -> list[Address]:
 
 ADDRESSES = find_addresses()
 
-#: The models with actions on selections, and the verbs of these.
+#: The actions that can be applied to selected rows of a list.
 ACTIONS = [
     each
     for each in ADDRESSES
@@ -146,7 +146,7 @@ ACTIONS = [
 
 
 def list_everything() -> dict[str, list[dict[str, Any]]]:
-    """All rows that a verb could change, to be compared with later."""
+    """Return a snapshot of all rows that an action could change."""
     names = (
         "job", "jobpayload", "archivedjob", "queue", "worker", "auditentry", "errorgroup", "breaker", "jobtype",
         "rungroup", "schedule", "schedulerun", "signal", "limit",

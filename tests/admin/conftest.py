@@ -1,4 +1,4 @@
-"""Browsers of operators and of staff with chosen permissions."""
+"""Test clients for a superuser and for staff with specific permissions."""
 
 from collections.abc import Callable, Iterator
 
@@ -14,14 +14,14 @@ from django_pgbroker.registry import registry
 
 @pytest.fixture(autouse=True)
 def without_declared_names(db: None) -> None:
-    """Migrate declares names; these tests say themselves what there is."""
+    """Delete the queues and job types that ``migrate`` registers, so that each test creates its own."""
     Queue.objects.all().delete()
     JobType.objects.all().delete()
 
 
 @pytest.fixture
 def operator(db: None) -> Client:
-    """A superuser's browser."""
+    """A client that is logged in as a superuser."""
     client = Client()
     client.force_login(get_user_model().objects.create_superuser("root"))
     return client
@@ -29,7 +29,7 @@ def operator(db: None) -> Client:
 
 @pytest.fixture
 def staff_with(db: None) -> Callable[..., Client]:
-    """Browsers of staff who hold the named permissions and nothing else."""
+    """A factory for clients of staff users who have only the given permissions."""
 
     def log_in(*codenames: str) -> Client:
         user = get_user_model().objects.create_user(f"staff-{'-'.join(codenames)}"[:150], is_staff=True)
@@ -45,7 +45,7 @@ def staff_with(db: None) -> Callable[..., Client]:
 
 @pytest.fixture
 def receipts() -> Iterator[None]:
-    """A handler for the job type of the factories."""
+    """Register a handler for the job type that the factories use."""
 
     @job("shop.send_receipt")
     def send_receipt(order_id: int, note: str | None = None) -> None: ...

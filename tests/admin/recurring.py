@@ -1,4 +1,4 @@
-"""Ten thousand schedules, run groups and errors, and two hundred thousand occurrences, for lists at that size."""
+"""A large data set for admin lists: 10,000 each of schedules, run groups and errors, and 200,000 occurrences."""
 
 import json
 from collections.abc import Iterator, Mapping
@@ -14,10 +14,10 @@ from tests.store.scene import PATIENT, PLAIN
 
 SCHEDULES = 10_000
 OCCURRENCES = 200_000
-#: A tenth of them are of this schedule.
+#: The ID of the schedule that has a tenth of the occurrences.
 BUSY = 1
 
-#: What each table is filled with; the parameters are all there are, by name.
+#: The INSERT statement for each table, without its prefix. The named parameters come from ``_PARAMS``.
 _FILL = {
     "tenant": "(name) select 'tenant ' || n from generate_series(1, 400) as n",
     "queue": "(name) select 'queue ' || n from generate_series(1, 20) as n",
@@ -73,19 +73,19 @@ _PARAMS = {
     "schedules": SCHEDULES, "occurrences": OCCURRENCES, "busy": BUSY,
 }  # fmt: skip
 
-#: Less than a megabyte of each, so that the rows are deleted and the pages stay.
+#: Less than a megabyte per table, so that emptying it deletes the rows but keeps the pages.
 _FEW = {**_PARAMS, "schedules": 500, "occurrences": 1_000}
 
-#: What the planner was told of the tables.
+#: The kinds of planner statistics: accurate, or collected while the tables were empty.
 STATISTICS = ("honest", "of emptied tables")
 
 
 @contextmanager
 def recurring_work(statistics: str) -> Iterator[None]:
-    """All of that in place of whatever was there.
+    """Replace the contents of the tables with the large data set.
 
     Args:
-        statistics: one of ``STATISTICS``.
+        statistics: One of ``STATISTICS``.
     """
     empty_broker_tables()
     rows = Rows(open_gateway("default", "test recurring", **PATIENT, **PLAIN))

@@ -1,4 +1,4 @@
-"""The form of a schedule as a browser sends it, and schedules to do something to."""
+"""Helpers that create schedules and submit the schedule form."""
 
 from typing import Any
 
@@ -12,7 +12,7 @@ from tests.admin.screens import list_url
 NEW = {**SCHEDULE, "name": "receipts", "tenant": "default", "is_enabled": "on", "reason": "asked for"}
 CREATE = "create/"
 
-#: Nothing else runs.
+#: Clears the job fields, for a schedule that starts a run group.
 ONLY_GROUP = {"job": "", "arguments": ""}
 
 GROUP = """{"jobs": {
@@ -22,19 +22,19 @@ GROUP = """{"jobs": {
 
 
 def send(browser: Client, place: str = CREATE, button: str = "confirmed", **changes: str) -> Any:
-    """Send the form."""
+    """Submit the schedule form."""
     given = NEW | changes
     return browser.post(f"{list_url('schedule')}{place}", {**given, button: "1"}, follow=True)
 
 
 def make(name: str = "receipts", **words: Any) -> Schedule:
-    """A schedule as the API stores it."""
+    """Create a schedule through the Python API."""
     given = {"job": "shop.send_receipt", "arguments": {"order_id": 7}, "cron": "0 7 * * *", "tz": "Europe/Berlin"}
     return Schedule.objects.get(pk=create_schedule(name, given | words, actor="ada"))
 
 
 def wrong_fields(response: Any) -> dict[str, list[str]]:
-    """The errors by the field that they stand at."""
+    """Return the form's errors by field name."""
     return {name: list(errors) for name, errors in response.context["form"].errors.items()}
 
 

@@ -1,4 +1,4 @@
-"""The screens' addresses, and a row for each."""
+"""Helpers that build admin URLs, create a row for each model, and parse admin pages."""
 
 import re
 from typing import Any
@@ -36,7 +36,7 @@ def detail_url(model: str, object_id: object) -> str:
 
 
 def make_row(model: str) -> Any:
-    """One row for the screen of ``model``."""
+    """Create one row for the admin page of ``model``."""
     return {
         "job": factories.JobFactory,
         "archivedjob": factories.ArchivedJobFactory,
@@ -57,7 +57,7 @@ def make_row(model: str) -> Any:
 
 
 def address_of(model: str, row: Any) -> str:
-    """The address of the detail page of ``row``."""
+    """Return the URL of the detail page of ``row``."""
     return detail_url(model, f"{row.job_id}-{row.lease_token}" if model == "execution" else row.pk)
 
 

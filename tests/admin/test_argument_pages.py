@@ -1,4 +1,4 @@
-"""Enqueue, clone and edit: a form made of the handler's signature, with its errors at the fields."""
+"""The enqueue, clone and edit forms, which are built from the handler's signature."""
 
 from collections.abc import Callable
 from typing import Any, Literal
@@ -24,7 +24,7 @@ def enqueue(browser: Client, **values: Any) -> Any:
     return browser.post(ENQUEUE, sent)
 
 
-def test_the_first_question_is_the_job_type_and_none_of_the_brokers_own(operator: Client):
+def test_first_step_offers_only_non_internal_job_types(operator: Client):
     choices = operator.post(ENQUEUE).context["form"].fields["job_type"].choices
     assert ("shop.send_receipt", "shop.send_receipt") in choices
     assert not [name for name, _ in choices if name.startswith("pgbroker.")]
@@ -33,7 +33,7 @@ def test_the_first_question_is_the_job_type_and_none_of_the_brokers_own(operator
     assert not Job.objects.exists()
 
 
-def test_the_second_question_has_a_field_for_each_argument_and_option(operator: Client):
+def test_second_step_has_a_field_for_each_argument_and_option(operator: Client):
     form = operator.post(ENQUEUE, {"job_type": "shop.send_receipt"}).context["form"]
     assert list(form.fields) == [
         "argument.order_id", "argument.note", "queue", "priority", "delay", "run_at", "tenant", "reason",
@@ -41,7 +41,7 @@ def test_the_second_question_has_a_field_for_each_argument_and_option(operator: 
     assert not Job.objects.exists()
 
 
-def test_a_job_by_hand_is_stored_in_the_name_of_the_user(operator: Client):
+def test_manual_enqueue_records_the_user(operator: Client):
     factories.QueueFactory(name="mail")
     response = enqueue(operator, queue="mail", priority="5", delay="60", reason="lost order")
 
@@ -67,7 +67,7 @@ def test_a_job_by_hand_is_stored_in_the_name_of_the_user(operator: Client):
         ("tenant", "nobody", ["nobody"]),
     ],
 )
-def test_an_error_stands_at_its_field_and_keeps_what_was_given(
+def test_invalid_value_is_a_field_error_and_keeps_other_input(
     operator: Client, field: str, value: str, values: list[object]
 ):
     form = enqueue(operator, **{"argument.note": "keep me", field: value}).context["form"]
@@ -78,7 +78,7 @@ def test_an_error_stands_at_its_field_and_keeps_what_was_given(
     assert not Job.objects.exists()
 
 
-def test_an_error_of_no_field_stands_above_them(operator: Client):
+def test_conflicting_options_are_a_non_field_error(operator: Client):
     form = enqueue(operator, delay="5", run_at="2030-01-01T00:00").context["form"]
     assert mentions(form.non_field_errors()[0], "delay", "run_at")
 
@@ -87,7 +87,7 @@ def make_dead(**arguments: Any) -> Any:
     return factories.ArchivedJobFactory(dead=True, arguments=arguments)
 
 
-def test_editing_begins_with_what_is_stored_and_loses_nothing(operator: Client):
+def test_edit_form_is_prefilled_and_preserves_unchanged_arguments(operator: Client):
     dead = make_dead(order_id=7, note="two\nlines")
     address = f"{list_url('deadletter')}{dead.pk}/edit/"
 
@@ -100,7 +100,7 @@ def test_editing_begins_with_what_is_stored_and_loses_nothing(operator: Client):
     assert AuditEntry.objects.get().action == "job.edit"
 
 
-def test_arguments_that_the_handler_no_longer_takes_are_shown_and_refused_by_name(operator: Client):
+def test_obsolete_arguments_are_shown_and_rejected_by_name(operator: Client):
     dead = make_dead(order_id=7, gone=True)
     address = f"{list_url('deadletter')}{dead.pk}/edit/"
     form = operator.post(address).context["form"]
@@ -111,7 +111,7 @@ def test_arguments_that_the_handler_no_longer_takes_are_shown_and_refused_by_nam
     assert ArchivedJob.objects.get().arguments == {"order_id": 7}
 
 
-def test_a_clone_is_a_new_job_with_changed_arguments(operator: Client):
+def test_clone_creates_a_new_job_with_changed_arguments(operator: Client):
     completed = factories.ArchivedJobFactory()
     address = f"{list_url('archivedjob')}{completed.pk}/clone/"
 
@@ -123,13 +123,13 @@ def test_a_clone_is_a_new_job_with_changed_arguments(operator: Client):
     assert ArchivedJob.objects.get().arguments == {"order_id": 7}
 
 
-def test_a_job_whose_type_is_unknown_here_is_left_as_it_is(operator: Client):
+def test_job_of_an_unregistered_type_cannot_be_edited(operator: Client):
     dead = factories.ArchivedJobFactory(dead=True, job_type=factories.JobTypeFactory(name="shop.removed"))
     page = operator.post(f"{list_url('deadletter')}{dead.pk}/edit/", follow=True)
     assert mentions(notices_in(page.content.decode(), "error"), "shop.removed")
 
 
-def test_the_arguments_of_the_brokers_own_jobs_are_nobodys_to_write(operator: Client):
+def test_internal_jobs_cannot_be_edited_or_cloned(operator: Client):
     own = factories.JobFactory(job_type=factories.JobTypeFactory(name="pgbroker.change_jobs"))
     before = JobPayload.objects.values().get()
     for verb in ("edit", "clone"):
@@ -140,7 +140,7 @@ def test_the_arguments_of_the_brokers_own_jobs_are_nobodys_to_write(operator: Cl
 
 
 @pytest.mark.parametrize("text", ["<img src=x onerror=alert(1)>", '"><svg/onload=alert(1)>', "{{7*7}}", "</textarea>"])
-def test_hostile_arguments_stay_text_in_the_fields(operator: Client, text: str):
+def test_arguments_are_escaped_in_form_fields(operator: Client, text: str):
     dead = make_dead(order_id=7, note=text, **{text: [text]})
     page = operator.post(f"{list_url('deadletter')}{dead.pk}/clone/").content.decode()
     assert escape(text) in page
@@ -153,7 +153,7 @@ def refuse_mail(user: Any, verb: str, *, queue: str | None, tenant: str | None) 
     return queue != "mail"
 
 
-def test_the_hook_keeps_people_out_of_a_queue(staff_with: Callable[..., Client], settings: Any):
+def test_permission_hook_can_deny_access_to_a_queue(staff_with: Callable[..., Client], settings: Any):
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.refuse_mail"}
     browser = staff_with("view_job", "enqueue_job", "cancel_job")
     mail = factories.QueueFactory(name="mail")
@@ -165,7 +165,7 @@ def test_the_hook_keeps_people_out_of_a_queue(staff_with: Callable[..., Client],
     assert Job.objects.count() == 1
 
 
-def test_queue_and_tenant_are_offered_from_what_exists_and_what_is_declared(operator: Client, settings: Any):
+def test_queue_choices_include_existing_and_declared_queues(operator: Client, settings: Any):
     settings.PGBROKER = {"QUEUES": {"declared": {}, "default": {}}}
     factories.QueueFactory(name="mail")
     fields = operator.post(ENQUEUE, {"job_type": "shop.send_receipt"}).context["form"].fields
@@ -173,14 +173,14 @@ def test_queue_and_tenant_are_offered_from_what_exists_and_what_is_declared(oper
     assert fields["tenant"].choices[0][0] == ""
 
 
-def test_arguments_and_options_stand_under_two_headings(operator: Client):
+def test_arguments_and_options_are_in_separate_fieldsets(operator: Client):
     page = operator.post(ENQUEUE, {"job_type": "shop.send_receipt"}).content.decode()
     arguments, options = page.split("<legend>")[1:]
     assert 'name="argument.order_id"' in arguments
     assert 'name="queue"' in options
 
 
-def test_an_edit_of_arguments_that_somebody_changed_meanwhile_is_refused(operator: Client):
+def test_edit_is_rejected_after_a_concurrent_change(operator: Client):
     dead = make_dead(order_id=7)
     address = f"{list_url('deadletter')}{dead.pk}/edit/"
     asked = operator.post(address)
@@ -196,7 +196,7 @@ def test_an_edit_of_arguments_that_somebody_changed_meanwhile_is_refused(operato
     assert ArchivedJob.objects.get().arguments == {"order_id": 8}
 
 
-def test_a_required_choice_must_be_made(operator: Client):
+def test_required_choice_field_has_no_default(operator: Client):
     @job("shop.paint")
     def paint(colour: Literal["red", "blue"]) -> None: ...
 

@@ -1,4 +1,4 @@
-"""The list of the audit log: every act says in words what it was done to."""
+"""The audit log list describes the target of each action."""
 
 import pytest
 from django.test import Client
@@ -22,7 +22,7 @@ def list_targets(browser: Client) -> list[str]:
     return [listed.model_admin.done_to(entry) for entry in listed.result_list]
 
 
-def test_the_target_is_named_whatever_it_is(operator: Client):
+def test_each_kind_of_target_is_named(operator: Client):
     factories.QueueFactory(name="mail")
     factories.BreakerFactory(name="resource:bank")
     factories.JobTypeFactory(name="shop.charge")

@@ -1,4 +1,4 @@
-"""The screens of breakers and job types: what is held back, why, and the way there from a job that waits for it."""
+"""The admin pages of circuit breakers and job types, and the links to them from parked jobs."""
 
 import re
 
@@ -33,7 +33,7 @@ def read(browser: Client, address: str) -> str:
     return response.content.decode()
 
 
-def test_tripped_breakers_come_first_with_who_and_why(operator: Client, breaker):
+def test_open_breakers_are_listed_first_with_actor_and_reason(operator: Client, breaker):
     factories.BreakerFactory(name="resource:bank")
     open_breaker("type:shop.charge", actor="ada", reason="<b>maintenance</b>")
     page = read(operator, list_url("breaker"))
@@ -43,7 +43,7 @@ def test_tripped_breakers_come_first_with_who_and_why(operator: Client, breaker)
     assert re.search(r'field-trial">[A-Za-z]', page), "text instead of the time of the next probe"
 
 
-def test_the_page_of_a_breaker_tells_rules_probes_and_history(operator: Client, breaker, job_type):
+def test_breaker_page_shows_rules_probes_and_history(operator: Client, breaker, job_type):
     open_breaker("type:shop.charge", actor="ada", reason="maintenance")
     job = factories.JobFactory(job_type=job_type)
     Breaker.objects.update(state=2, probe_ids=[job.pk], window_failures=3, before_successes=1)
@@ -59,7 +59,7 @@ def test_the_page_of_a_breaker_tells_rules_probes_and_history(operator: Client, 
     assert "breaker.open" in page
 
 
-def test_a_breaker_is_opened_and_closed_by_a_button_with_a_reason(client: Client, admin_user, breaker):
+def test_buttons_open_and_close_a_breaker(client: Client, admin_user, breaker):
     client.force_login(admin_user)
     page = detail_url("breaker", breaker.pk)
     assert page.replace("change/", "close/") not in read(client, page)
@@ -84,7 +84,7 @@ def test_a_job_type_shows_its_quarantine_and_its_breakers(operator: Client, brea
     assert "it charges twice" in page
 
 
-def test_a_job_type_is_quarantined_by_a_button(client: Client, admin_user, job_type):
+def test_button_quarantines_a_job_type(client: Client, admin_user, job_type):
     client.force_login(admin_user)
     address = detail_url("jobtype", job_type.pk).replace("change/", "quarantine/")
     client.post(address, {"confirmed": "1", "reason": "it charges twice"})
@@ -92,7 +92,7 @@ def test_a_job_type_is_quarantined_by_a_button(client: Client, admin_user, job_t
     assert (job_type.quarantined_by, job_type.quarantine_reason) == (admin_user.get_username(), "it charges twice")
 
 
-def test_a_parked_job_says_what_it_waits_for_and_leads_there(operator: Client, breaker, job_type):
+def test_parked_job_links_to_its_breaker_or_quarantine(operator: Client, breaker, job_type):
     Breaker.objects.update(state=1)
     error = factories.ErrorGroupFactory(fingerprint=42, quarantined_at=timezone.now())
     addresses = {
@@ -106,7 +106,7 @@ def test_a_parked_job_says_what_it_waits_for_and_leads_there(operator: Client, b
         assert [each in page for each in addresses.values()] == [each == address for each in addresses.values()]
 
 
-def test_a_queue_that_its_breaker_holds_back_does_not_look_active(operator: Client):
+def test_queue_pages_show_an_open_breaker(operator: Client):
     held = factories.QueueFactory(name="held")
     Breaker.objects.all().delete()
     breaker = factories.BreakerFactory(name="queue:held", queue=held, job_type_ids=[], state=1)
@@ -117,7 +117,7 @@ def test_a_queue_that_its_breaker_holds_back_does_not_look_active(operator: Clie
     assert "queue:held: open" in page
 
 
-def test_one_that_opened_by_itself_can_be_held_open_and_one_that_is_held_cannot(operator: Client, breaker):
+def test_open_button_is_hidden_only_after_a_manual_open(operator: Client, breaker):
     Breaker.objects.update(state=BreakerState.OPEN, probes_at=timezone.now())
     assert f"/{breaker.pk}/open/" in read(operator, detail_url("breaker", breaker.pk))
 

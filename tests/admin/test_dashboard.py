@@ -72,7 +72,7 @@ def test_a_new_project_has_no_problems_and_empty_charts(operator):
     assert [chart.svg for chart in context["charts"]] == [""] * 4
 
 
-def test_an_empty_queue_is_a_problem_if_nothing_has_a_worker(operator):
+def test_empty_queue_is_a_problem_when_there_are_no_workers(operator):
     queue = factories.QueueFactory()
     assert problem_links(operator) == [detail_url("queue", queue.pk)]
 
@@ -147,7 +147,7 @@ def test_the_worker_count_links_to_the_queues_workers(operator):
     assert operator.get(href(cells_of(operator)["default"].workers())).context["cl"].result_list == [worker]
 
 
-def test_a_count_that_reached_its_limit_says_so(operator):
+def test_capped_count_has_a_plus_sign(operator):
     factories.QueueFactory(name="sampled", sampled_at=ago(hours=-1), pending_count=100_001, scheduled_count=7)
     job = factories.JobFactory()
     fields = Job.objects.values().get(pk=job.pk)

@@ -48,7 +48,7 @@ def depend(child, parent):
 
 
 def make_fan_out():
-    """A start, 30 finished jobs of which two in the middle are dead, and an end."""
+    """Create a first job, 30 finished jobs of which two in the middle are dead, and a last job."""
     flow = factories.RunGroupFactory(name="flow", member_count=32)
     start = factories.ArchivedJobFactory(run_group=flow)
     work = [factories.ArchivedJobFactory(run_group=flow, dead=number in (14, 15)) for number in range(30)]
@@ -103,7 +103,7 @@ def test_dead_jobs_in_a_fan_out_stand_out_even_in_a_sample(operator, monkeypatch
     assert len(lists[1]) == 29
 
 
-def test_signals_callbacks_and_names_are_text(operator, steps):
+def test_signals_and_callbacks_are_drawn_with_escaped_names(operator, steps):
     start, _, end = steps
     signal = {"kind": "signal", "name": "<b>paid</b>", "deadline": 60}
     group(start.using_options(depends_on=[signal]), name="flow", on_failed=end).enqueue()

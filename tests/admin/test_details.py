@@ -1,4 +1,4 @@
-"""What the detail pages tell, and where their links lead."""
+"""The contents and links of the admin's detail pages."""
 
 import re
 from datetime import timedelta
@@ -45,7 +45,7 @@ def test_a_job_shows_its_payload_its_lease_and_its_executions(operator: Client):
     assert re.search(r"<pre[^>]*>Traceback \(most recent call last\):\nValueError: no such order</pre>", page)
 
 
-def test_a_job_shows_how_it_waits_when_it_fails_and_a_dead_letter_by_which_policy_it_did(operator: Client):
+def test_job_and_dead_letter_show_their_retry_policy(operator: Client):
     kept = {RETRY_HEADER: {"kind": "linear", "step_seconds": 10, "jitter": 0}}
     job = factories.JobFactory(state=JobState.PENDING, attempt=1, max_attempts=4)
     JobPayload.objects.filter(pk=job.pk).update(headers=kept)
@@ -58,7 +58,7 @@ def test_a_job_shows_how_it_waits_when_it_fails_and_a_dead_letter_by_which_polic
     assert policy in read(operator, "archivedjob", dead)
 
 
-def test_a_running_job_that_is_to_be_cancelled_shows_who_wants_it_and_why(operator: Client):
+def test_running_job_shows_who_requested_cancellation_and_why(operator: Client):
     job = factories.JobFactory(running=True)
     before = read(operator, "job", job)
     cancel_job(job.pk, actor="ada", reason="<b>ordered twice</b>")
@@ -86,7 +86,7 @@ def test_a_result_is_shown_even_when_it_is_false(operator: Client):
     assert re.search(r"<h2>Result</h2>\s*<pre[^>]*>false</pre>", page)
 
 
-def test_every_execution_listed_leads_to_its_own_page(operator: Client):
+def test_execution_list_links_to_the_detail_page(operator: Client):
     execution = factories.ExecutionFactory(failed=True)
     listing = operator.get(list_url("execution")).content.decode()
 
@@ -99,7 +99,7 @@ def test_every_execution_listed_leads_to_its_own_page(operator: Client):
 
 
 @pytest.mark.parametrize("address", ["5", "5-", "-5", "x-y", "1-2-3", f"{10**30}-1", "5-6"])
-def test_an_execution_that_is_not_there_is_no_error(operator: Client, address: str):
+def test_unknown_execution_id_redirects(operator: Client, address: str):
     factories.ExecutionFactory()
 
     response = operator.get(detail_url("execution", address))
@@ -107,7 +107,7 @@ def test_an_execution_that_is_not_there_is_no_error(operator: Client, address: s
     assert response.status_code == 302
 
 
-def test_a_job_that_has_finished_meanwhile_is_found_in_the_archive(operator: Client):
+def test_url_of_a_finished_job_redirects_to_the_archive(operator: Client):
     archived = factories.ArchivedJobFactory()
 
     response = operator.get(detail_url("job", archived.pk))
@@ -118,20 +118,20 @@ def test_a_job_that_has_finished_meanwhile_is_found_in_the_archive(operator: Cli
 
 @pytest.mark.parametrize("model", ["job", "archivedjob", "deadletter", "queue", "worker"])
 @pytest.mark.parametrize("object_id", ["12345678", "x", "-1", str(10**30), "²"])
-def test_a_row_that_is_not_there_is_no_error(operator: Client, model: str, object_id: str):
+def test_unknown_id_redirects_to_the_admin_index(operator: Client, model: str, object_id: str):
     response = operator.get(detail_url(model, object_id))
 
     assert response.status_code == 302
     assert response.url == "/admin/"
 
 
-def test_a_completed_job_is_no_dead_letter(operator: Client):
+def test_completed_job_has_no_dead_letter_page(operator: Client):
     completed = factories.ArchivedJobFactory()
 
     assert operator.get(detail_url("deadletter", completed.pk)).status_code == 302
 
 
-def test_a_paused_queue_tells_when_by_whom_and_why(operator: Client):
+def test_paused_queue_shows_time_actor_and_reason(operator: Client):
     queue = factories.QueueFactory(
         paused_at=timezone.now() - timedelta(minutes=3), paused_by="ada", pause_reason="bank is down"
     )
@@ -143,7 +143,7 @@ def test_a_paused_queue_tells_when_by_whom_and_why(operator: Client):
         assert "pgb-paused" in page
 
 
-def test_queues_come_with_the_longest_wait_first_and_the_age_of_their_figures(operator: Client):
+def test_queues_are_sorted_by_longest_wait_and_show_sample_age(operator: Client):
     now = timezone.now()
     factories.QueueFactory(name="idle", sampled_at=now, pending_count=0)
     factories.QueueFactory(
@@ -165,7 +165,7 @@ def test_queues_come_with_the_longest_wait_first_and_the_age_of_their_figures(op
     assert re.search(r'pgb-warning"><time[^>]*>3 h', operator.get(address_of("queue", brisk)).text)
 
 
-def test_a_queue_leads_to_its_jobs_in_each_state(operator: Client):
+def test_queue_links_to_its_jobs_by_state(operator: Client):
     job = factories.JobFactory(scheduled=True)
     factories.JobFactory(queue=factories.QueueFactory(name="other"), scheduled=True)
     page = read(operator, "queue", job.queue)
@@ -176,7 +176,7 @@ def test_a_queue_leads_to_its_jobs_in_each_state(operator: Client):
     assert [row.pk for row in listed] == [job.pk]
 
 
-def test_a_silent_worker_is_shown_as_lost(operator: Client):
+def test_worker_badge_shows_its_liveness(operator: Client):
     now = timezone.now()
     workers = {
         "alive": factories.WorkerFactory(heartbeat_at=now - timedelta(seconds=20)),
@@ -189,7 +189,7 @@ def test_a_silent_worker_is_shown_as_lost(operator: Client):
         assert f'<span class="pgb-badge pgb-{presence}">{presence}</span>' in read(operator, "worker", worker)
 
 
-def test_a_worker_lists_the_jobs_it_holds(operator: Client):
+def test_worker_lists_its_in_flight_jobs(operator: Client):
     job = factories.JobFactory(running=True)
     other = factories.JobFactory(running=True)
 
@@ -199,7 +199,7 @@ def test_a_worker_lists_the_jobs_it_holds(operator: Client):
     assert address_of("job", other) not in page
 
 
-def test_ages_follow_the_clock_of_the_database(operator: Client):
+def test_ages_use_the_database_clock(operator: Client):
     job = factories.JobFactory()
     with connection.cursor() as cursor:
         cursor.execute(
@@ -237,7 +237,7 @@ def test_a_job_without_payload_row_has_a_page(operator: Client):
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_a_detail_page_counts_nothing_and_costs_few_queries(operator: Client, model: str):
+def test_detail_page_makes_few_queries_and_no_unbounded_count(operator: Client, model: str):
     row = make_row(model)
     if model in {"archivedjob", "deadletter"}:
         factories.ExecutionFactory.create_batch(60, failed=True, job_id=row.pk)
@@ -247,12 +247,12 @@ def test_a_detail_page_counts_nothing_and_costs_few_queries(operator: Client, mo
         read(operator, model, row)
 
     assert len(captured) <= 20
-    # the members of an error are counted up to a bound
+    # The members of an error group are counted up to a limit.
     queries = [query["sql"].lower() for query in captured]
     assert not [query for query in queries if "count(" in query and not re.search(r"limit \d{3}", query)]
 
 
-def test_long_histories_are_cut_and_say_so(operator: Client):
+def test_long_execution_history_is_truncated_with_a_note(operator: Client):
     job = factories.ArchivedJobFactory()
     factories.ExecutionFactory.create_batch(60, failed=True, job_id=job.pk)
 
@@ -269,7 +269,7 @@ def test_long_histories_are_cut_and_say_so(operator: Client):
     ("model", "heading"),
     [("job", "Job {} (pending)"), ("queue", "Queue {}"), ("worker", "Worker {}"), ("deadletter", "Job {} (dead)")],
 )
-def test_the_heading_of_a_page_is_what_it_shows(operator: Client, model: str, heading: str):
+def test_heading_names_the_object(operator: Client, model: str, heading: str):
     row = make_row(model)
     page = operator.get(address_of(model, row)).content.decode()
     name = row.name if model in {"queue", "worker"} else row.pk

@@ -1,4 +1,4 @@
-"""The screen of errors: what it shows, where it leads, what its buttons do, at the same cost however much there is."""
+"""The admin pages of error groups: contents, links, actions and query counts."""
 
 from collections.abc import Callable
 from datetime import timedelta
@@ -36,7 +36,7 @@ def shown(response: Any) -> list[int]:
     return [row.pk for row in response.context["cl"].result_list]
 
 
-def test_the_list_tells_what_how_often_and_what_was_decided(operator: Client):
+def test_list_shows_error_counts_and_badges(operator: Client):
     make(dead_count=1_234, seen_count=5_678, muted_at=timezone.now(), note="known")
     page = operator.get(list_url("errorgroup")).content.decode()
     for words in (
@@ -50,7 +50,7 @@ def test_the_list_tells_what_how_often_and_what_was_decided(operator: Client):
         assert words in page
 
 
-def test_the_latest_seen_comes_first_and_pages_lead_through_all(operator: Client, monkeypatch):
+def test_list_is_paged_by_most_recently_seen(operator: Client, monkeypatch):
     monkeypatch.setattr("django_pgbroker.admin.failures.error_group.ErrorGroupScreen.list_per_page", 2)
     when = timezone.now()
     for number in range(1, 8):
@@ -66,7 +66,7 @@ def test_the_latest_seen_comes_first_and_pages_lead_through_all(operator: Client
     assert shown(back) == [6, 5]
 
 
-def test_each_filter_chooses(operator: Client):
+def test_each_filter_selects_matching_groups(operator: Client):
     now = timezone.now()
     make(1, dead_count=1, muted_at=now, quarantined_at=now), make(2)
     other = factories.ErrorGroupMemberFactory(fingerprint=1, queue__name="mail", job_type__name="a.b")
@@ -79,7 +79,7 @@ def test_each_filter_chooses(operator: Client):
         assert operator.get(f"{list_url('errorgroup')}?{query}").status_code in {200, 302}
 
 
-def test_a_filter_looks_at_a_bounded_number_of_groups_and_goes_on(operator: Client, monkeypatch):
+def test_filter_scans_a_bounded_window_and_links_to_the_next(operator: Client, monkeypatch):
     monkeypatch.setattr(ErrorGroupChangeList, "window_rows", 3)
     now = timezone.now()
     factories.ErrorGroupFactory(fingerprint=1, last_seen_at=now - timedelta(hours=1), muted_at=now)
@@ -91,7 +91,7 @@ def test_a_filter_looks_at_a_bounded_number_of_groups_and_goes_on(operator: Clie
     assert shown(page) == [1]
 
 
-def test_the_page_of_an_error_leads_to_its_dead_letters_and_its_latest_job(operator: Client):
+def test_error_page_links_to_dead_letters_and_latest_job(operator: Client):
     dead = make_dead()
     make_dead(42)
     group = make(dead_count=1, last_job_id=dead.pk, note="ask the bank", noted_by="ada")
@@ -103,7 +103,7 @@ def test_the_page_of_an_error_leads_to_its_dead_letters_and_its_latest_job(opera
     assert operator.get(f"{list_url('deadletter')}?fingerprint=zz").status_code == 302
 
 
-def test_every_failure_leads_to_its_error(operator: Client):
+def test_failures_link_to_their_error_group(operator: Client):
     make()
     dead = make_dead()
     execution = factories.ExecutionFactory(failed=True, fingerprint=LARGEST, job_id=dead.pk)
@@ -112,7 +112,7 @@ def test_every_failure_leads_to_its_error(operator: Client):
         assert detail_url("errorgroup", LARGEST) in operator.get(address_of(model, row)).content.decode(), model
 
 
-def test_who_may_not_see_dead_letters_sees_none_here(staff_with: Callable[..., Client]):
+def test_dead_letters_are_hidden_without_view_permission(staff_with: Callable[..., Client]):
     dead = make_dead()
     group = make(dead_count=1)
     page = staff_with("view_errorgroup").get(address_of("errorgroup", group)).content.decode()
@@ -124,7 +124,7 @@ def press(browser: Client, verb: str, **sent: str) -> Any:
     return browser.post(url, {"confirmed": "1", **sent}, follow=True)
 
 
-def test_the_buttons_redrive_and_discard_the_dead_letters_of_this_error_alone(operator: Client):
+def test_redrive_and_discard_affect_only_this_errors_dead_letters(operator: Client):
     make(dead_count=2)
     mine, other = make_dead(), make_dead(42)
     asked = operator.post(f"{list_url('errorgroup')}{LARGEST}/redrive/")
@@ -140,7 +140,7 @@ def test_the_buttons_redrive_and_discard_the_dead_letters_of_this_error_alone(op
     assert [entry.target["filter"]["fingerprint"] for entry in entries] == [HEX, HEX]
 
 
-def test_a_paced_redrive_is_left_to_a_job_of_the_broker(operator: Client):
+def test_rate_limited_redrive_runs_as_a_background_job(operator: Client):
     factories.JobTypeFactory(name="pgbroker.change_jobs")
     make(dead_count=1)
     make_dead()
@@ -163,13 +163,13 @@ def test_mute_unmute_and_note(operator: Client):
     assert "chapter 4" in operator.post(f"{list_url('errorgroup')}{LARGEST}/note/").content.decode()
 
 
-def test_without_dead_letters_there_is_nothing_to_redrive(operator: Client):
+def test_redrive_and_discard_are_hidden_without_dead_letters(operator: Client):
     page = operator.get(address_of("errorgroup", make())).content.decode()
     assert f"{LARGEST}/redrive/" not in page
     assert f"{LARGEST}/discard/" not in page
 
 
-def test_all_dead_letters_of_an_error_are_chosen_by_the_filter_of_their_list(operator: Client):
+def test_fingerprint_filter_applies_to_a_bulk_redrive(operator: Client):
     make(dead_count=1)
     mine, _ = make_dead(), make_dead(42)
     url = f"{list_url('deadletter')}redrive/?fingerprint={HEX}"
@@ -178,7 +178,7 @@ def test_all_dead_letters_of_an_error_are_chosen_by_the_filter_of_their_list(ope
     assert Job.objects.get().pk == mine.pk
 
 
-def test_a_page_costs_the_same_however_many_died_of_it(operator: Client):
+def test_query_count_is_independent_of_the_number_of_dead_letters(operator: Client):
     group = make(dead_count=1)
     make_dead()
     with CaptureQueriesContext(connection) as with_one:
@@ -192,5 +192,5 @@ def test_a_page_costs_the_same_however_many_died_of_it(operator: Client):
     assert len(with_many) == len(with_one) <= 12
     assert page.count("tenant-") == 49
     for query in with_many:
-        # what is counted is a bounded part
+        # Every count has a limit.
         assert "count(" not in query["sql"].lower() or "limit 1000::bigint" in query["sql"]

@@ -1,4 +1,4 @@
-"""No stored value is ever markup or a live link, on any page."""
+"""No admin page renders a stored value as markup or as a link."""
 
 from html.parser import HTMLParser
 from typing import Any
@@ -25,7 +25,7 @@ HOSTILE = [
 ]
 
 
-#: Buttons that ask before they do anything.
+#: The actions that have a confirmation page.
 QUESTIONS = {
     f"question of {each}"
     for each in ADDRESSES
@@ -48,7 +48,7 @@ QUESTIONS = {
 
 
 class Markup(HTMLParser):
-    """Collects what a browser would act on."""
+    """Collects a page's elements, attribute names and link targets."""
 
     def __init__(self, page: str) -> None:
         super().__init__()
@@ -57,7 +57,7 @@ class Markup(HTMLParser):
         self.feed(page)
 
     def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
-        if tag != "wbr":  # stands within names
+        if tag != "wbr":  # Inserted into long names to allow line breaks.
             self.elements.append((tag, tuple(name for name, _ in attrs)))
         self.targets += [value or "" for name, value in attrs if name in {"href", "src", "action"}]
 
@@ -157,7 +157,7 @@ def make_hostile_rows(text: str) -> dict[str, Any]:
 
 
 def read_all_pages(browser: Client, text: str) -> dict[str, str]:
-    """Every page about rows that are full of ``text``; the rows are gone afterwards."""
+    """Render every page for rows whose text fields contain ``text``, then roll the rows back."""
     with transaction.atomic():
         rows = make_hostile_rows(text)
         removed = rows.pop("removed")
@@ -184,20 +184,20 @@ def read_all_pages(browser: Client, text: str) -> dict[str, str]:
     return pages
 
 
-def test_hostile_text_adds_no_element_no_attribute_and_no_link(operator: Client):
+def test_malicious_text_adds_no_element_attribute_or_link(operator: Client):
     harmless = {name: Markup(page) for name, page in read_all_pages(operator, "plain words").items()}
 
     for text in HOSTILE:
         for name, page in read_all_pages(operator, text).items():
             markup = Markup(page)
             assert markup.elements == harmless[name].elements, (name, text)
-            # in a query of our own it is a value, and encoded
+            # The text may appear as an encoded value in the query string of an admin link.
             elsewhere = [target.partition("?")[0] for target in markup.targets]
             assert not [each for each in elsewhere if "evil" in each or each.startswith("javascript")], (name, text)
             assert escape(text) in page.replace("<wbr>", ""), (name, text)
 
 
-def test_the_names_are_really_on_the_pages(operator: Client):
+def test_stored_text_appears_escaped_on_every_page(operator: Client):
     """Otherwise the test above would pass on pages that show nothing."""
     rows = make_hostile_rows("<b>shop&co</b>")
     del rows["removed"]
@@ -207,14 +207,14 @@ def test_the_names_are_really_on_the_pages(operator: Client):
         assert "&lt;b&gt;shop&amp;co&lt;/b&gt;" in operator.get(address_of(model, row)).content.decode(), model
 
 
-def test_a_search_for_markup_is_answered_with_text(operator: Client):
+def test_search_term_is_escaped(operator: Client):
     page = operator.get(list_url("job"), {"q": "<script>alert(1)</script>"}).content.decode()
 
     assert "<script>alert" not in page
     assert "&lt;script&gt;alert" in page
 
 
-def test_control_characters_in_names_do_no_harm(operator: Client):
+def test_page_renders_with_control_characters_in_a_name(operator: Client):
     worker = factories.WorkerFactory(name="\x1b[31m\u202egnp\u202c\x7f")
 
     assert operator.get(address_of("worker", worker)).status_code == 200

@@ -1,4 +1,4 @@
-"""The pages of a run group touch a bounded number of rows, however many members it has: live, ended and uncounted."""
+"""The pages of a run group read a bounded number of rows, however many members and pending deltas it has."""
 
 import re
 
@@ -51,12 +51,12 @@ DELTAS = "insert into pgbroker.run_group_delta (run_group_id, completed) select 
 
 @pytest.fixture(autouse=True)
 def without_declared_names():
-    """In place of the one that empties the small tables: the crowd refers to them."""
+    """Override the fixture that deletes queues and job types, because the jobs refer to them."""
 
 
 @pytest.fixture(scope="module", params=[1_000_000])
 def crowd(request, django_db_setup, django_db_blocker):
-    """A group with so many members that wait, as many that have ended, and as many ends that are not folded."""
+    """A run group with ``request.param`` each of waiting members, finished members and unaggregated deltas."""
     count = request.param
     with django_db_blocker.unblock():
         empty_broker_tables()
@@ -64,7 +64,7 @@ def crowd(request, django_db_setup, django_db_blocker):
         factories.RunGroupFactory.create_batch(150)
         rows = Rows(open_gateway("default", "test crowd", **PATIENT))
         queue, job_type = rows.queue(), rows.job_type()
-        # what came later is of no group: by the key alone a page would go through all of it
+        # The newer jobs have no group, so a query that used only the primary key would scan them all.
         for run_group, first in ((group.pk, 10_000_000), (None, 20_000_000)):
             rows.run(MEMBERS, queue, job_type, run_group, count)
             rows.run(ENDED, first, queue, job_type, run_group, count)
@@ -79,12 +79,12 @@ def crowd(request, django_db_setup, django_db_blocker):
 
 
 def _bare(query):
-    """Without the savepoint around it."""
+    """Strip the savepoint statements around a query."""
     return re.sub(r"^savepoint \w+; |; release savepoint \w+$", "", query)
 
 
 def look(browser, address, most_rows, most_queries):
-    """Open a page; none of its queries touches more rows than that."""
+    """Request a page and check the number of queries and the rows that each of them reads."""
     with CaptureQueriesContext(connection) as captured:
         page = browser.get(address)
     assert page.status_code == 200
@@ -97,23 +97,23 @@ def look(browser, address, most_rows, most_queries):
     return page.content.decode()
 
 
-def test_the_list_touches_a_page_of_groups(crowd, operator):
+def test_group_list_reads_one_page_of_rows(crowd, operator):
     look(operator, list_url("rungroup"), MOST_UNFOLDED + 4 * PAGE, 9)
 
 
-def test_the_page_of_the_group_touches_bounded_parts_and_says_so(crowd, operator):
+def test_group_page_reads_bounded_rows_and_shows_the_limit(crowd, operator):
     page = look(operator, detail_url("rungroup", crowd.pk), 4 * MAX_EDGES, 26)
 
     assert f"{MOST_COUNTED:,}" in page
 
 
-def test_the_page_of_a_job_that_all_wait_for_touches_a_page_of_edges(crowd, operator):
+def test_job_with_many_dependents_reads_one_page_of_edges(crowd, operator):
     page = look(operator, detail_url("job", Job.objects.order_by("pk").first().pk), 10 * PAGE, 20)
 
     assert page == Mentions(50)
 
 
 @pytest.mark.parametrize("model", ["job", "archivedjob", "deadletter"])
-def test_the_members_of_a_group_are_paged_by_its_index(crowd, operator, model):
+def test_group_members_are_paged_with_the_group_index(crowd, operator, model):
     look(operator, f"{list_url(model)}?run_group={crowd.pk}", 6 * PAGE, 11)
     assert RunGroup.objects.get(pk=crowd.pk).member_count > 0

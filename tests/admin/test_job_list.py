@@ -215,7 +215,7 @@ def test_previews_are_bounded_and_escaped(operator):
     assert "payloads/1" not in response.text
 
 
-def test_a_number_is_an_id_first(operator):
+def test_numeric_search_matches_the_job_id_first(operator):
     old = ArchivedJobFactory(finished_at=ago(days=80))
     other = JobFactory(payload__arguments={"order_id": old.pk})
 
@@ -347,7 +347,7 @@ def test_paging_lists_each_match_once(operator, short_scans, monkeypatch):
 
 
 @pytest.mark.parametrize("params", [{"q": "rare=1"}, {"state": 11}, {"state": 11, "before": 10**9}])
-def test_an_incomplete_page_says_so_and_continues(operator, short_scans, params):
+def test_incomplete_page_links_to_a_deeper_scan(operator, short_scans, params):
     rare = ArchivedJobFactory(state=JobState.CANCELLED, arguments={"rare": 1}, finished_at=ago(days=2))
     newer = ArchivedJobFactory.create_batch(9)
 

@@ -1,4 +1,4 @@
-"""Lists of jobs touch a page of rows, however many run groups, names, workers and errors the jobs have."""
+"""Job lists read one page of rows, however many run groups, names, workers and errors there are."""
 
 import pytest
 from django.db import connection
@@ -12,7 +12,7 @@ from tests.fixtures.statistics import STATISTICS
 
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
-#: The older half of the jobs is of one group and died of one error: by the key alone a page goes through the newer.
+#: The older half of the jobs shares one group and one error. A scan by primary key would read the newer half first.
 FILL = """
 insert into pgbroker.run_group (tenant_id, name) select 1, 'group ' || n from generate_series(1, 2000) as n;
 
@@ -54,7 +54,7 @@ select 1, case when id % 2 = 0 then run_group_id end, 'job ' || id, id from pgbr
 
 @pytest.fixture(autouse=True)
 def without_declared_names():
-    """In place of the one that empties the small tables: the jobs refer to them."""
+    """Override the fixture that deletes queues and job types, because the jobs refer to them."""
 
 
 @pytest.fixture(scope="module", params=["analysed", "drained"])
@@ -76,7 +76,7 @@ LISTS = [
     *[("deadletter", chosen) for chosen in ("", "run_group=1", "fingerprint=0000000000000001")],
 ]
 
-#: Retention drops their partitions: these are never drained and filled again.
+#: Retention drops the partitions of these tables, so they are never drained and refilled.
 HISTORY = [("archivedjob", ""), ("archivedjob", "run_group=1"), ("execution", "")]
 
 
@@ -85,7 +85,7 @@ HISTORY = [("archivedjob", ""), ("archivedjob", "run_group=1"), ("execution", ""
     [*[("analysed", *each) for each in LISTS + HISTORY], *[("drained", *each) for each in LISTS]],
     indirect=["jobs"],
 )
-def test_a_list_its_next_page_and_the_way_back_touch_a_page_of_rows(jobs, operator, model, chosen):
+def test_first_next_and_previous_pages_read_one_page_of_rows(jobs, operator, model, chosen):
     first = look(operator, f"{list_url(model)}?{chosen}", A_PAGE).context["cl"]
     second = look(operator, list_url(model) + first.older_query, A_PAGE).context["cl"]
     back = look(operator, list_url(model) + second.newer_query, A_PAGE).context["cl"]
@@ -93,11 +93,11 @@ def test_a_list_its_next_page_and_the_way_back_touch_a_page_of_rows(jobs, operat
     assert back.result_list == first.result_list
 
 
-def test_a_queue_without_blocked_jobs_costs_no_more_than_a_window(jobs, operator, monkeypatch):
+def test_queue_without_blocked_jobs_reads_at_most_one_window(jobs, operator, monkeypatch):
     monkeypatch.setattr(KeysetChangeList, "window_rows", WINDOW)
     look(operator, f"{list_url('job')}?state=3&queue=2", WINDOW + A_PAGE)
 
 
 @pytest.mark.parametrize(("model", "key"), [("job", 19_990), ("archivedjob", 119_990), ("errorgroup", 1)])
-def test_a_page_touches_what_it_shows(jobs, operator, model, key):
+def test_detail_page_reads_a_bounded_number_of_rows(jobs, operator, model, key):
     look(operator, detail_url(model, key), A_PAGE)

@@ -56,14 +56,14 @@ def test_every_traceback_is_escaped_and_needs_permission(operator, staff_with):
         ("deadletter", "discard", "archivedjob"),
     ],
 )
-def test_an_action_and_the_old_url_lead_to_the_job(operator, before, action, after):
+def test_action_and_old_url_redirect_to_the_jobs_current_page(operator, before, action, after):
     job = factories.JobFactory() if before == "job" else factories.ArchivedJobFactory(dead=True)
     response = operator.post(f"{list_url(before)}{job.pk}/{action}/", {"confirmed": "1", "reason": "test"})
 
     assert response.url == operator.get(detail_url(before, job.pk)).url == detail_url(after, job.pk)
 
 
-def test_an_action_leads_to_the_list_if_the_user_cannot_view_the_job_any_more(staff_with):
+def test_action_redirects_to_the_list_if_the_job_is_no_longer_viewable(staff_with):
     url = f"{list_url('deadletter')}{factories.ArchivedJobFactory(dead=True).pk}/retry/"
 
     assert staff_with("view_deadletter", "retry_job").post(url).url == list_url("deadletter")

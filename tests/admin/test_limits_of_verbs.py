@@ -1,4 +1,4 @@
-"""What a verb in the admin must never do: reach rows of other lists or all rows by accident, act unasked."""
+"""Admin actions never affect unintended rows and never run without confirmation."""
 
 import re
 from collections.abc import Callable, Iterator
@@ -24,7 +24,7 @@ ENQUEUE = f"{list_url('job')}enqueue/"
 
 @pytest.fixture
 def sweeps() -> Iterator[None]:
-    """A job type without any required argument."""
+    """Register a job type that has no required arguments."""
 
     @job("shop.sweep")
     def sweep(days: int = 30, dry: bool = True, note: str | None = None, words: tuple[str, ...] = ("a",)) -> None: ...
@@ -34,7 +34,7 @@ def sweeps() -> Iterator[None]:
 
 
 @pytest.mark.usefixtures("sweeps")
-def test_to_choose_a_job_type_enqueues_nothing_and_opens_a_clean_form(operator: Client):
+def test_choosing_a_job_type_opens_an_unbound_form_and_enqueues_nothing(operator: Client):
     factories.QueueFactory(name="default")
     first = operator.post(ENQUEUE).content.decode()
     assert 'name="job_type"' in first
@@ -59,7 +59,7 @@ def test_to_choose_a_job_type_enqueues_nothing_and_opens_a_clean_form(operator: 
     }
 
 
-def test_an_action_reaches_no_row_of_another_list(staff_with: Callable[..., Client]):
+def test_bulk_action_ignores_rows_of_another_list(staff_with: Callable[..., Client]):
     live = factories.JobFactory(scheduled=True)
     dead = factories.ArchivedJobFactory(dead=True)
     browser = staff_with("view_deadletter", "retry_job")
@@ -74,7 +74,7 @@ def test_an_action_reaches_no_row_of_another_list(staff_with: Callable[..., Clie
     assert [entry.target["jobs"] for entry in AuditEntry.objects.all()] == [[dead.pk]]
 
 
-def test_a_number_beyond_all_rows_is_an_answer_in_words(operator: Client):
+def test_huge_id_does_not_cause_a_server_error(operator: Client):
     page = operator.get(f"{list_url('job')}{'9' * 4_500}/change/", follow=True)
     assert page.status_code == 200
     factories.JobFactory()
@@ -92,7 +92,7 @@ def test_a_number_beyond_all_rows_is_an_answer_in_words(operator: Client):
         ("?queue=999", "999"),
     ],
 )
-def test_all_that_match_is_refused_where_no_filter_says_what_matches(operator: Client, query: str, words: str):
+def test_action_on_all_matches_requires_a_valid_filter(operator: Client, query: str, words: str):
     factories.JobFactory()
     for sent in ({}, {"confirmed": "1", "reason": "x"}):
         page = operator.post(f"{list_url('job')}cancel/{query}", sent, follow=True)
@@ -103,14 +103,14 @@ def test_all_that_match_is_refused_where_no_filter_says_what_matches(operator: C
     assert not ArchivedJob.objects.exists()
 
 
-def test_nothing_is_asked_where_nothing_matches(operator: Client):
+def test_confirmation_is_skipped_when_nothing_matches(operator: Client):
     queue = factories.QueueFactory(name="mail")
     page = operator.post(f"{list_url('job')}cancel/?queue={queue.pk}", follow=True)
     assert levels_of(page) == ["warning"]
     assert page.redirect_chain == [(f"{list_url('job')}?queue={queue.pk}", 302)]
 
 
-def test_the_button_that_confirms_says_what_it_does(operator: Client):
+def test_confirm_button_names_the_action_and_its_target(operator: Client):
     jobs = factories.JobFactory.create_batch(2, queue=factories.QueueFactory(name="mail"))
 
     def answer(page: Any) -> str:
@@ -123,7 +123,7 @@ def test_the_button_that_confirms_says_what_it_does(operator: Client):
     assert long.name not in answer(operator.post(verb_url("queue", long, "purge")))
 
 
-def test_a_purge_says_how_many_were_pending_and_when(operator: Client):
+def test_purge_confirmation_shows_the_sampled_pending_count(operator: Client):
     queue = factories.QueueFactory(name="mail")
     unknown = operator.post(verb_url("queue", queue, "purge")).context["choice"].remark
     assert unknown
@@ -133,14 +133,14 @@ def test_a_purge_says_how_many_were_pending_and_when(operator: Client):
     assert 1_234 in numbers_in(operator.post(verb_url("queue", queue, "purge")).context["choice"].remark)
 
 
-def test_a_time_that_has_passed_is_refused_at_its_field(operator: Client):
+def test_past_time_is_a_field_error(operator: Client):
     waiting = factories.JobFactory()
     page = operator.post(verb_url("job", waiting, "postpone"), {"confirmed": "1", "run_at": "2020-01-01T00:00"})
     assert list(page.context["form"].errors) == ["run_at"]
     assert not page.context["form"].has_error("run_at", "invalid")
 
 
-def test_a_retry_of_all_that_match_counts_only_what_was_tried(operator: Client):
+def test_retry_of_all_matches_counts_only_attempted_jobs(operator: Client):
     mail = factories.QueueFactory(name="mail")
     factories.JobFactory(queue=mail, scheduled=True)
     factories.JobFactory(queue=mail, scheduled=True, attempt=1)
@@ -148,7 +148,7 @@ def test_a_retry_of_all_that_match_counts_only_what_was_tried(operator: Client):
     assert numbers_in(asked.context["title"]) == [1]
 
 
-def test_a_drain_warns_where_a_stop_alarms_and_both_stand_apart(operator: Client):
+def test_drain_and_stop_buttons_have_warning_styles_and_are_set_apart(operator: Client):
     worker = factories.WorkerFactory()
     page = operator.get(f"{list_url('worker')}{worker.pk}/change/").content.decode()
     tones = dict(re.findall(r'action="[^"]*/(drain|stop)/.*?class="pgb-button pgb-(\w+)"', page, re.S))

@@ -1,7 +1,7 @@
-"""The lists of schedules, occurrences, run groups and errors touch a bounded number of rows, whatever is chosen.
+"""The lists of schedules, occurrences, run groups and errors read a bounded number of rows with any filter.
 
-They do so with statistics that were taken while the tables were empty too. Without any PostgreSQL goes by the size of
-the files, which is as good as the truth.
+This also holds with statistics that were collected while the tables were empty. Missing statistics aren't tested,
+because PostgreSQL then estimates from the file sizes, which is accurate enough.
 """
 
 import json
@@ -19,18 +19,18 @@ from tests.messages import Mentions
 pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures("without_autovacuum")]
 
 PAGE = 100
-#: As small a part of the tables as the real one is of large ones.
+#: Scaled down so that it covers as small a share of these tables as the real window does of large ones.
 WINDOW = 2_000
-#: A page of rows, with what they link to.
+#: One page of rows plus the rows that they link to.
 A_PAGE = 5 * PAGE
-#: These are short, whatever else there is.
+#: These tables are always small.
 SHORT = {"tenant", "queue", "job_type"}
 
 STANDINGS = [f"state={standing}" for standing in ("removed", "disabled", "failing", "late", "ended", "enabled")]
 SWITCHES = ["unsealed", "overdue", "top"]
 DECISIONS = ["dead", "muted", "quarantined"]
 
-#: What each screen offers, beside the whole list.
+#: The filters and searches that each list offers.
 OFFERS = {
     "schedule": [
         *STANDINGS, "owner=code", "owner=people", "tenant=7", "job_type=shop.work_3", "job_type=shop.none",
@@ -53,7 +53,7 @@ OFFERS = {
 
 @pytest.fixture(autouse=True)
 def without_declared_names():
-    """In place of the one that empties the small tables: the work refers to them."""
+    """Override the fixture that deletes queues and job types, because the data set refers to them."""
 
 
 @pytest.fixture(autouse=True)
@@ -68,7 +68,7 @@ def work(request, django_db_setup, django_db_blocker):
 
 
 def look(browser, address, most_rows):
-    """Open a page; none of its queries touches more rows than that, or counts."""
+    """Request a page and check that none of its queries reads more than the given number of rows."""
     with CaptureQueriesContext(connection) as captured:
         page = browser.get(address)
     assert page.status_code == 200
@@ -81,12 +81,12 @@ def look(browser, address, most_rows):
 
 
 def most_scanned(query):
-    """The bound for the queries behind the job list's tabs, which test_job_search_at_size.py checks more closely."""
+    """Return the limit for the queries behind the job list's tabs, which test_job_search_at_size.py covers."""
     return 40_000 if "AS scanned" in query or "tablesample" in query else None
 
 
 def count_rows(query):
-    """How many rows its scans touch, those of short tables aside."""
+    """Return the number of rows that the query scans, excluding the small tables."""
     with connection.cursor() as cursor:
         cursor.execute(f"explain (analyze, timing off, format json) {query}")
         [(plan,)] = cursor.fetchall()
@@ -102,7 +102,7 @@ def _rows_of(node):
 
 
 @pytest.mark.parametrize("model", OFFERS)
-def test_a_list_its_next_page_and_the_way_back_touch_a_page_of_rows(work, operator, model):
+def test_first_next_and_previous_pages_read_one_page_of_rows(work, operator, model):
     first = look(operator, list_url(model), A_PAGE)
     assert len(first.context["cl"].result_list) == PAGE
     second = look(operator, list_url(model) + first.context["cl"].older_query, A_PAGE)
@@ -112,14 +112,14 @@ def test_a_list_its_next_page_and_the_way_back_touch_a_page_of_rows(work, operat
 
 
 @pytest.mark.parametrize(("model", "chosen"), [(model, chosen) for model in OFFERS for chosen in OFFERS[model]])
-def test_whatever_is_chosen_touches_no_more_than_a_window(work, operator, model, chosen):
+def test_every_filter_reads_at_most_one_window(work, operator, model, chosen):
     first = look(operator, f"{list_url(model)}?{chosen}", WINDOW + A_PAGE).context["cl"]
     if first.older_query is not None:
         second = look(operator, list_url(model) + first.older_query, WINDOW + A_PAGE).context["cl"]
         look(operator, list_url(model) + second.newer_query, WINDOW + A_PAGE)
 
 
-def test_the_occurrences_of_one_schedule_need_no_window(work, operator):
+def test_occurrences_of_one_schedule_need_no_window(work, operator):
     for address in (f"?schedule={BUSY}", f"?schedule={BUSY}&before=1", "?schedule=7"):
         look(operator, list_url("schedulerun") + address, A_PAGE)
 
@@ -128,15 +128,15 @@ def test_the_occurrences_of_one_schedule_need_no_window(work, operator):
     ("model", "key"),
     [("schedule", 7), ("schedulerun", 5), ("rungroup", 1), ("rungroup", 9), ("errorgroup", 1), ("errorgroup", 9)],
 )
-def test_a_page_touches_what_it_shows(work, operator, model, key):
+def test_detail_page_reads_a_bounded_number_of_rows(work, operator, model, key):
     look(operator, detail_url(model, key), A_PAGE)
 
 
-def test_the_page_of_a_busy_schedule_touches_what_its_strip_of_days_may(work, operator, monkeypatch):
-    # far fewer than it has: up to a small multiple, the planner may as well read them all and sort
+def test_calendar_of_a_busy_schedule_reads_a_bounded_number_of_rows(work, operator, monkeypatch):
+    # Use a limit far below the number of occurrences. Otherwise the planner may read and sort them all.
     for module in ("operations.schedules.schedule_history", "presenters.schedules"):
         monkeypatch.setattr(f"django_pgbroker.{module}.MOST_IN_STRIP", PAGE)
-    # each occurrence, and its job live and archived
+    # The page reads each occurrence and looks up its job in the live and the archive table.
     page = look(operator, detail_url("schedule", BUSY), 2 * PAGE + A_PAGE)
 
     assert page.content.decode() == Mentions(f"{PAGE} occurrences")

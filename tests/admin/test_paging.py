@@ -1,4 +1,4 @@
-"""Lists page by key: nothing twice, nothing missed, no count, the same number of queries whatever the size."""
+"""Keyset pagination: no repeated or missing rows, no counts, and a constant number of queries."""
 
 import re
 from collections.abc import Callable
@@ -47,7 +47,7 @@ def follow(browser: Client, model: str, response: Any, direction: str) -> Any:
 
 
 def walk(browser: Client, model: str, query: str = "") -> list[int]:
-    """All ids that the links to older rows lead to."""
+    """Follow the links to older rows and return all IDs."""
     response = browser.get(list_url(model) + query)
     seen = ids_on(response)
     for _ in range(50):
@@ -58,7 +58,7 @@ def walk(browser: Client, model: str, query: str = "") -> list[int]:
     raise AssertionError("the links to older rows never end")
 
 
-def test_the_links_lead_through_all_rows_once_and_newest_first(operator: Client):
+def test_paging_lists_every_row_once_newest_first(operator: Client):
     archive(2 * PER_PAGE + 30)
 
     seen = walk(operator, "archivedjob")
@@ -66,7 +66,7 @@ def test_the_links_lead_through_all_rows_once_and_newest_first(operator: Client)
     assert seen == sorted(ArchivedJob.objects.values_list("pk", flat=True), reverse=True)
 
 
-def test_rows_that_arrive_meanwhile_move_no_row_to_another_page(operator: Client):
+def test_new_rows_do_not_shift_pages(operator: Client):
     archive(3 * PER_PAGE)
     first = operator.get(list_url("archivedjob"))
     expected_second = [pk - PER_PAGE for pk in ids_on(first)]
@@ -77,7 +77,7 @@ def test_rows_that_arrive_meanwhile_move_no_row_to_another_page(operator: Client
     assert ids_on(second) == expected_second
 
 
-def test_going_back_shows_the_rows_that_were_there(operator: Client):
+def test_paging_back_shows_the_same_rows(operator: Client):
     archive(3 * PER_PAGE)
     first = operator.get(list_url("archivedjob"))
     second = follow(operator, "archivedjob", first, "older")
@@ -111,7 +111,7 @@ def test_executions_of_one_job_are_split_between_pages_without_loss(operator: Cl
 @pytest.mark.parametrize(
     "query", ["?before=x", "?after=-1", "?before=1-2", "?before=", "?before=²", "?queue=x", "?state=-1"]
 )
-def test_a_mangled_address_leads_back_to_the_list(operator: Client, query: str):
+def test_invalid_query_string_redirects_to_the_list(operator: Client, query: str):
     archive(3)
 
     response = operator.get(list_url("archivedjob") + query, follow=True)
@@ -121,7 +121,7 @@ def test_a_mangled_address_leads_back_to_the_list(operator: Client, query: str):
 
 
 @pytest.mark.parametrize("query", ["?p=2", "?all=", "?o=2.-1", "?_facets=True", f"?before={10**30}"])
-def test_parameters_of_ordinary_lists_change_nothing(operator: Client, query: str):
+def test_standard_changelist_parameters_are_ignored(operator: Client, query: str):
     archive(3)
 
     assert ids_on(operator.get(list_url("archivedjob") + query)) == ids_on(operator.get(list_url("archivedjob")))
@@ -130,7 +130,7 @@ def test_parameters_of_ordinary_lists_change_nothing(operator: Client, query: st
 @pytest.mark.parametrize(
     "lookup", ["error_message__contains=x", "id__gt=1", "queue__name=x", "job_type__name__regex=x"]
 )
-def test_filters_that_no_screen_offers_are_refused(operator: Client, lookup: str):
+def test_unsupported_lookups_are_rejected(operator: Client, lookup: str):
     assert operator.get(f"{list_url('archivedjob')}?{lookup}").status_code == 400
 
 
@@ -146,7 +146,7 @@ def test_a_new_filter_starts_at_the_newest_rows(operator: Client):
     assert 'name="before"' not in page
 
 
-def test_filters_find_their_rows(operator: Client):
+def test_filters_select_matching_rows(operator: Client):
     mail = factories.QueueFactory(name="mail")
     archive(5)
     archive(3, queue=mail)
@@ -158,7 +158,7 @@ def test_filters_find_their_rows(operator: Client):
     assert walk(operator, "archivedjob", f"?queue={mail.pk}&state={JobState.DEAD.value}") == []
 
 
-def test_a_rare_value_is_found_behind_the_window_of_rows_looked_at(operator: Client, monkeypatch: pytest.MonkeyPatch):
+def test_paging_finds_rare_values_beyond_the_scan_window(operator: Client, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(KeysetChangeList, "window_rows", 50)
     mail = factories.QueueFactory(name="mail")
     archive(1, queue=mail)
@@ -184,7 +184,7 @@ def test_a_rare_value_is_found_behind_the_window_of_rows_looked_at(operator: Cli
     assert back.context["cl"].newer_query is None
 
 
-def test_a_window_on_executions_splits_no_job(operator: Client, monkeypatch: pytest.MonkeyPatch):
+def test_scan_window_loses_no_executions_of_a_job(operator: Client, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(KeysetChangeList, "window_rows", 5)
     worker, queue, job_type = factories.WorkerFactory(), factories.QueueFactory(), factories.JobTypeFactory()
     for n in range(30):
@@ -193,7 +193,7 @@ def test_a_window_on_executions_splits_no_job(operator: Client, monkeypatch: pyt
     assert walk(operator, "execution", f"?queue={queue.pk}") == list(range(30, 0, -1))
 
 
-def test_search_finds_one_job_by_its_number(operator: Client):
+def test_search_finds_a_job_by_id(operator: Client):
     archive(5)
     wanted = ids_on(operator.get(list_url("archivedjob")))[2]
 
@@ -204,7 +204,7 @@ def test_search_finds_one_job_by_its_number(operator: Client):
 
 
 @pytest.mark.drill
-def test_search_uses_the_key_of_the_table(operator: Client):
+def test_search_uses_the_primary_key_index(operator: Client):
     forget_statistics()
     archive(5)
 
@@ -256,7 +256,7 @@ BY_QUEUE = [(model, "queue") for model in ("job", "archivedjob", "deadletter", "
         ("schedule", "enabled"),
     ],
 )
-def test_a_full_list_costs_as_many_queries_as_one_of_5_and_counts_nothing(operator: Client, model: str, parameter: str):
+def test_query_count_is_constant_and_counts_are_bounded(operator: Client, model: str, parameter: str):
     values = {"": "", "queue": f"?queue={factories.QueueFactory().pk}", "stopped": "?stopped=0", "actor": "?actor=ada"}
     values |= {"dead": "?dead=1", "unsealed": "?unsealed=0", "enabled": "?state=enabled"}
     query = values[parameter]
@@ -277,11 +277,11 @@ def test_a_full_list_costs_as_many_queries_as_one_of_5_and_counts_nothing(operat
         assert "count(" not in query_text or any(
             each in query_text for each in ("as awaited_jobs", "as all_parked", "from sample", "as scanned")
         )
-        # one of nothing only keeps the planner from joining otherwise
+        # OFFSET 0 is allowed because it only constrains the planner's choice of joins.
         assert " offset " not in query_text.replace(" offset 0\n", "").replace(" offset 0)", ")")
 
 
-def test_lists_do_not_read_what_they_do_not_show(operator: Client):
+def test_lists_do_not_select_undisplayed_columns(operator: Client):
     archive(2, state=JobState.DEAD)
     factories.ExecutionFactory(failed=True)
 
@@ -295,7 +295,7 @@ def test_lists_do_not_read_what_they_do_not_show(operator: Client):
     assert '"finished_at"' in text
 
 
-def test_empty_screens_say_what_emptiness_means(operator: Client):
+def test_empty_lists_show_an_explanation(operator: Client):
     for model in ("deadletter", "queue", "worker"):
         response = operator.get(list_url(model))
         note = response.context["cl"].model_admin.empty_note
@@ -303,7 +303,7 @@ def test_empty_screens_say_what_emptiness_means(operator: Client):
         assert escape(str(note)) in response.content.decode()
 
 
-def test_live_rows_are_listed_by_their_own_key(operator: Client):
+def test_live_jobs_are_ordered_by_primary_key(operator: Client):
     factories.JobFactory.create_batch(3)
     factories.JobFactory(running=True)
 
@@ -312,7 +312,7 @@ def test_live_rows_are_listed_by_their_own_key(operator: Client):
     assert Execution.objects.count() == 0
 
 
-def test_the_audit_log_is_searched_by_the_job_that_something_was_done_to(operator: Client):
+def test_audit_log_is_searchable_by_job_id(operator: Client):
     factories.AuditEntryFactory.create_batch(2, target={"jobs": [5]})
     wanted = factories.AuditEntryFactory(target={"jobs": [1, 7, 9], "filter": {"queue": "mail"}})
 

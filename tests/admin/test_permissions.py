@@ -1,4 +1,4 @@
-"""Who may see the screens, and that nobody can change anything through them."""
+"""View permissions for the admin pages, and that Django's add, change and delete views are disabled."""
 
 from collections.abc import Callable
 
@@ -13,12 +13,12 @@ pytestmark = pytest.mark.django_db
 
 
 def rows_of(model: str) -> list[dict[str, object]]:
-    """Everything stored for ``model``, to be compared with later."""
+    """Return a snapshot of all rows of ``model``."""
     return list(apps.get_model("django_pgbroker", model).objects.order_by("pk").values())
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_strangers_are_sent_to_the_login(client: Client, model: str):
+def test_anonymous_users_are_redirected_to_login(client: Client, model: str):
     address = address_of(model, make_row(model))
 
     for url in (list_url(model), address):
@@ -28,7 +28,7 @@ def test_strangers_are_sent_to_the_login(client: Client, model: str):
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_staff_without_the_view_permission_see_nothing(staff_with: Callable[..., Client], model: str):
+def test_staff_without_view_permission_get_403(staff_with: Callable[..., Client], model: str):
     other = "view_worker" if model != "worker" else "view_queue"
     browser = staff_with(other)
     address = address_of(model, make_row(model))
@@ -38,7 +38,7 @@ def test_staff_without_the_view_permission_see_nothing(staff_with: Callable[...,
 
 
 @pytest.mark.parametrize("model", MODELS)
-def test_the_view_permission_of_a_model_opens_its_list_and_its_details(staff_with: Callable[..., Client], model: str):
+def test_view_permission_grants_list_and_detail_pages(staff_with: Callable[..., Client], model: str):
     browser = staff_with(f"view_{model}")
     address = address_of(model, make_row(model))
 
@@ -51,14 +51,14 @@ def test_the_view_permission_of_a_model_opens_its_list_and_its_details(staff_wit
 
 @pytest.mark.extended
 @pytest.mark.parametrize("model", MODELS)
-def test_holders_of_every_permission_of_a_model_still_change_nothing(staff_with: Callable[..., Client], model: str):
+def test_model_permissions_do_not_allow_direct_writes(staff_with: Callable[..., Client], model: str):
     browser = staff_with(*[f"{verb}_{model}" for verb in ("view", "add", "change", "delete")])
     refuse_all_writing(browser, model)
 
 
 @pytest.mark.extended(except_ids=["job", "schedule"])
 @pytest.mark.parametrize("model", MODELS)
-def test_a_superuser_changes_nothing_either(operator: Client, model: str):
+def test_superuser_cannot_write_directly(operator: Client, model: str):
     refuse_all_writing(operator, model)
 
 
@@ -72,7 +72,7 @@ def refuse_all_writing(browser: Client, model: str) -> None:
     assert browser.get(reverse(f"admin:django_pgbroker_{model}_add")).status_code == 403
     assert browser.post(reverse(f"admin:django_pgbroker_{model}_add"), forged).status_code == 403
     delete = address.replace("/change/", "/delete/")
-    # the address of Django's own page is that of the verb, which asks first
+    # For schedules, Django's delete URL is the URL of the delete action, which asks for confirmation.
     is_verb = model == "schedule"
     assert browser.get(delete).status_code == (405 if is_verb else 403)
     assert browser.post(delete, {"post": "yes"}).status_code in ({200, 403} if is_verb else {403})
@@ -83,7 +83,7 @@ def refuse_all_writing(browser: Client, model: str) -> None:
     assert before, "the comparison saw a row"
 
 
-def test_pages_offer_no_way_to_write(operator: Client):
+def test_detail_page_has_no_edit_controls(operator: Client):
     job = make_row("job")
 
     page = operator.get(address_of("job", job)).content.decode()
@@ -92,7 +92,7 @@ def test_pages_offer_no_way_to_write(operator: Client):
         assert control not in page.partition('id="content-main"')[2]
 
 
-def test_a_job_page_hides_executions_from_those_who_may_not_see_them(staff_with: Callable[..., Client]):
+def test_job_page_hides_executions_without_view_permission(staff_with: Callable[..., Client]):
     execution = make_row("execution")
     job = make_row("archivedjob")
     type(execution).objects.filter(pk=execution.pk).update(job_id=job.pk)

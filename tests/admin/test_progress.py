@@ -1,4 +1,4 @@
-"""How far a job is, and what it remembers, on the screens."""
+"""Job progress and saved steps in the admin."""
 
 import re
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.django_db
 
 
 def read(browser: Client, url: str) -> str:
-    """The text that a reader sees, and the values of the bars."""
+    """Return the page's visible text, followed by the values of its progress bars."""
     page = browser.get(url).content.decode()
     bars = re.findall(r'<progress max="100" value="([\d.]+)"', page)
     text = " ".join(re.sub(r"<[^>]*>", " ", page).split())
@@ -32,7 +32,7 @@ def test_a_running_job_shows_bar_percent_counts_stage_and_age(operator: Client):
     assert re.search(r"61 %\D+1,234,567\D+2,000,000\D+load rows\D+\d{4}-\S+ \S+ UTC", page)
 
 
-def test_without_a_total_there_is_no_bar_but_the_count(operator: Client):
+def test_progress_without_a_total_shows_a_count_but_no_bar(operator: Client):
     progress = factories.JobProgressFactory(done=12.5, total=None, stage=None)
 
     for url in (address_of("job", progress.job), list_url("job")):
@@ -41,7 +41,7 @@ def test_without_a_total_there_is_no_bar_but_the_count(operator: Client):
         assert page.endswith("bars ")
 
 
-def test_a_job_that_tells_nothing_has_no_progress_section(operator: Client):
+def test_job_without_progress_has_no_progress_section(operator: Client):
     job = factories.JobFactory(running=True)
     without = sections_of(operator, address_of("job", job))
 
@@ -64,7 +64,7 @@ def test_the_list_shows_percent_and_stage_beside_each_job(operator: Client):
     assert page.endswith("bars 100.0,33.3")
 
 
-def test_the_list_costs_as_many_queries_for_many_jobs_as_for_one(operator: Client):
+def test_list_query_count_is_independent_of_the_number_of_jobs(operator: Client):
     counts = []
     for more in (1, 30):
         factories.JobProgressFactory.create_batch(more)
@@ -75,7 +75,7 @@ def test_the_list_costs_as_many_queries_for_many_jobs_as_for_one(operator: Clien
     assert counts[0] == counts[1]
 
 
-def test_a_job_shows_the_steps_that_are_done_and_its_cursor(operator: Client):
+def test_job_shows_its_completed_steps_and_cursor(operator: Client):
     job = factories.JobProgressFactory().job
     factories.JobStepFactory(job_id=job.pk, name="download", result={"file": "a.csv"})
     factories.JobStepFactory(job_id=job.pk, name="long", result="x" * 500)
@@ -91,7 +91,7 @@ def test_a_job_shows_the_steps_that_are_done_and_its_cursor(operator: Client):
     assert "other job" not in page
 
 
-def test_many_steps_are_cut_and_the_page_says_so(operator: Client):
+def test_long_step_list_is_truncated_with_a_note(operator: Client):
     job = factories.JobProgressFactory().job
     factories.JobStepFactory.create_batch(60, job_id=job.pk)
 
@@ -118,14 +118,14 @@ def test_a_finished_job_shows_its_last_progress(operator: Client, state, progres
     assert shown in read(operator, address_of("archivedjob", job))
 
 
-def test_a_dead_letter_shows_what_it_would_go_on_from(operator: Client):
+def test_dead_letter_shows_its_completed_steps(operator: Client):
     dead = factories.ArchivedJobFactory(dead=True)
     factories.JobStepFactory(job_id=dead.pk, name="download")
 
     assert "download" in read(operator, address_of("deadletter", dead))
 
 
-def test_the_list_has_no_column_of_progress_where_no_job_tells_any(operator: Client):
+def test_progress_column_is_hidden_when_no_job_reports_progress(operator: Client):
     job = factories.JobFactory(running=True)
     assert "column-progress_bar" not in operator.get(list_url("job")).content.decode()
     factories.JobProgressFactory(job=job, done=1)

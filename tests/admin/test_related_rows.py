@@ -105,7 +105,7 @@ def test_a_schedule_shows_its_runs_first(operator, staff_with):
     assert "pgb-dead" not in read(client, url) + read(client, list_url("schedule"))
 
 
-def test_only_a_backfill_reaches_back_before_a_schedule_existed():
+def test_history_predates_the_schedule_only_after_a_backfill():
     midnight = timezone.now().replace(hour=0, minute=0, second=0, microsecond=0)
     definition = {"job": "shop.send_receipt", "cron": "0 0 * * *", "tz": "UTC"}
     schedule = factories.ScheduleFactory(definition=definition, created_at=midnight - timedelta(hours=1))

@@ -1,4 +1,4 @@
-"""The screen of run groups, and dependencies on the pages of jobs: what waits for what, and what is done about it."""
+"""The admin pages and actions of run groups, and dependencies on job pages."""
 
 import re
 from datetime import timedelta
@@ -32,7 +32,7 @@ def read(browser: Client, address: str) -> str:
 
 
 def words(page: str) -> str:
-    """The text of a page, in one line."""
+    """Return the text of a page on one line."""
     return " ".join(re.sub(r"<[^>]+>", " ", page).split())
 
 
@@ -48,7 +48,7 @@ def ids_on(browser: Client, address: str) -> list[int]:
     return [row.pk for row in browser.get(address).context["cl"].result_list]
 
 
-def test_the_list_tells_how_far_each_is_to_the_latest_commit(operator: Client, group):
+def test_list_progress_includes_unaggregated_deltas(operator: Client, group):
     RunGroupDelta.objects.create(run_group=group, completed=1)
     late = timezone.now() - timedelta(minutes=1)
     factories.RunGroupFactory(name="hourly", unsealed=True, seal_by=late, culprit_id=4711)
@@ -133,7 +133,7 @@ def test_a_large_group_costs_as_many_queries_as_a_small_one(operator: Client, gr
     assert fill(25) == fill(90) <= 24
 
 
-def test_lists_of_jobs_are_filtered_by_group_without_a_window(operator: Client, group):
+def test_job_lists_filter_by_group_without_a_scan_window(operator: Client, group):
     mine = factories.JobFactory(run_group=group)
     factories.JobFactory()
     ended = factories.ArchivedJobFactory(run_group=group)
@@ -151,7 +151,7 @@ def test_lists_of_jobs_are_filtered_by_group_without_a_window(operator: Client, 
 
 
 @pytest.mark.parametrize("query", ["run_group={}", "run_group={}&state=0"])
-def test_all_that_match_never_means_more_than_a_group(operator: Client, group, query):
+def test_action_on_all_matches_rejects_the_run_group_filter(operator: Client, group, query):
     factories.JobFactory(run_group=group)
     stranger = factories.JobFactory()
     address = f"{list_url('job')}cancel/?{query.format(group.pk)}"
@@ -164,7 +164,7 @@ def test_all_that_match_never_means_more_than_a_group(operator: Client, group, q
     assert "pgb-menu" not in read(operator, f"{list_url('job')}?{query.format(group.pk)}")
 
 
-def test_the_page_of_a_job_has_what_it_waits_for_and_what_waits_for_it(operator: Client, group):
+def test_job_page_shows_dependencies_and_dependents(operator: Client, group):
     parent = factories.JobFactory(job_type=factories.JobTypeFactory(name="shop.extract"))
     job, child = blocked(run_group=group), blocked()
     factories.JobNameFactory(job_id=job.pk, run_group=group, name="load")
@@ -191,7 +191,7 @@ def test_the_page_of_a_job_has_what_it_waits_for_and_what_waits_for_it(operator:
     assert detail_url("rungroup", group.pk) in page
 
 
-def test_a_cancelled_job_leads_to_its_culprit(operator: Client):
+def test_cancelled_job_links_to_its_root_cause(operator: Client):
     job = factories.ArchivedJobFactory(
         state=JobState.CANCELLED, culprit_id=11, reason="job 11 (shop.pay) is dead", run_group_id=None
     )
@@ -214,7 +214,7 @@ def test_a_blocked_job_has_a_button_to_release_it(operator: Client):
     assert f"{job.pk}/release/" in read(operator, detail_url("job", job.pk))
 
 
-def test_a_group_is_cancelled_with_a_reason_and_the_message_says_how_many(operator: Client, group):
+def test_cancel_reports_the_number_of_cancelled_members(operator: Client, group):
     jobs = factories.JobFactory.create_batch(2, run_group=group)
     address = detail_url("rungroup", group.pk).replace("change/", "cancel/")
 
@@ -228,7 +228,7 @@ def test_a_group_is_cancelled_with_a_reason_and_the_message_says_how_many(operat
     assert "run_group.cancel" in read(operator, detail_url("rungroup", group.pk))
 
 
-def test_a_group_that_is_only_sealed_by_a_cancel_says_so(operator: Client):
+def test_cancel_that_only_seals_the_group_reports_success(operator: Client):
     group = factories.RunGroupFactory(name="daily", unsealed=True)
     address = detail_url("rungroup", group.pk).replace("change/", "cancel/")
 
@@ -237,7 +237,7 @@ def test_a_group_that_is_only_sealed_by_a_cancel_says_so(operator: Client):
     assert mentions(notices_in(page, "success"), "daily")
 
 
-def test_failed_members_are_redriven_and_buttons_stand_where_they_make_sense(operator: Client):
+def test_redrive_and_seal_work_and_buttons_follow_the_group_state(operator: Client):
     group = factories.RunGroupFactory(name="daily", unsealed=True, failed_count=1, member_count=1)
     factories.ArchivedJobFactory(run_group=group, dead=True)
     page = detail_url("rungroup", group.pk)
@@ -253,7 +253,7 @@ def test_failed_members_are_redriven_and_buttons_stand_where_they_make_sense(ope
         assert page.replace("change/", f"{verb}/") not in read(operator, page)
 
 
-def test_who_may_not_see_jobs_sees_none_on_the_page_of_a_group(staff_with, group):
+def test_group_page_hides_jobs_without_view_permission(staff_with, group):
     job = factories.JobFactory(run_group=group)
 
     page = read(staff_with("view_rungroup"), detail_url("rungroup", group.pk))
@@ -262,7 +262,7 @@ def test_who_may_not_see_jobs_sees_none_on_the_page_of_a_group(staff_with, group
     assert detail_url("job", job.pk) not in page
 
 
-def test_a_rare_state_is_looked_for_in_a_window(operator: Client, monkeypatch: pytest.MonkeyPatch):
+def test_state_filter_scans_a_bounded_window(operator: Client, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(KeysetChangeList, "window_rows", 3)
     factories.RunGroupFactory(state=GroupState.FAILED)
     factories.RunGroupFactory.create_batch(5)
@@ -273,7 +273,7 @@ def test_a_rare_state_is_looked_for_in_a_window(operator: Client, monkeypatch: p
     assert response.context["cl"].older_query
 
 
-def test_groups_are_searched_by_a_part_of_their_name_and_by_level(operator: Client, group):
+def test_groups_are_found_by_partial_name_and_nesting_level(operator: Client, group):
     inner = factories.RunGroupFactory(name="Monthly-2030", parent=group)
     address = list_url("rungroup")
 
@@ -285,7 +285,7 @@ def test_groups_are_searched_by_a_part_of_their_name_and_by_level(operator: Clie
     assert "pgb-empty" in read(operator, f"{address}?q=nowhere")
 
 
-def test_a_number_finds_the_group_of_this_id_and_those_of_this_name(operator: Client, group):
+def test_numeric_search_matches_both_id_and_name(operator: Client, group):
     named = [factories.RunGroupFactory(name=str(group.pk), tenant=factories.TenantFactory(name=name)) for name in "ab"]
     address = list_url("rungroup")
 
@@ -294,7 +294,7 @@ def test_a_number_finds_the_group_of_this_id_and_those_of_this_name(operator: Cl
     assert ids_on(operator, f"{address}?q=99999999") == []
 
 
-def test_a_name_made_of_an_id_is_short_and_whole_in_its_title(operator: Client):
+def test_generated_name_is_shortened_with_a_full_tooltip(operator: Client):
     name = "chain:0b9d5e2c-7b0e-4a57-9d33-0a6f2f9f1a11"
     factories.RunGroupFactory(name=name, member_count=1, failed_count=1, state=GroupState.FAILED)
 

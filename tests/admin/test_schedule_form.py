@@ -1,4 +1,4 @@
-"""The form of a schedule: its preview, mistakes at their fields, what is stored, and edits that meet."""
+"""The schedule form: preview, validation, saving and concurrent edits."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -15,7 +15,7 @@ from tests.messages import mentions
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts")]
 
 
-def test_what_the_form_says_is_stored_and_audited_in_the_name_of_the_user(operator: Client):
+def test_form_saves_the_schedule_and_audits_the_user(operator: Client):
     page = send(operator, tz="Europe/Berlin", cron="0 7 * * mon-fri", jitter="5 min", overlap="skip", queue="")
 
     assert "created." in page.content.decode()
@@ -34,7 +34,7 @@ def test_what_the_form_says_is_stored_and_audited_in_the_name_of_the_user(operat
     assert (entry.actor, entry.action, entry.source, entry.reason) == ("root", "schedule.create", "ui", "asked for")
 
 
-def test_a_preview_shows_the_next_ten_instants_and_stores_nothing(operator: Client):
+def test_preview_shows_the_next_ten_runs_and_saves_nothing(operator: Client):
     page = send(operator, button="preview", tz="Europe/Berlin", cron="30 2 * * *").content.decode()
 
     shown = page.partition('id="preview"')[2]
@@ -45,7 +45,7 @@ def test_a_preview_shows_the_next_ten_instants_and_stores_nothing(operator: Clie
     assert not AuditEntry.objects.exists()
 
 
-def test_a_preview_says_what_the_clock_does(operator: Client):
+def test_preview_explains_daylight_saving_changes(operator: Client):
     changes = {"cron": "30 2 25-31 3 *", "tz": "Europe/Berlin", "start": "2090-03-01", "end": "2099-01-01"}
     page = send(operator, button="preview", **changes).content.decode()
     assert any(mentions(cell, "02:30", "03:00") for cell in page.partition('id="preview"')[2].split("<td>")[1:])
@@ -90,7 +90,7 @@ def test_a_preview_says_what_the_clock_does(operator: Client):
         ({"name": "\x1b"}, "name", "name"),
     ],
 )  # fmt: skip
-def test_a_mistake_is_said_at_its_field_and_nothing_is_stored(
+def test_invalid_input_is_a_field_error_and_saves_nothing(
     operator: Client, changes: dict[str, str], field: str, words: str
 ):
     wrong = wrong_fields(send(operator, **changes))
@@ -101,13 +101,13 @@ def test_a_mistake_is_said_at_its_field_and_nothing_is_stored(
     assert not AuditEntry.objects.exists()
 
 
-def test_a_name_that_is_taken_is_said_at_its_field(operator: Client):
+def test_duplicate_name_is_a_field_error(operator: Client):
     make()
     assert "already" in wrong_fields(send(operator))["name"][0]
     assert Schedule.objects.count() == 1
 
 
-def test_a_run_group_is_stored_and_drawn(operator: Client):
+def test_run_group_schedule_is_saved_and_displayed(operator: Client):
     page = send(operator, job="", arguments="", run_group=GROUP).content.decode()
 
     assert Schedule.objects.get().definition["run_group"]["jobs"]["mail"]["depends_on"] == ["load"]
@@ -115,12 +115,12 @@ def test_a_run_group_is_stored_and_drawn(operator: Client):
     assert "2 jobs" in text_of(operator, list_url("schedule"))
 
 
-def test_a_time_is_by_the_clock_of_the_zone(operator: Client):
+def test_times_are_interpreted_in_the_schedules_time_zone(operator: Client):
     send(operator, cron="", at="2099-07-01 07:00", tz="America/New_York")
     assert Schedule.objects.get().next_run_at == datetime(2099, 7, 1, 11, tzinfo=UTC)
 
 
-def test_an_edit_begins_with_what_is_stored_and_sending_it_back_changes_nothing(operator: Client):
+def test_resubmitting_the_prefilled_edit_form_changes_nothing(operator: Client):
     words = {
         "cron": None, "every": timedelta(hours=30), "anchor": datetime(2026, 10, 25, 1, 30, 0, 5, tzinfo=UTC),
         "end": datetime(2099, 1, 1, tzinfo=UTC), "misfire": "catch_up", "grace": 90, "catch_up_count": 3,
@@ -141,7 +141,7 @@ def test_an_edit_begins_with_what_is_stored_and_sending_it_back_changes_nothing(
     assert Schedule.objects.get().definition == schedule.definition
 
 
-def test_an_edit_is_refused_when_somebody_else_was_first(operator: Client):
+def test_edit_is_rejected_after_a_concurrent_change(operator: Client):
     schedule = make()
     seen = dict(operator.post(f"{list_url('schedule')}{schedule.pk}/edit/").context["hidden"])
     Schedule.objects.update(definition=schedule.definition | {"cron": "5 5 * * *"})
@@ -153,7 +153,7 @@ def test_an_edit_is_refused_when_somebody_else_was_first(operator: Client):
     assert Schedule.objects.get().definition["cron"] == "5 5 * * *"
 
 
-def test_one_that_code_declares_is_not_edited_but_may_be_disabled(operator: Client):
+def test_schedule_declared_in_code_can_be_disabled_but_not_edited(operator: Client):
     schedule = factories.ScheduleFactory(owner="shop")
     page = text_of(operator, detail_url("schedule", schedule.pk))
     assert "(shop)" in page
@@ -167,7 +167,7 @@ def test_one_that_code_declares_is_not_edited_but_may_be_disabled(operator: Clie
     assert Schedule.objects.get().definition == schedule.definition
 
 
-def test_a_definition_that_cannot_be_read_any_more_has_a_page_and_can_be_mended(operator: Client):
+def test_invalid_stored_definition_can_be_viewed_and_fixed(operator: Client):
     schedule = make()
     Schedule.objects.update(definition=schedule.definition | {"tz": "Europe/Atlantis"})
 

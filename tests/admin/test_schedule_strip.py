@@ -1,4 +1,4 @@
-"""The calendar of a schedule says which days it shows."""
+"""The date labels of a schedule's calendar."""
 
 import re
 from datetime import UTC, datetime

@@ -1,4 +1,4 @@
-"""The screens of schedules and occurrences: lists, pages, verbs that are audited, who may do what."""
+"""The admin pages of schedules and occurrences: lists, details, actions and permissions."""
 
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
@@ -18,7 +18,7 @@ from tests.messages import mentions, numbers_in
 pytestmark = [pytest.mark.django_db, pytest.mark.usefixtures("receipts"), pytest.mark.slow, pytest.mark.oldest]
 
 
-def test_one_is_disabled_with_a_reason_enabled_run_and_deleted(operator: Client):
+def test_disable_enable_run_now_and_delete_are_audited(operator: Client):
     schedule = make()
     assert "This field is required." in act(operator, schedule, "disable")
     page = act(operator, schedule, "disable", reason="the shop is shut")
@@ -41,7 +41,7 @@ def test_one_is_disabled_with_a_reason_enabled_run_and_deleted(operator: Client)
     assert {(each.actor, each.source) for each in entries} == {("root", "ui")}
 
 
-def test_a_selection_is_disabled_each_by_itself(operator: Client):
+def test_bulk_disable_reports_each_schedule_separately(operator: Client):
     one, two, other = make("one"), make("two"), make("other")
     Schedule.objects.filter(pk=two.pk).update(is_enabled=False)
     chosen = {"action": "disable", "index": "0", "_selected_action": [one.pk, two.pk]}
@@ -58,7 +58,7 @@ def test_a_selection_is_disabled_each_by_itself(operator: Client):
     assert list(Schedule.objects.filter(is_enabled=True)) == [other]
 
 
-def test_what_refuses_one_of_a_selection_stops_no_other(operator: Client):
+def test_refusal_for_one_selected_schedule_does_not_stop_the_others(operator: Client):
     one = make("one", overlap="skip")
     two = make("two")
     act(operator, one, "run_now")
@@ -71,7 +71,7 @@ def test_what_refuses_one_of_a_selection_stops_no_other(operator: Client):
     assert ScheduleRun.objects.filter(schedule=two).count() == 1
 
 
-def test_a_backfill_is_looked_at_first_and_then_made(operator: Client):
+def test_backfill_can_be_previewed_before_it_runs(operator: Client):
     schedule = make()
     given = {"first": "2026-03-28 00:00", "last": "2026-03-31 00:00", "reason": "lost"}
     address = f"{list_url('schedule')}{schedule.pk}/backfill/"
@@ -106,7 +106,7 @@ def test_a_range_that_cannot_be_backfilled_is_refused(operator: Client, first: s
     assert not ScheduleRun.objects.exists()
 
 
-def test_the_page_tells_what_came_of_the_last_occurrences(operator: Client):
+def test_page_shows_the_outcomes_of_recent_occurrences(operator: Client):
     schedule = make()
     day = datetime.now(UTC).replace(hour=6, minute=0, second=0, microsecond=0) - timedelta(days=3)
     dead = factories.ArchivedJobFactory(dead=True)
@@ -129,7 +129,7 @@ def test_the_page_tells_what_came_of_the_last_occurrences(operator: Client):
     assert ">skipped</span>" in text_of(operator, list_url("schedule"))
 
 
-def test_a_late_and_a_failing_one_say_so_and_why(operator: Client):
+def test_late_and_failing_schedules_are_flagged_with_a_reason(operator: Client):
     late, failing = make("late one"), make("failing one")
     Schedule.objects.filter(pk=late.pk).update(next_run_at=late.created_at - timedelta(hours=2))
     Schedule.objects.filter(pk=failing.pk).update(failures=3, failed_at=late.created_at, failure="no queue 'x'")
@@ -144,7 +144,7 @@ def test_a_late_and_a_failing_one_say_so_and_why(operator: Client):
         assert other.name not in listed
 
 
-def test_what_says_the_same_twice_is_shown_once(operator: Client):
+def test_redundant_job_name_and_utc_column_are_omitted(operator: Client):
     every_hour = {"cron": None, "every": 3600, "tz": "UTC"}
     make("shop.send_receipt", **every_hour)
     listed = text_of(operator, list_url("schedule"))
@@ -159,7 +159,7 @@ def test_what_says_the_same_twice_is_shown_once(operator: Client):
     assert ">UTC</th>" in text_of(operator, detail_url("schedule", berlin.pk))
 
 
-def test_the_search_takes_the_beginning_of_a_name_or_a_number(operator: Client):
+def test_search_matches_a_name_prefix_or_an_id(operator: Client):
     one, two = make("nightly report"), make("weekly nightly")
 
     def listed(query: str) -> list[Any]:
@@ -170,7 +170,7 @@ def test_the_search_takes_the_beginning_of_a_name_or_a_number(operator: Client):
     assert listed("\x00") == [two.pk, one.pk]
 
 
-def test_the_page_of_a_job_leads_to_its_schedule(operator: Client):
+def test_job_page_links_to_its_schedule(operator: Client):
     schedule = make()
     act(operator, schedule, "run_now")
     page = text_of(operator, detail_url("job", Job.objects.get().pk))
@@ -180,10 +180,10 @@ def test_the_page_of_a_job_leads_to_its_schedule(operator: Client):
     assert detail_url("schedule", schedule.pk) not in text_of(operator, detail_url("job", other.pk))
 
 
-def test_the_occurrences_of_one_schedule_are_paged_by_their_instants(operator: Client):
+def test_occurrences_of_one_schedule_are_paged_by_scheduled_time(operator: Client):
     schedule, other = make("one"), make("other")
     start = datetime(2026, 1, 1, tzinfo=UTC)
-    # later ones were noted first, as by a backfill
+    # Insert the later occurrences first, as happens with a backfill.
     for hours in range(250, 0, -1):
         factories.ScheduleRunFactory(schedule=schedule, scheduled_for=start + timedelta(hours=hours))
     factories.ScheduleRunFactory(schedule=other)
@@ -207,7 +207,7 @@ def test_the_occurrences_of_a_deleted_schedule_are_listed_until_they_are_pruned(
     assert operator.get(detail_url("schedulerun", run.pk)).status_code == 200
 
 
-def test_the_types_of_jobs_are_offered_and_any_may_be_asked_for(operator: Client):
+def test_job_type_filter_accepts_types_that_it_does_not_list(operator: Client):
     schedule, _ = make(), factories.JobTypeFactory(name="shop.other")
     rare = factories.ScheduleFactory(definition={**schedule.definition, "job": "shop.rare"})
 
@@ -218,7 +218,7 @@ def test_the_types_of_jobs_are_offered_and_any_may_be_asked_for(operator: Client
     assert [row.pk for row in found.context["cl"].result_list] == [rare.pk]
 
 
-def test_who_may_only_look_gets_no_button_and_no_form(staff_with: Callable[..., Client]):
+def test_view_only_user_gets_no_buttons_or_forms(staff_with: Callable[..., Client]):
     schedule = make()
     browser = staff_with("view_schedule")
 
@@ -230,7 +230,7 @@ def test_who_may_only_look_gets_no_button_and_no_form(staff_with: Callable[..., 
     assert Schedule.objects.count() == 1
 
 
-def test_a_page_of_schedules_costs_the_same_for_a_thousand(operator: Client):
+def test_list_query_count_is_bounded_with_a_thousand_schedules(operator: Client):
     def queries() -> int:
         with CaptureQueriesContext(connection) as captured:
             assert operator.get(list_url("schedule")).status_code == 200
@@ -246,5 +246,5 @@ def test_a_page_of_schedules_costs_the_same_for_a_thousand(operator: Client):
         for row in made[-150:]
         for n, factories_id in enumerate((1, 2, 3))
     )
-    # and the outcomes of the page
+    # The two extra queries load the outcomes for the page.
     assert queries() <= few + 2

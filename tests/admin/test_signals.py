@@ -1,4 +1,4 @@
-"""The screen of signals: one is sent once, by a form, and its page tells what it carries."""
+"""The admin pages of signals, and the form that sends a signal."""
 
 import pytest
 from django.test import Client
@@ -23,7 +23,7 @@ def send(browser: Client, **changes: str) -> str:
     return browser.post(f"{list_url('signal')}send/", SENT | changes, follow=True).content.decode()
 
 
-def test_a_signal_that_is_sent_lets_jobs_go_on(operator: Client, tenant):
+def test_sending_a_signal_unblocks_waiting_jobs(operator: Client, tenant):
     job = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
     factories.JobDependencyFactory(job_id=job.pk, signal="approved", tenant=tenant)
 
@@ -37,7 +37,7 @@ def test_a_signal_that_is_sent_lets_jobs_go_on(operator: Client, tenant):
     assert (signal.sent_by, AuditEntry.objects.get().action) == ("root", "signal.send")
 
 
-def test_one_that_was_sent_stays_as_it_was(operator: Client, tenant):
+def test_signal_cannot_be_sent_twice(operator: Client, tenant):
     send(operator)
 
     refused = send(operator, payload="")
@@ -46,7 +46,7 @@ def test_one_that_was_sent_stays_as_it_was(operator: Client, tenant):
     assert Signal.objects.get().payload == {"by": "finance"}
 
 
-def test_what_cannot_be_sent_is_said_at_its_field(operator: Client, tenant):
+def test_invalid_input_is_a_field_error(operator: Client, tenant):
     tenants = Tenant.objects.count()
     for field, value in (("payload", "{"), ("tenant", "acme"), ("name", "")):
         page = operator.post(f"{list_url('signal')}send/", SENT | {field: value})
@@ -55,7 +55,7 @@ def test_what_cannot_be_sent_is_said_at_its_field(operator: Client, tenant):
     assert Tenant.objects.count() == tenants
 
 
-def test_the_list_shows_awaited_signals_with_a_button_that_asks_with_the_name_filled_in(operator: Client, tenant):
+def test_awaited_signal_has_a_button_that_prefills_the_form(operator: Client, tenant):
     job = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
     factories.JobDependencyFactory(job_id=job.pk, signal="paid & <packed>", tenant=tenant)
     address = f"{list_url('signal')}send/?name=paid+%26+%3Cpacked%3E&amp;tenant=default"
@@ -69,7 +69,7 @@ def test_the_list_shows_awaited_signals_with_a_button_that_asks_with_the_name_fi
     assert not Signal.objects.exists()
 
 
-def test_who_may_not_send_is_offered_no_button(client: Client, tenant):
+def test_send_button_is_hidden_without_permission(client: Client, tenant):
     job = factories.JobFactory(state=JobState.BLOCKED, unmet=1)
     factories.JobDependencyFactory(job_id=job.pk, signal="paid", tenant=tenant)
     user = make_user("ada", "view_job", "view_signal")

@@ -78,7 +78,7 @@ def test_maintenance_reorders_when_the_only_queue_is_paused(operator, queue, gat
     assert job.wait(60) == {"reordered": 0}
 
 
-def test_the_job_comes_back_for_locked_rows(operator, queue, gateway, start, monkeypatch):
+def test_reorder_job_snoozes_when_rows_are_locked(operator, queue, gateway, start, monkeypatch):
     monkeypatch.setattr(reordering, "_PATIENCE_SECONDS", (0,))
     with gateway.connection.transaction():
         gateway.connection.execute("select from pgbroker.job limit 1 for update")
@@ -107,7 +107,7 @@ def test_a_large_release_continues_in_the_background(operator, queue, start, is_
 
 
 @pytest.mark.parametrize(("model", "action"), [("queue", "pause"), ("queue", "set"), ("job", "cancel")])
-def test_an_action_gives_up_on_a_locked_row(operator, gateway, monkeypatch, model, action):
+def test_action_times_out_on_a_locked_row(operator, gateway, monkeypatch, model, action):
     monkeypatch.setattr(databases, "_REQUEST_LOCK_TIMEOUT_MILLISECONDS", 50)
     monkeypatch.setattr("django_pgbroker.operations.job_batch._LOCK_TIMEOUT_MILLISECONDS", 50)
     job = factories.JobFactory()

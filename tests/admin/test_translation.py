@@ -118,7 +118,7 @@ def test_every_state_has_a_translatable_label():
     assert labels <= _LABELS.keys()
 
 
-def test_every_screen_also_has_an_admin_name():
+def test_every_screen_class_has_an_admin_alias():
     for name in admin.__all__:
         assert getattr(admin, name.replace("Screen", "Admin")) is getattr(admin, name)
 

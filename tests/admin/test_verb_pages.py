@@ -1,4 +1,4 @@
-"""What the buttons, the questions and the messages say, and that nothing reaches a row but by a verb."""
+"""The buttons, confirmation pages and result messages of admin actions."""
 
 import re
 from collections.abc import Callable
@@ -42,7 +42,7 @@ def act_on(browser: Client, model: str, rows: list[Any], action: str, **values: 
     return browser.post(list_url(model), sent, follow=True)
 
 
-def test_a_cancel_asks_for_a_reason_and_then_ends_the_job(operator: Client):
+def test_cancel_requires_a_reason_and_archives_the_job(operator: Client):
     job = factories.JobFactory(queue=factories.QueueFactory(name="mail"))
 
     asked = operator.post(verb_url("job", job, "cancel"))
@@ -56,7 +56,7 @@ def test_a_cancel_asks_for_a_reason_and_then_ends_the_job(operator: Client):
     assert mentions(ArchivedJob.objects.get().reason, "root", "ordered twice")
 
 
-def test_a_running_job_is_said_to_be_asked_to_end(operator: Client):
+def test_cancelling_a_running_job_reports_the_request(operator: Client):
     job = factories.JobFactory(running=True)
     done = operator.post(verb_url("job", job, "cancel"), {"confirmed": "1", "reason": "stuck"}, follow=True)
     assert levels_of(done) == ["success"]
@@ -64,7 +64,7 @@ def test_a_running_job_is_said_to_be_asked_to_end(operator: Client):
     assert "root: stuck" in done.content.decode()
 
 
-def test_a_job_tells_on_its_page_who_did_what_to_it(operator: Client, staff_with: Callable[..., Client]):
+def test_job_page_shows_its_audit_history(operator: Client, staff_with: Callable[..., Client]):
     job = factories.JobFactory(scheduled=True)
     values = {"confirmed": "1", "priority": "9", "reason": "vip <b>"}
     operator.post(verb_url("job", job, "set_priority"), values)
@@ -77,7 +77,7 @@ def test_a_job_tells_on_its_page_who_did_what_to_it(operator: Client, staff_with
     assert "job.set_priority" not in staff_with("view_job").get(detail_url("job", job.pk)).content.decode()
 
 
-def test_raw_columns_sent_along_are_ignored(operator: Client):
+def test_extra_post_fields_cannot_change_columns(operator: Client):
     job = factories.JobFactory(running=True)
     forged = {"state": "10", "lease_token": "0", "attempt": "-1", "tenant": "9", "job_type": "other", "worker_id": ""}
     values = {"confirmed": "1", "reason": "x", **forged}
@@ -89,7 +89,7 @@ def test_raw_columns_sent_along_are_ignored(operator: Client):
     assert set(changed) == {"cancel_requested_at", "cancel_requested_by", "cancel_reason"}
 
 
-def test_a_verb_that_the_state_does_not_allow_is_refused_in_words(operator: Client):
+def test_action_in_the_wrong_state_shows_a_warning(operator: Client):
     job = factories.JobFactory(running=True)
     page = operator.post(verb_url("job", job, "run_now"), follow=True)
     [message] = messages_of(page)
@@ -110,13 +110,13 @@ def test_buttons_follow_the_state(operator: Client):
     assert buttons(state=JobState.PARKED) == waiting | {"release"}
 
 
-def test_a_job_that_ended_meanwhile_is_shown_where_it_is(operator: Client):
+def test_action_on_a_finished_job_redirects_to_the_archive(operator: Client):
     archived = factories.ArchivedJobFactory()
     page = operator.post(verb_url("job", archived, "cancel"), {"confirmed": "1", "reason": "x"}, follow=True)
     assert page.redirect_chain[-1][0] == detail_url("archivedjob", archived.pk)
 
 
-def test_a_redriven_dead_letter_leaves_its_list(operator: Client):
+def test_redrive_redirects_to_the_live_job(operator: Client):
     dead = factories.ArchivedJobFactory(dead=True)
     page = operator.post(verb_url("deadletter", dead, "redrive"), {"confirmed": "1"}, follow=True)
     assert page.redirect_chain == [(detail_url("job", dead.pk), 302)]
@@ -124,7 +124,7 @@ def test_a_redriven_dead_letter_leaves_its_list(operator: Client):
     assert Job.objects.get().pk == dead.pk
 
 
-def test_a_selection_is_named_and_counted_before_it_is_taken(operator: Client):
+def test_bulk_confirmation_lists_and_counts_the_selection(operator: Client):
     mail = factories.QueueFactory(name="mail")
     jobs = factories.JobFactory.create_batch(3, queue=mail)
 
@@ -139,7 +139,7 @@ def test_a_selection_is_named_and_counted_before_it_is_taken(operator: Client):
     assert not Job.objects.exists()
 
 
-def test_a_selection_of_one_needs_no_question_where_nothing_is_asked_for(operator: Client):
+def test_single_selection_skips_confirmation_if_no_input_is_needed(operator: Client):
     one, two = factories.JobFactory.create_batch(2, scheduled=True)
     assert len(messages_of(act_on(operator, "job", [one], "run_now"))) == 1
     asked = act_on(operator, "job", [one, two], "run_now")
@@ -147,26 +147,26 @@ def test_a_selection_of_one_needs_no_question_where_nothing_is_asked_for(operato
     assert {job.state for job in Job.objects.all()} == {JobState.PENDING, JobState.SCHEDULED}
 
 
-def test_what_could_not_be_done_to_a_selection_is_told_job_by_job(operator: Client):
+def test_bulk_action_reports_refused_jobs_individually(operator: Client):
     scheduled, running = factories.JobFactory(scheduled=True), factories.JobFactory(running=True)
     done, refused = messages_of(act_on(operator, "job", [scheduled, running], "run_now", confirmed="1"))
     assert detail_url("job", scheduled.pk) in done
     assert numbers_in(refused)[:2] == [1, running.pk]
 
 
-def test_a_long_selection_is_named_in_part(operator: Client):
+def test_long_selection_is_truncated(operator: Client):
     page = act_on(operator, "job", factories.JobFactory.create_batch(13), "cancel").content.decode()
     assert "and 3 more" in page
 
 
-def test_an_empty_selection_is_a_hint(operator: Client):
+def test_empty_selection_shows_a_warning(operator: Client):
     factories.JobFactory()
     assert levels_of(act_on(operator, "job", [], "cancel")) == ["warning"]
     forged = {"action": "run_now", "index": "0", "_selected_action": ["x", "-1", "²"]}
     assert operator.post(list_url("job"), forged).status_code == 302
 
 
-def test_all_that_match_the_filters_are_counted_and_taken_and_no_others(operator: Client):
+def test_action_on_all_matches_affects_exactly_the_filtered_jobs(operator: Client):
     mail, other = factories.QueueFactory(name="mail"), factories.QueueFactory(name="other")
     factories.JobFactory.create_batch(3, queue=mail, scheduled=True)
     factories.JobFactory(queue=mail)
@@ -182,7 +182,7 @@ def test_all_that_match_the_filters_are_counted_and_taken_and_no_others(operator
     assert done.redirect_chain == [(f"{list_url('job')}?state={JobState.SCHEDULED.value}&queue={mail.pk}", 302)]
 
 
-def test_more_than_can_be_done_at_once_is_said_so_and_left_to_a_job(operator: Client):
+def test_large_bulk_action_runs_as_a_background_job(operator: Client):
     factories.JobTypeFactory(name="pgbroker.change_jobs")
     archive(2_001, state=JobState.DEAD, error_class="E")
     address = f"{list_url('deadletter')}redrive/"
@@ -201,14 +201,14 @@ def test_more_than_can_be_done_at_once_is_said_so_and_left_to_a_job(operator: Cl
 
 
 @pytest.mark.parametrize("query", ["", "?q=7"])
-def test_a_list_without_filter_offers_nothing_for_all(operator: Client, query: str):
+def test_unfiltered_list_has_no_actions_for_all_matches(operator: Client, query: str):
     job = factories.JobFactory()
     assert "pgb-menu" not in operator.get(list_url("job") + query).content.decode()
     assert "pgb-menu" in operator.get(f"{list_url('job')}?queue={job.queue_id}").content.decode()
 
 
 @pytest.mark.parametrize("query", ["?queue=x", "?queue=99999", "?job_type=99999", "?state=x", "?queue=" + "9" * 30])
-def test_a_mangled_filter_takes_no_job(operator: Client, query: str):
+def test_invalid_filter_affects_no_job(operator: Client, query: str):
     factories.JobFactory(scheduled=True)
     operator.post(f"{list_url('job')}run_now/{query}", {"confirmed": "1"})
     assert Job.objects.get().state == JobState.SCHEDULED
@@ -234,7 +234,7 @@ def test_a_queue_is_paused_until_a_time_and_resumed(operator: Client):
     assert levels_of(again) == ["warning"]
 
 
-def test_a_queues_ageing_is_changed_and_its_jobs_with_it(operator: Client):
+def test_changing_queue_ageing_enqueues_a_reorder_job(operator: Client):
     factories.QueueFactory(name="default")
     factories.JobTypeFactory(name="pgbroker.reorder_queue")
     job = factories.JobFactory(queue=factories.QueueFactory(name="mail"), priority=5)
@@ -245,7 +245,7 @@ def test_a_queues_ageing_is_changed_and_its_jobs_with_it(operator: Client):
     assert detail_url("job", Job.objects.latest("pk").pk) in messages_of(page)[0]
 
 
-def test_orders_reach_a_worker(operator: Client):
+def test_control_commands_are_stored_for_the_worker(operator: Client):
     worker = factories.WorkerFactory(queues={"mail": 1, "reports": 1})
     operator.post(verb_url("worker", worker, "resize"), {"confirmed": "1", "concurrency": "4"})
     operator.post(verb_url("worker", worker, "pause_queue"), {"confirmed": "1", "queue": "mail"})
@@ -261,7 +261,7 @@ def test_orders_reach_a_worker(operator: Client):
     assert "/stop/" in page
 
 
-def test_an_order_to_a_worker_that_has_ended_is_an_error_in_words(operator: Client):
+def test_control_command_for_a_stopped_worker_is_a_form_error(operator: Client):
     worker = factories.WorkerFactory(stopped_at=timezone.now())
     page = operator.post(verb_url("worker", worker, "drain"), {"confirmed": "1"})
     assert page.status_code == 200
@@ -270,7 +270,7 @@ def test_an_order_to_a_worker_that_has_ended_is_an_error_in_words(operator: Clie
 
 
 @pytest.mark.urls("tests.admin.two_sites")
-def test_another_site_has_buttons_of_its_own(client: Client):
+def test_actions_on_a_second_admin_site_use_its_urls(client: Client):
     job = factories.JobFactory(scheduled=True)
     page_of_job = f"/operations/django_pgbroker/job/{job.pk}/change/"
     user = get_user_model().objects.create_user("customer")
@@ -292,7 +292,7 @@ def test_another_site_has_buttons_of_its_own(client: Client):
     assert Job.objects.get().state == JobState.PENDING
 
 
-def test_who_has_to_log_in_first_comes_back_to_the_page_with_the_button(client: Client):
+def test_login_redirects_back_to_the_page_with_the_button(client: Client):
     job = factories.JobFactory()
     one = client.post(verb_url("job", job, "cancel"))
     many = client.post(f"{list_url('job')}cancel/?queue={job.queue_id}")
@@ -307,7 +307,7 @@ def test_who_has_to_log_in_first_comes_back_to_the_page_with_the_button(client: 
     assert many.url.endswith(f"%3Fqueue%3D{job.queue_id}")
 
 
-def test_a_count_that_ended_early_promises_no_more_than_it_saw():
+def test_inexact_count_is_described_as_a_lower_bound():
     chosen = JobFilter(queue="mail")
     for count, shown in ((5, [5]), (0, []), (2_001, [2_000])):
         description = describe_filter(chosen, Matches(count, is_exact=False), "job")
@@ -318,7 +318,7 @@ def test_a_count_that_ended_early_promises_no_more_than_it_saw():
 
 
 class Inline(HTMLParser):
-    """What a strict content security policy would block."""
+    """Collects the inline scripts and styles that a strict content security policy would block."""
 
     def __init__(self, page: str) -> None:
         super().__init__()
@@ -342,13 +342,13 @@ def test_no_page_needs_inline_code_or_styles(operator: Client):
         operator.post(f"{list_url('job')}enqueue/"),
     ]
     for page in pages:
-        # Django's own list without actions has a style, which it marks with the nonce of its policy
+        # Django's own list without actions has an inline style, which it marks with the policy's nonce.
         own = page.content.decode().partition('id="content"')[2]
         assert own
         assert not Inline(own).blocked
 
 
-def test_the_buttons_stay_the_same_however_often_they_are_drawn(operator: Client):
+def test_buttons_are_identical_on_repeated_requests(operator: Client):
     address = detail_url("job", factories.JobFactory().pk)
 
     def buttons() -> list[str]:
@@ -360,7 +360,7 @@ def test_the_buttons_stay_the_same_however_often_they_are_drawn(operator: Client
     assert 'class="pgb-button pgb-danger"' in " ".join(first)
 
 
-def test_a_question_costs_few_queries_and_counts_nothing_but_what_is_bounded(operator: Client):
+def test_confirmation_page_makes_few_queries_and_no_unbounded_count(operator: Client):
     archive(300, state=JobState.DEAD, error_class="E")
     rows = list(ArchivedJob.objects.all()[:100])
     for go in (
@@ -374,17 +374,17 @@ def test_a_question_costs_few_queries_and_counts_nothing_but_what_is_bounded(ope
         assert not [each["sql"] for each in captured if re.search(r"count\(\*\) as|offset", each["sql"], re.IGNORECASE)]
 
 
-def test_acts_that_take_something_away_stand_last_and_look_so(operator: Client):
+def test_destructive_action_is_last_and_styled_as_dangerous(operator: Client):
     page = operator.get(detail_url("job", factories.JobFactory(scheduled=True).pk)).content.decode()
     assert re.findall(r'action="[^"]*/(\w+)/', page.partition('class="pgb-tools"')[2])[-1] == "cancel"
     assert CANCEL_JOB.tone == "danger"
 
 
-def test_every_button_of_an_object_has_an_address_of_its_own():
+def test_action_url_names_are_unique():
     assert len({address.url_name for address in ADDRESSES}) == len(ADDRESSES)
 
 
-def test_the_checks_ask_no_database():
+def test_system_checks_make_no_queries():
     class NoDatabase:
         def __call__(self, execute: Any, sql: str, *_: Any) -> Any:
             raise AssertionError(sql)

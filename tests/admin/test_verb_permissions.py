@@ -1,4 +1,4 @@
-"""Who may reach which verb: every address and every action, found in the screens, for every kind of visitor (B082)."""
+"""Permission checks for every action URL and bulk action in the admin, for each kind of user (B082)."""
 
 from collections.abc import Callable
 from typing import Any
@@ -33,22 +33,22 @@ def receipts(receipts, address):
 
 
 def sent_for(address: Address) -> dict[str, Any]:
-    """What a confirmation sends."""
+    """Return the POST data that confirms the action."""
     return {"confirmed": "1", "reason": "a good one", **VALUES.get(address.verb.name, {})}
 
 
 def filter_for(address: Address, row: Any) -> str:
-    """The filter of a list that leaves this row."""
+    """Return a query string that filters the list to this row."""
     return f"?queue={row.queue_id}" if not address.is_for_one and hasattr(row, "queue_id") else ""
 
 
 def sent_as_action(address: Address, row: Any) -> dict[str, Any]:
-    """What the confirmation of an action on a selection sends."""
+    """Return the POST data that confirms the action for a selected row."""
     name = address.verb.name.partition(".")[2]
     return {"action": name, "index": "0", "_selected_action": [row.pk], **sent_for(address)}
 
 
-def test_every_verb_has_an_address_on_a_screen():
+def test_every_action_has_an_admin_url():
     assert {address.verb for address in ADDRESSES} == set(VERBS) - {SYNC_SCHEDULE, REENCRYPT_JOB}
 
 
@@ -93,7 +93,7 @@ def test_only_a_post_by_staff_with_a_csrf_token_changes_anything(operator: Clien
     ]
 )
 @each_address
-def test_staff_with_all_permissions_but_the_verbs_may_not(staff_with: Callable[..., Client], address: Address):
+def test_other_permissions_do_not_allow_the_action(staff_with: Callable[..., Client], address: Address):
     row = address.make_row()
     others = {verb.permission for verb in VERBS} - {address.verb.permission}
     browser = staff_with(f"view_{address.model}", *others)
@@ -111,7 +111,7 @@ def test_staff_with_all_permissions_but_the_verbs_may_not(staff_with: Callable[.
 
 @each_address
 @pytest.mark.usefixtures("receipts")
-def test_exactly_the_two_permissions_do_it_and_the_audit_names_the_user(
+def test_view_and_action_permissions_suffice_and_the_user_is_audited(
     staff_with: Callable[..., Client], address: Address
 ):
     row = address.make_row()
@@ -130,7 +130,7 @@ def test_exactly_the_two_permissions_do_it_and_the_audit_names_the_user(
 @pytest.mark.extended(except_ids=["job-job.retry-list", "job-job.move-one", "rungroup-run_group.redrive-one"])
 @each_address
 @pytest.mark.usefixtures("receipts")
-def test_a_button_stands_where_the_verb_may_be_done_and_only_there(staff_with: Callable[..., Client], address: Address):
+def test_button_is_shown_only_with_permission(staff_with: Callable[..., Client], address: Address):
     row = address.make_row()
     page = f"{list_url(address.model)}{row.pk}/change/" if address.is_for_one else list_url(address.model)
     target = f'action="{address.of(row)}'
@@ -147,7 +147,7 @@ def test_a_button_stands_where_the_verb_may_be_done_and_only_there(staff_with: C
 
 
 @each_action
-def test_an_action_of_view_only_staff_changes_nothing(staff_with: Callable[..., Client], address: Address):
+def test_bulk_action_by_view_only_staff_changes_nothing(staff_with: Callable[..., Client], address: Address):
     row = address.make_row()
     browser = staff_with(f"view_{address.model}")
     before = list_everything()
@@ -158,7 +158,7 @@ def test_an_action_of_view_only_staff_changes_nothing(staff_with: Callable[..., 
 
 
 @each_action
-def test_an_action_is_done_with_exactly_its_permission(staff_with: Callable[..., Client], address: Address):
+def test_bulk_action_succeeds_with_its_permission(staff_with: Callable[..., Client], address: Address):
     row = address.make_row()
     browser = staff_with(f"view_{address.model}", address.verb.permission)
 
@@ -169,7 +169,7 @@ def test_an_action_is_done_with_exactly_its_permission(staff_with: Callable[...,
 
 
 @each_action
-def test_all_of_a_list_cannot_be_chosen_by_a_forged_post(operator: Client, address: Address):
+def test_forged_select_across_is_ignored(operator: Client, address: Address):
     row, other = address.make_row(), address.make_row()
     sent = sent_as_action(address, row) | {"select_across": "1"}
 

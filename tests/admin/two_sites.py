@@ -1,4 +1,4 @@
-"""The URLs of a project with two admin sites that both have the screens."""
+"""A URLconf with two admin sites that both register django_pgbroker's models."""
 
 from django.contrib import admin
 from django.urls import path

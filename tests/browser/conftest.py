@@ -1,4 +1,4 @@
-"""Debian's Chromium, a live server with a strict policy, and an operator who is logged in."""
+"""Fixtures for Chromium, a live server with a strict content security policy, and a logged-in superuser."""
 
 import os
 import shutil
@@ -15,12 +15,12 @@ from pytest_django.live_server_helper import LiveServer
 
 from tests.browser import policy
 
-#: Set in CI: there a missing browser is a failure.
+#: Set in CI, where a missing browser fails the tests instead of skipping them.
 REQUIRED = "PGBROKER_REQUIRE_BROWSER"
 
 
 def find_program() -> str:
-    """Where Chromium is; where there is none, the test is skipped, or fails if one is required."""
+    """Return the path to Chromium. If it's missing, skip the test, or fail it if a browser is required."""
     for name in ("chromium", "chromium-browser", "google-chrome"):
         if found := shutil.which(name):
             return found
@@ -32,11 +32,11 @@ def find_program() -> str:
 
 @pytest.fixture(scope="module")
 def chromium(site: str) -> Iterator[Browser]:
-    """One browser for the tests of a module: as long as it runs, an event loop does in this thread."""
+    """One browser per module, because Playwright runs an event loop in this thread while the browser is open."""
     program = find_program()
     with pytest.MonkeyPatch.context() as patch, sync_playwright() as playwright:
         patch.setenv("DJANGO_ALLOW_ASYNC_UNSAFE", "1")
-        # the sandbox wants more than containers and root have; every page is ours
+        # Chromium's sandbox doesn't work in containers or as root. The tests open only their own pages.
         browser = playwright.chromium.launch(executable_path=program, args=["--no-sandbox"])
         yield browser
         browser.close()
@@ -44,7 +44,7 @@ def chromium(site: str) -> Iterator[Browser]:
 
 @pytest.fixture(scope="module")
 def site(django_db_setup: None) -> Iterator[str]:
-    """The address of the admin on a live server; it stops before the database is dropped."""
+    """The admin's URL on a live server, which stops before the database is dropped."""
     middleware = ["tests.browser.policy.strict_policy", *settings.MIDDLEWARE]
     with override_settings(MIDDLEWARE=middleware, ALLOWED_HOSTS=["localhost"]):
         server = LiveServer("localhost")
@@ -75,7 +75,7 @@ def theme(request: pytest.FixtureRequest) -> str:
 
 @pytest.fixture
 def page(chromium: Browser, site: str, broker_database: None) -> Iterator[Page]:
-    """An operator's browser. Whatever its console or the policy complains of fails the test."""
+    """A page that is logged in as a superuser. Any console error, dialog or policy violation fails the test."""
     client = Client()
     client.force_login(get_user_model().objects.create_superuser("root"))
     context = chromium.new_context(base_url=site, viewport={"width": 1280, "height": 900})

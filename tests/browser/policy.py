@@ -1,4 +1,4 @@
-"""The policy that the screens must bear: nothing inline, nothing from elsewhere. Middleware of the live server."""
+"""Middleware for the live server. Its content security policy forbids inline and third-party content."""
 
 from collections.abc import Callable
 from typing import Any
@@ -9,7 +9,7 @@ POLICY = "default-src 'self'; form-action 'self'; base-uri 'none'; object-src 'n
 
 
 def strict_policy(get_response: Callable[[HttpRequest], HttpResponse]) -> Callable[[HttpRequest], HttpResponse]:
-    """Send the policy with every page."""
+    """Add the Content-Security-Policy header to every response."""
 
     def answer(request: HttpRequest) -> Any:
         response = get_response(request)

@@ -1,4 +1,4 @@
-"""What fits on a screen: lists on a desk, pages on a phone."""
+"""Admin pages fit desktop and phone viewports."""
 
 from itertools import combinations, pairwise
 from random import Random
@@ -16,7 +16,7 @@ DESK, PHONE = {"width": 1280, "height": 900}, {"width": 390, "height": 844}
 
 
 def width_beyond(page: Page, selector: str) -> int:
-    """How many pixels of it are out of sight."""
+    """Return the element's horizontal overflow in pixels."""
     return int(page.locator(selector).first.evaluate("each => each.scrollWidth - each.clientWidth"))
 
 
@@ -43,7 +43,7 @@ def make_jobs() -> None:
     factories.LimitFactory(name=f"{kind.name}:{{account_id}}", kind=2, maximum=1_000, per_seconds=60, burst=100)
 
 
-def test_a_list_fits_a_desk_with_all_its_columns(page: Page):
+def test_lists_fit_a_desktop_with_all_columns(page: Page):
     make_jobs()
     page.set_viewport_size(DESK)
     for model in (
@@ -62,7 +62,7 @@ def test_a_list_fits_a_desk_with_all_its_columns(page: Page):
         assert width_beyond(page, ".results") == 0, model
 
 
-def test_the_drawing_of_a_deep_workflow_fits_a_phone(page: Page):
+def test_deep_dependency_graph_fits_a_phone(page: Page):
     group = factories.RunGroupFactory(member_count=30)
     kind = factories.JobTypeFactory(name="example_project.reports.tasks.build_monthly_report")
     jobs = [factories.JobFactory(run_group=group, job_type=kind) for _ in range(30)]
@@ -102,7 +102,7 @@ def test_arrows_avoid_nodes_and_the_keyboard_reaches_every_node(page: Page, them
     page.wait_for_url("**/job/*/change/")
 
 
-def test_the_page_of_a_schedule_with_its_calendar_fits_a_phone(page: Page):
+def test_schedule_page_with_calendar_fits_a_phone(page: Page):
     schedule = factories.ScheduleFactory(name="n" * 150)
     factories.ScheduleRunFactory(schedule=schedule)
     page.set_viewport_size(PHONE)
@@ -112,7 +112,7 @@ def test_the_page_of_a_schedule_with_its_calendar_fits_a_phone(page: Page):
     assert width_beyond(page, ".pgb-drawing") == 0
 
 
-def test_a_question_about_a_long_name_fits_a_phone(page: Page):
+def test_confirmation_page_with_a_long_name_fits_a_phone(page: Page):
     queue = factories.QueueFactory(name="q" * 100)
     page.set_viewport_size(PHONE)
     page.goto(f"queue/{queue.pk}/change/")
@@ -123,7 +123,7 @@ def test_a_question_about_a_long_name_fits_a_phone(page: Page):
     assert page.locator(".pgb-main").bounding_box()["height"] >= 44  # type: ignore[index]
 
 
-def test_headings_stand_over_their_cells(page: Page):
+def test_column_headings_align_with_their_cells(page: Page):
     make_jobs()
     page.set_viewport_size(DESK)
     page.goto("job/")

@@ -1,4 +1,4 @@
-"""An operator at work: verbs by clicking, in a real browser under a strict policy, and what the rows say then."""
+"""Admin actions in a real browser under a strict content security policy."""
 
 import re
 from typing import Any
@@ -75,7 +75,7 @@ def test_dead_letters_are_retried_and_redriven(page: Page):
 
 
 @pytest.mark.extended
-def test_a_cancel_needs_its_reason(page: Page):
+def test_cancel_requires_a_reason(page: Page):
     waiting = factories.JobFactory()
     page.goto(f"job/{waiting.pk}/change/")
     press(page, "cancel")
@@ -90,7 +90,7 @@ def test_a_cancel_needs_its_reason(page: Page):
 
 
 @pytest.mark.extended
-def test_going_back_from_a_question_does_nothing(page: Page):
+def test_leaving_the_confirmation_page_changes_nothing(page: Page):
     waiting = factories.JobFactory()
     page.goto(f"job/{waiting.pk}/change/")
     press(page, "cancel")
@@ -101,7 +101,7 @@ def test_going_back_from_a_question_does_nothing(page: Page):
 
 
 @pytest.mark.extended
-def test_a_selection_is_discarded(page: Page):
+def test_selected_dead_letters_are_discarded(page: Page):
     dead = factories.ArchivedJobFactory.create_batch(3, dead=True)
     page.goto("deadletter/")
     for each in dead[:2]:
@@ -117,7 +117,7 @@ def test_a_selection_is_discarded(page: Page):
 
 
 @pytest.mark.extended
-def test_all_that_match_a_filter_are_moved(page: Page):
+def test_all_jobs_matching_a_filter_are_moved(page: Page):
     factories.QueueFactory(name="slow")
     mail = factories.QueueFactory(name="mail")
     factories.JobFactory.create_batch(3, queue=mail)
@@ -144,7 +144,7 @@ def receipts() -> Any:
 
 @pytest.mark.extended
 @pytest.mark.usefixtures("receipts")
-def test_a_job_is_enqueued_by_a_form_that_names_its_mistakes(page: Page):
+def test_enqueue_form_shows_errors_and_then_enqueues(page: Page):
     page.goto("job/")
     press(page, "enqueue")
     field(page, "job_type").select_option("shop.print_receipt")
@@ -165,7 +165,7 @@ def test_a_job_is_enqueued_by_a_form_that_names_its_mistakes(page: Page):
 
 
 @pytest.mark.usefixtures("receipts")
-def test_a_schedule_is_looked_at_before_it_is_created(page: Page):
+def test_schedule_is_previewed_and_then_created(page: Page):
     page.goto("schedule/")
     press(page, "create")
     field(page, "name").fill("receipts")
@@ -178,7 +178,7 @@ def test_a_schedule_is_looked_at_before_it_is_created(page: Page):
     field(page, "cron").fill("30 2 * * *")
     page.locator("details:has([name=expires]) summary").click()
     field(page, "expires").fill("2 h")
-    field(page, "cron").press("Enter")  # previews: nothing is saved by accident
+    field(page, "cron").press("Enter")  # Enter previews, so nothing is saved by accident.
     expect(page.locator("#preview")).to_contain_text("02:30")
     expect(page.locator("#preview")).to_be_in_viewport()
     assert not Schedule.objects.exists()
@@ -190,7 +190,7 @@ def test_a_schedule_is_looked_at_before_it_is_created(page: Page):
 
 @pytest.mark.extended
 @pytest.mark.usefixtures("receipts")
-def test_text_that_looks_like_code_stays_text(page: Page):
+def test_stored_markup_is_displayed_as_text(page: Page):
     dead = factories.ArchivedJobFactory(
         dead=True, job_type=factories.JobTypeFactory(name="shop.print_receipt"), error_message=HOSTILE,
         arguments={"order_id": 7, "express": True, "copies": [], "note": HOSTILE},
