@@ -1,1 +1,1 @@
-"""The commands, as people and init systems start them."""
+"""Tests for the management commands."""

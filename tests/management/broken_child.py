@@ -1,4 +1,4 @@
-"""Settings with which a command starts, and a worker process under it does not."""
+"""Settings that load in the supervisor but raise an error in its worker processes."""
 
 import sys
 

@@ -1,4 +1,4 @@
-"""Run a command as a shell would see it: what it prints where, and its exit status."""
+"""Helpers that run a management command and capture its stdout, stderr and exit status."""
 
 import json
 import re
@@ -14,7 +14,7 @@ from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import AuditEntry
 from tests import factories
 
-#: What stored names may be like, and what no terminal may obey.
+#: Awkward stored names, including control characters that must never reach a terminal.
 HOSTILE = [
     "100%s %d {0}",
     "a'b\"c; drop table job --",
@@ -26,14 +26,14 @@ HOSTILE = [
 
 
 class Terminal(StringIO):
-    """Says that a person reads it."""
+    """An output stream that claims to be a TTY."""
 
     def isatty(self) -> bool:
         return True
 
 
 class Ran(NamedTuple):
-    """What came of one run."""
+    """The result of running a command."""
 
     status: int
     out: str
@@ -52,7 +52,7 @@ class Ran(NamedTuple):
 
     @property
     def rows(self) -> list[list[str]]:
-        """The lines of tab-separated output, without the head."""
+        """The cells of tab-separated output, without the header line."""
         return [line.split("\t") for line in self.out.splitlines()[1:]]
 
     @property
@@ -61,7 +61,7 @@ class Ran(NamedTuple):
 
 
 def run(command: str, *arguments: str, terminal: bool = False) -> Ran:
-    """Run it; a refusal is its status and message, as on a command line."""
+    """Run a command, and turn a ``CommandError`` into an exit status and a message as ``manage.py`` does."""
     out, error = Terminal() if terminal else StringIO(), StringIO()
     try:
         call_command(command, *arguments, stdout=out, stderr=error)
@@ -71,7 +71,7 @@ def run(command: str, *arguments: str, terminal: bool = False) -> Ran:
 
 
 def follow(advice: str) -> None:
-    """Run every command that the advice names, as it stands there; none may be refused."""
+    """Run every ``manage.py`` command in the text verbatim, and check that each succeeds."""
     lines = re.findall(r"manage\.py (.+?)(?:`|[.;](?: |$)|$)", advice, re.MULTILINE)
     assert lines, advice
     for line in lines:
@@ -80,7 +80,7 @@ def follow(advice: str) -> None:
 
 
 def make_user(username: str, *codenames: str) -> Any:
-    """A user of Django with these permissions of the broker and no others."""
+    """Create a user who has only the given django_pgbroker permissions."""
     user = get_user_model().objects.create_user(username)
     permissions = Permission.objects.filter(content_type__app_label="django_pgbroker", codename__in=codenames)
     assert len(permissions) == len(codenames)
@@ -89,7 +89,7 @@ def make_user(username: str, *codenames: str) -> Any:
 
 
 def audit(**fields: Any) -> Any:
-    """An entry of the audit log."""
+    """Create an audit log entry."""
     given = {"actor": "ada", "source": "code", "action": "job.cancel", "target": {"jobs": [7]}}
     return AuditEntry.objects.create(**given | fields)
 
@@ -104,7 +104,7 @@ def jobs(*arguments: str, terminal: bool = False) -> Ran:
 
 
 def make(state: JobState, **fields: Any) -> Any:
-    """A job in this state, live or finished; a scheduled one waits for a retry."""
+    """Create a live or archived job in the given state. A scheduled job is waiting for a retry."""
     if state is JobState.SCHEDULED:
         fields = {"attempt": 1, **fields}
     if state is JobState.DEAD:
@@ -117,7 +117,7 @@ def make(state: JobState, **fields: Any) -> Any:
 
 
 class Typed:
-    """A terminal on which somebody typed."""
+    """A fake interactive stdin that returns the given text."""
 
     def __init__(self, text: str) -> None:
         self._text = text

@@ -1,4 +1,4 @@
-"""What the tests of the commands have at hand."""
+"""Fixtures that the command tests share with other test packages."""
 
 from tests.maintenance.connections import rival, rows
 from tests.operations.conftest import known_job_types, sqlite_alias, unmigrated_alias

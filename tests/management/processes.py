@@ -1,4 +1,4 @@
-"""Start ``manage.py`` as a process of its own, on the database of this test run."""
+"""Run ``manage.py`` in a subprocess against the test database."""
 
 import os
 import subprocess
@@ -14,7 +14,7 @@ PROJECT = Path(__file__).parent.parent.parent
 
 
 def database_url() -> str:
-    """The test database as ``DATABASE_URL``; the host may be a folder with a socket."""
+    """Return the test database as a ``DATABASE_URL``. The host may be a socket directory."""
     params = connections["default"].get_connection_params()
     given = {key: params[key] for key in ("host", "port", "user", "password") if params.get(key)}
     return f"postgres:///{quote(params['dbname'])}?{urlencode(given)}"
@@ -22,7 +22,7 @@ def database_url() -> str:
 
 @contextmanager
 def manage(*arguments: str) -> Iterator[subprocess.Popen[str]]:
-    """A running ``manage.py``; killed at the end of the block if it still lives."""
+    """Start ``manage.py``, and kill it at the end of the block if it is still running."""
     process = subprocess.Popen(
         [sys.executable, "manage.py", *arguments],
         cwd=PROJECT,

@@ -1,4 +1,4 @@
-"""What ``pgbroker_audit`` prints: newest first, page by page, by actor, action, time and target."""
+"""``pgbroker_audit``: ordering, paging, and filters by actor, action, time and target."""
 
 from datetime import timedelta
 
@@ -20,7 +20,7 @@ def ids(*arguments: str) -> list[int]:
     return [entry["id"] for entry in run("pgbroker_audit", *arguments, "--json").json["entries"]]
 
 
-def test_the_newest_entry_comes_first_with_all_that_it_holds():
+def test_entries_are_listed_newest_first_with_all_fields():
     first = audit(reason="why", before={"state": 0}, after={"state": 11}, count=3)
     second = audit(actor="grace")
 
@@ -42,7 +42,7 @@ def test_the_newest_entry_comes_first_with_all_that_it_holds():
     }
 
 
-def test_filters_by_who_what_and_from_where():
+def test_filters_by_actor_action_and_source():
     mine, other, paused = audit(), audit(actor="grace", source="ui"), audit(action="queue.pause", source="duty")
 
     assert ids("--actor", "ada") == [paused.pk, mine.pk]
@@ -52,7 +52,7 @@ def test_filters_by_who_what_and_from_where():
     assert ids("--actor", "nobody") == []
 
 
-def test_filters_by_what_it_was_done_to():
+def test_filters_by_target():
     one, many = audit(), audit(target={"jobs": [5, 7, 9], "filter": {"queue": "mail"}})
     queue, worker = audit(target={"queue": "mail"}), audit(target={"worker": 3, "name": "host:1"})
 
@@ -66,7 +66,7 @@ def test_filters_by_what_it_was_done_to():
     assert ids("--error", f"{42:016x}") == [redriven.pk, error.pk]
 
 
-def test_filters_by_time_as_a_span_or_a_moment_with_a_zone():
+def test_time_filters_accept_a_duration_or_an_aware_datetime():
     now = timezone.now()
     old, new = audit(occurred_at=now - timedelta(hours=3)), audit(occurred_at=now - timedelta(minutes=5))
 
@@ -76,14 +76,14 @@ def test_filters_by_time_as_a_span_or_a_moment_with_a_zone():
 
 
 @pytest.mark.parametrize("when", ["2 hours", "2026-11-30T08:00", "yesterday", "99999999999d", "999999999w"])
-def test_a_time_that_is_none_is_refused_with_what_to_write(when):
+def test_invalid_time_is_rejected(when):
     ran = run("pgbroker_audit", "--since", when)
 
     assert ran.status == 1
     assert mentions(ran.error, "--since", when)
 
 
-def test_pages_lead_through_all_entries_once():
+def test_paging_lists_every_entry_once():
     every = [audit().pk for _ in range(5)]
 
     first = run("pgbroker_audit", "--limit", "2")
@@ -96,7 +96,7 @@ def test_pages_lead_through_all_entries_once():
     assert last.error == ""
 
 
-def test_pages_of_one_job_go_on_too():
+def test_paging_works_with_the_job_filter():
     every = [audit().pk for _ in range(3)]
 
     first = run("pgbroker_audit", "--job", "7", "--limit", "2", "--json").json
@@ -105,7 +105,7 @@ def test_pages_of_one_job_go_on_too():
     assert ([entry["id"] for entry in rest["entries"]], rest["next_after"]) == ([every[0]], None)
 
 
-def test_a_filter_without_an_index_looks_at_a_bounded_number_of_rows(monkeypatch):
+def test_unindexed_filter_scans_a_bounded_number_of_rows(monkeypatch):
     rare = audit(actor="rare")
     for _ in range(6):
         audit()
@@ -120,7 +120,7 @@ def test_a_filter_without_an_index_looks_at_a_bounded_number_of_rows(monkeypatch
 
 
 @pytest.mark.drill
-def test_entries_of_a_job_are_found_by_the_index_of_targets():
+def test_job_filter_uses_the_target_index():
     with connection.cursor() as cursor:
         cursor.execute(
             "insert into pgbroker.audit_entry (actor, source, action, target)"
@@ -136,7 +136,7 @@ def test_entries_of_a_job_are_found_by_the_index_of_targets():
     assert "audit_entry_target" in plan, plan
 
 
-def test_piped_lines_are_tab_separated_and_no_stored_word_breaks_them():
+def test_piped_output_is_tab_separated_and_escaped():
     for text in HOSTILE:
         audit(actor=text, reason=text, target={"queue": text})
 
@@ -149,7 +149,7 @@ def test_piped_lines_are_tab_separated_and_no_stored_word_breaks_them():
     assert [entry["actor"] for entry in run("pgbroker_audit", "--json").json["entries"]] == HOSTILE[::-1]
 
 
-def test_a_terminal_shows_aligned_columns_that_no_stored_word_can_steer():
+def test_terminal_output_is_aligned_and_escaped():
     for text in HOSTILE:
         audit(actor=text)
 
@@ -161,5 +161,5 @@ def test_a_terminal_shows_aligned_columns_that_no_stored_word_can_steer():
     assert run("pgbroker_audit", "--actor", "none", terminal=True).is_empty_notice
 
 
-def test_an_unknown_alias_is_an_error_that_says_so():
+def test_unknown_database_alias_is_an_error():
     assert run("pgbroker_audit", "--database", "nowhere").status == 1

@@ -1,4 +1,4 @@
-"""What ``pgbroker_breakers`` and ``pgbroker_types`` print, and what they change."""
+"""The ``pgbroker_breakers`` and ``pgbroker_types`` commands."""
 
 import pytest
 from django.utils import timezone
@@ -28,7 +28,7 @@ def types(*arguments, **options):
     return run("pgbroker_types", *arguments, **options)
 
 
-def test_breakers_are_listed_with_state_figures_and_cause():
+def test_list_shows_state_counts_and_reason():
     [row] = breakers("list").rows
     assert row == [NAME, "closed", "2", "3", "", "", "", ""]
     breakers("open", NAME, "--reason", "maintenance")
@@ -40,13 +40,13 @@ def test_breakers_are_listed_with_state_figures_and_cause():
     assert (shown["state"], shown["is_tripped"], shown["job_types"]) == ("open", True, ["shop.charge"])
 
 
-def test_a_list_of_nothing_says_so():
+def test_empty_list_prints_a_notice():
     Breaker.objects.all().delete()
     assert breakers("list", terminal=True).is_empty_notice
     assert types("list", "--quarantined", terminal=True).is_empty_notice
 
 
-def test_one_is_shown_with_rules_and_history():
+def test_show_prints_rules_and_history():
     breakers("open", NAME, "--reason", "maintenance")
     out = breakers("show", NAME).out
     assert any(mentions(line, 5, "50%", "1 min") for line in out.splitlines())
@@ -55,7 +55,7 @@ def test_one_is_shown_with_rules_and_history():
     assert (change["from_state"], change["to_state"], change["reason"]) == ("closed", "open", "maintenance")
 
 
-def test_opening_and_closing_are_audited_and_doing_it_again_is_told_as_nothing():
+def test_open_and_close_are_audited_and_repeats_change_nothing():
     assert breakers("open", NAME).status == 0
     assert Breaker.objects.get().state == BreakerState.OPEN
     assert breakers("open", NAME).status == 5
@@ -65,7 +65,7 @@ def test_opening_and_closing_are_audited_and_doing_it_again_is_told_as_nothing()
     assert [entry.action for entry in AuditEntry.objects.order_by("id")] == ["breaker.open", "breaker.close"]
 
 
-def test_a_trial_changes_nothing():
+def test_dry_run_changes_nothing():
     assert breakers("open", NAME, "--dry-run").status == 0
     assert types("quarantine", "shop.charge", "--dry-run").status == 0
     assert Breaker.objects.get().state == BreakerState.CLOSED
@@ -77,7 +77,7 @@ def test_a_trial_changes_nothing():
     "words", [("pgbroker_breakers", "show", "type:shop.chrage"), ("pgbroker_breakers", "open", "type:shop.chrage"),
               ("pgbroker_types", "show", "shop.chrage"), ("pgbroker_types", "quarantine", "shop.chrage")],
 )  # fmt: skip
-def test_an_unknown_name_is_refused_with_the_one_that_was_meant(words):
+def test_unknown_name_is_rejected_with_a_suggestion(words):
     ran = run(*words)
     assert ran.status == 1
     assert "shop.charge'" in ran.error
@@ -106,7 +106,7 @@ def test_types_are_quarantined_listed_and_released():
     assert not JobType.objects.get(name="shop.charge").is_quarantined
 
 
-def test_the_status_names_what_holds_jobs_back():
+def test_status_names_open_breakers_and_quarantined_types():
     breakers("open", NAME)
     types("quarantine", "shop.charge")
     out = run("pgbroker_status").out
@@ -117,7 +117,7 @@ def test_the_status_names_what_holds_jobs_back():
 
 
 @pytest.mark.parametrize("text", HOSTILE)
-def test_no_word_is_obeyed_by_the_terminal(text):
+def test_control_characters_are_escaped(text):
     Breaker.objects.update(name=text, state=1, changed_by=text, change_reason=text)
     JobType.objects.update(quarantined_at=timezone.now(), quarantined_by=text, quarantine_reason=text, name=text)
     for terminal in (True, False):

@@ -1,4 +1,4 @@
-"""The reference of the commands names all there are, their options, their exit codes and the keys of their JSON."""
+"""The command reference documents every command, option, exit code and JSON key."""
 
 import argparse
 import re
@@ -19,7 +19,7 @@ from tests.management.commands import audit, run
 PAGE = (Path(__file__).parents[2] / "docs/reference/commands.md").read_text(encoding="utf-8")
 OURS = sorted(name for name in get_commands() if name.startswith("pgbroker_"))
 
-#: Those that all commands of Django have, and those that the page tells of once for all.
+#: Django's standard options, and the shared options that the page documents only once.
 COMMON = {
     *(option for action in BaseCommand().create_parser("", "")._actions for option in action.option_strings),
     "--database",
@@ -55,12 +55,12 @@ def test_every_command_has_a_section_with_its_subcommands_and_options(name):
                 assert named or not action.option_strings, f"{name} {subcommand}: {action.option_strings}"
 
 
-def test_the_options_of_all_operators_are_told_once():
+def test_shared_options_are_documented():
     for option in ("--as", "--reason", "--dry-run", "--yes", "--json", "--database", "--after", "--limit"):
         assert f"`{option}" in PAGE
 
 
-def test_every_exit_status_is_told():
+def test_every_exit_status_is_documented():
     for status in ExitCode:
         assert re.search(rf"^\| {status.value} \|", PAGE, re.MULTILINE)
     assert f"| {INTERRUPTED}, {BROKEN_PIPE} |" in PAGE
@@ -90,7 +90,7 @@ def test_every_help_has_examples_and_the_exit_codes(name):
 
 
 @pytest.mark.django_db
-def test_every_key_of_the_json_is_told():
+def test_every_json_key_is_documented():
     live, dead = factories.JobFactory(running=True), factories.ArchivedJobFactory(dead=True)
     factories.ExecutionFactory(failed=True, job_id=dead.pk)
     factories.JobStepFactory(job_id=dead.pk)
@@ -149,7 +149,7 @@ def test_every_key_of_the_json_is_told():
         assert f"`{key}`" in PAGE, key
 
 
-#: Whose keys a command prints too.
+#: Commands that also print the JSON keys of another command.
 SHARED = {
     "pgbroker_jobs": "pgbroker_audit",
     "pgbroker_errors": "pgbroker_audit",
@@ -159,7 +159,7 @@ SHARED = {
     "pgbroker_workers": "pgbroker_status",
 }
 
-#: What is stored under these is not the commands' own.
+#: The values under these keys are stored data, so their own keys aren't documented.
 STORED = {"arguments", "headers", "result", "target", "before", "after", "payload", "definition", "policies"}
 
 

@@ -1,4 +1,4 @@
-"""Options of every command of Django may stand behind a subcommand as well as before it."""
+"""Django's standard command options work before and after a subcommand."""
 
 import pytest
 from django.core.management import load_command_class
@@ -16,7 +16,7 @@ PARSER = load_command_class("django_pgbroker", "pgbroker_jobs").create_parser("m
         (["--skip-checks"], "skip_checks", True),
     ],
 )
-def test_an_option_counts_on_either_side_of_the_subcommand(option: list[str], name: str, value: object):
+def test_option_is_accepted_before_and_after_the_subcommand(option: list[str], name: str, value: object):
     before, behind = (
         PARSER.parse_args(words) for words in ([*option, "show", "7"], ["show", "7", *option])
     )  # fmt: skip

@@ -1,4 +1,4 @@
-"""``pgbroker_doctor``: every ailment is found with its remedy, and a healthy broker is left in peace."""
+"""``pgbroker_doctor`` finds each problem and suggests a remedy, and reports nothing on a healthy system."""
 
 import json
 import re
@@ -38,7 +38,7 @@ def subject(broker_database):
 
 @pytest.fixture
 def fresh_queues(broker_database):
-    """A broker at work: a queue sampled just now, and a worker that lives."""
+    """A healthy system: a queue that was just sampled and a live worker."""
     factories.QueueFactory(name="default", sampled_at=timezone.now(), pending_count=0)
     factories.WorkerFactory(name="alive", heartbeat_at=timezone.now(), clock_skew_seconds=0.01)
     connection.cursor().execute("update pgbroker.queue set sampled_at = now()")
@@ -48,7 +48,7 @@ def look(topic, subject):
     return EXAMINATIONS[topic](subject)
 
 
-#: Topics that other databases of the test's server, or its settings, have a say in.
+#: Topics that depend on the server's settings or on its other databases.
 OF_THE_SERVER = {
     "connections",
     "wraparound",
@@ -64,7 +64,7 @@ STATUS = {"ok": 0, "warning": 1, "alarm": 2}
 
 
 def doctor(*arguments):
-    """The exit status and the output."""
+    """Run the command and return its exit status and output."""
     output = StringIO()
     try:
         call_command("pgbroker_doctor", *arguments, stdout=output)
@@ -73,7 +73,7 @@ def doctor(*arguments):
     return 0, output.getvalue()
 
 
-def test_a_healthy_broker_has_no_warning_and_the_exit_status_is_zero(fresh_queues, rows):
+def test_healthy_system_has_no_warnings(fresh_queues, rows):
     status, text = doctor("--json")
     found = json.loads(text)
 
@@ -83,7 +83,7 @@ def test_a_healthy_broker_has_no_warning_and_the_exit_status_is_zero(fresh_queue
     assert status == STATUS[found["level"]]
 
 
-def test_warnings_and_alarms_are_told_by_text_and_exit_status(fresh_queues, rows):
+def test_warnings_and_alarms_set_the_output_and_exit_status(fresh_queues, rows):
     factories.WorkerFactory(name="silent\x1b[2J", heartbeat_at=timezone.now() - timedelta(minutes=2))
     status, text = doctor()
     assert status == max(STATUS["warning"], STATUS[json.loads(doctor("--json")[1])["level"]])
@@ -103,10 +103,10 @@ def test_warnings_and_alarms_are_told_by_text_and_exit_status(fresh_queues, rows
     assert "alarm    default_partitions" in text
 
 
-def test_the_list_of_indexes_is_what_the_migrations_make(subject):
+def test_expected_indexes_match_the_migrations(subject):
     found = {}
     for index in inspect_indexes(subject.gateway):
-        # dead letters have an index that the other partitions have not
+        # The dead letter partition has an index that the other partitions lack.
         if not index.is_partition or index.table in EXPECTED_INDEXES:
             found.setdefault(index.table, set()).add(index.name)
     assert found == EXPECTED_INDEXES
@@ -114,12 +114,12 @@ def test_the_list_of_indexes_is_what_the_migrations_make(subject):
 
 @contextmanager
 def undone(subject):
-    """Changes of the schema inside the block are rolled back after it."""
+    """Roll back any schema changes at the end of the block."""
     with subject.gateway.connection.transaction(force_rollback=True):
         yield subject.gateway.connection
 
 
-def test_a_missing_index_is_an_alarm_and_so_is_a_claim_that_reads_everything(subject):
+def test_missing_claim_index_raises_index_and_plan_alarms(subject):
     with undone(subject) as raw:
         raw.execute("drop index pgbroker.job_claim")
         missing, plan = look("indexes", subject), look("claim_plan", subject)
@@ -130,7 +130,7 @@ def test_a_missing_index_is_an_alarm_and_so_is_a_claim_that_reads_everything(sub
     assert look("claim_plan", subject).level is Level.OK
 
 
-def test_an_invalid_index_and_one_that_is_not_ours_are_told(subject):
+def test_invalid_and_unexpected_indexes_are_reported(subject):
     with undone(subject) as raw:
         raw.execute("create index my_lure on pgbroker.job (tenant_id) where state = 0")
         extra = look("indexes", subject)
@@ -142,7 +142,7 @@ def test_an_invalid_index_and_one_that_is_not_ours_are_told(subject):
     assert "REINDEX INDEX CONCURRENTLY pgbroker.job_due" in invalid.remedy
 
 
-def test_missing_and_unknown_migrations_are_told(subject):
+def test_missing_and_unknown_migrations_are_reported(subject):
     name = "0001_initial"
     with connection.cursor() as cursor:
         cursor.execute(
@@ -167,7 +167,7 @@ def test_missing_and_unknown_migrations_are_told(subject):
     assert look("migrations", subject).level is Level.OK
 
 
-def test_the_holder_of_an_old_snapshot_is_named_with_the_way_to_end_it(subject, rival, monkeypatch):
+def test_session_with_an_old_snapshot_is_reported_with_a_remedy(subject, rival, monkeypatch):
     with rival.transaction():
         rival.connection.execute("select pg_current_xact_id(), 1 from pgbroker.job limit 1")
         pid = str(rival.connection.info.backend_pid)
@@ -182,7 +182,7 @@ def test_the_holder_of_an_old_snapshot_is_named_with_the_way_to_end_it(subject, 
     assert "pg_terminate_backend(" in old.remedy
 
 
-def test_a_session_that_waits_for_a_lock_and_the_one_in_front_are_named(subject, rival, rows):
+def test_lock_wait_names_the_waiting_and_blocking_sessions(subject, rival, rows):
     with rival.transaction(), ThreadPoolExecutor(1) as pool:
         rival.connection.execute("lock table pgbroker.job in access exclusive mode")
         waiting = pool.submit(rows.one, "select count(*) from pgbroker.job")
@@ -197,7 +197,7 @@ def test_a_session_that_waits_for_a_lock_and_the_one_in_front_are_named(subject,
 
 
 def forget_dead_rows(rows):
-    """Those of the tests before."""
+    """Vacuum away the dead rows that earlier tests left."""
     found = rows.gateway.connection.execute(
         "select relid::regclass::text from pg_stat_all_tables where schemaname = 'pgbroker' and n_dead_tup > 0"
     )
@@ -205,7 +205,7 @@ def forget_dead_rows(rows):
         rows.run(f"vacuum {table}")
 
 
-def test_dead_rows_that_nobody_removes_and_a_table_without_autovacuum_are_told(subject, rows, monkeypatch):
+def test_dead_rows_and_disabled_autovacuum_are_reported(subject, rows, monkeypatch):
     forget_dead_rows(rows)
     options = "autovacuum_vacuum_threshold = {}, autovacuum_vacuum_scale_factor = {}"
     rows.run(f"alter table pgbroker.job_payload set (autovacuum_enabled = false, {options.format(1001, 0)})")
@@ -246,7 +246,7 @@ def test_partitions_that_run_out_are_a_warning_and_then_an_alarm(subject):
     assert levels[2] is Level.ALARM
 
 
-def test_history_that_should_be_gone_is_told(subject):
+def test_partitions_past_retention_are_reported(subject):
     with undone(subject) as raw:
         raw.execute(
             "create table pgbroker.execution_old partition of pgbroker.execution"
@@ -260,7 +260,7 @@ def test_history_that_should_be_gone_is_told(subject):
     assert for_ever.level is Level.OK
 
 
-def test_jobs_that_nobody_can_run_workers_that_are_lost_and_duties_that_nobody_does_are_told(subject, rows):
+def test_missing_workers_stalled_maintenance_and_unknown_types_are_reported(subject, rows):
     queue = factories.QueueFactory(name="default")
     rows.run("update pgbroker.queue set sampled_at = now() - interval '1 hour', pending_count = 3")
     assert (look("workers", subject).level, look("duties", subject).level) == (Level.ALARM, Level.ALARM)
@@ -274,7 +274,7 @@ def test_jobs_that_nobody_can_run_workers_that_are_lost_and_duties_that_nobody_d
 
 
 @pytest.mark.parametrize(("skew", "level"), [(0.5, Level.OK), (-3, Level.WARNING), (90, Level.ALARM)])
-def test_a_worker_whose_clock_is_off_is_told(subject, skew, level):
+def test_worker_clock_skew_is_reported(subject, skew, level):
     factories.WorkerFactory(name="w", heartbeat_at=timezone.now(), clock_skew_seconds=skew)
     factories.WorkerFactory(heartbeat_at=timezone.now(), clock_skew_seconds=0.1)
 
@@ -283,7 +283,7 @@ def test_a_worker_whose_clock_is_off_is_told(subject, skew, level):
     assert (found.level, f"{skew:+.2f} s" in found.summary) == (level, True)
 
 
-def test_server_settings_that_lose_jobs_are_told(subject):
+def test_synchronous_commit_off_is_a_warning(subject):
     subject.gateway.connection.execute("set synchronous_commit = off")
     figures = server.inspect_server(subject.gateway)
     found = server.judge_settings(figures._replace(autovacuum="on", fsync="on", full_page_writes="on"))
@@ -292,7 +292,7 @@ def test_server_settings_that_lose_jobs_are_told(subject):
     assert look("server_settings", subject).figures["synchronous_commit"] == "off"
 
 
-def test_connections_near_their_limit_are_told(subject, rows, rival):
+def test_connection_count_near_the_limit_is_an_alarm(subject, rows, rival):
     name = subject.gateway.connection.info.dbname
     limit = sql.SQL("alter database {} connection limit {}")
     rows.gateway.connection.execute(limit.format(sql.Identifier(name), sql.Literal(3)))
@@ -308,7 +308,7 @@ def test_connections_near_their_limit_are_told(subject, rows, rival):
     assert look("connections", subject).figures["allowed_here"] is None
 
 
-def test_a_replication_slot_is_seen(subject, rows):
+def test_replication_slot_is_listed(subject, rows):
     rows.run("select pg_create_physical_replication_slot('pgbroker_test_slot', true)")
     try:
         found = look("replication_slots", subject)
@@ -320,7 +320,7 @@ def test_a_replication_slot_is_seen(subject, rows):
 
 
 def test_wraparound_the_notify_queue_and_dangerous_settings_have_levels(subject):
-    # a server for tests may well be set to speed
+    # The test server may trade durability for speed.
     real = server.inspect_server(subject.gateway)._replace(
         autovacuum="on", fsync="on", full_page_writes="on", synchronous_commit="on"
     )
@@ -342,7 +342,7 @@ def test_wraparound_the_notify_queue_and_dangerous_settings_have_levels(subject)
     assert levels(is_standby=True)[2] is Level.ALARM
 
 
-def test_a_role_that_may_little_is_told_what_it_could_not_see(subject, rival, rows):
+def test_unprivileged_role_reports_the_checks_it_cannot_run(subject, rival, rows):
     rows.run("drop role if exists pgbroker_test_viewer")
     rows.run("create role pgbroker_test_viewer")
     try:
@@ -375,7 +375,7 @@ def test_a_role_that_may_little_is_told_what_it_could_not_see(subject, rival, ro
     assert (holder["open_seconds"], holder["transaction_age"] >= 0) == (None, True)
 
 
-def test_the_worst_finding_gives_the_level_and_what_cannot_be_seen_counts_as_good():
+def test_overall_level_is_the_worst_finding_and_ignores_unseen():
     def level_of(*levels):
         return Diagnosis({str(number): Finding(level, "") for number, level in enumerate(levels)}).level
 
@@ -384,7 +384,7 @@ def test_the_worst_finding_gives_the_level_and_what_cannot_be_seen_counts_as_goo
     assert level_of(Level.ALARM, Level.WARNING, Level.OK) is Level.ALARM
 
 
-def test_a_database_without_tables_or_an_unknown_one_is_an_error_with_a_status_of_its_own(rows):
+def test_unknown_or_unmigrated_database_is_an_error(rows):
     with pytest.raises(CommandError, match=mentioning("replica", "DATABASES")) as error:
         doctor("--database", "replica")
     assert error.value.returncode == 3
@@ -397,7 +397,7 @@ def test_a_database_without_tables_or_an_unknown_one_is_an_error_with_a_status_o
         rows.run("alter schema elsewhere rename to pgbroker")
 
 
-def test_the_page_names_every_topic():
+def test_documentation_lists_every_topic():
     page = (Path(__file__).parents[2] / "docs/how-to/doctor.md").read_text(encoding="utf-8")
     assert re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE) == list(EXAMINATIONS)
 

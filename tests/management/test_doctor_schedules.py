@@ -1,4 +1,4 @@
-"""The doctor on schedules: late, failing, making jobs that wait, unlike the code."""
+"""The doctor's checks for schedules that are late, failing, out of sync, or have no worker for their jobs."""
 
 import json
 from datetime import timedelta
@@ -35,7 +35,7 @@ def look(schedules):
 
 @pytest.fixture
 def declare(settings):
-    """Sets ``PGBROKER["SCHEDULES"]``."""
+    """Return a function that sets ``PGBROKER["SCHEDULES"]``."""
 
     def declare(schedules, **more):
         settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": schedules, **more}
@@ -45,7 +45,7 @@ def declare(settings):
 
 @pytest.fixture
 def take(schedules):
-    """A worker that lives, serves these queues and takes jobs of these types."""
+    """Return a function that adds a live worker for the given job types and queues."""
 
     def take(*names, queues=("default", "slow")):
         knows = [schedules.rows.job_type(name) for name in names]
@@ -60,7 +60,7 @@ def take(schedules):
     return take
 
 
-def test_where_no_schedule_is_there_all_topics_are_well(look):
+def test_all_checks_pass_without_schedules(look):
     assert not numbers_in(look("schedules").summary)
     for topic in ("schedules", "failing_schedules", "schedule_targets", "declared_schedules"):
         assert look(topic).level is Level.OK
@@ -69,7 +69,7 @@ def test_where_no_schedule_is_there_all_topics_are_well(look):
 @pytest.mark.parametrize(
     ("seconds", "level"), [(15, Level.OK), (16, Level.WARNING), (299, Level.WARNING), (300, Level.ALARM)]
 )
-def test_a_schedule_that_waits_for_a_scheduler_is_a_warning_and_then_an_alarm(schedules, look, seconds, level):
+def test_late_schedule_is_a_warning_and_then_an_alarm(schedules, look, seconds, level):
     schedule = schedules.add("nightly", cron="0 * * * *")
     schedules.set_clock(NOON + seconds * SECOND)
     found = look("schedules")
@@ -83,7 +83,7 @@ def test_a_schedule_that_waits_for_a_scheduler_is_a_warning_and_then_an_alarm(sc
         ]
 
 
-def test_those_that_nobody_is_to_come_for_are_not_late(schedules, look):
+def test_disabled_removed_and_future_schedules_are_not_late(schedules, look):
     schedules.add("disabled", cron="0 * * * *")
     disable_schedule("disabled", actor="ada")
     removed = schedules.add("removed", cron="0 * * * *")
@@ -95,7 +95,7 @@ def test_those_that_nobody_is_to_come_for_are_not_late(schedules, look):
     assert mentions(found.summary, 1, "removed", "disabled", "enabled")
 
 
-def test_one_that_fails_is_told_with_its_reason_and_is_late_only_when_nobody_tries_it_again(schedules, look):
+def test_failing_schedule_is_reported_and_is_late_only_after_its_retry_time(schedules, look):
     schedule = schedules.add("broken", cron="0 * * * *", job="nobody.knows")
     schedules.tick()
 
@@ -112,11 +112,11 @@ def test_one_that_fails_is_told_with_its_reason_and_is_late_only_when_nobody_tri
     assert look("schedules").figures["late"][0]["seconds"] == 60.0
 
 
-def test_a_type_that_no_live_worker_takes_is_told_with_its_schedules(schedules, look, take):
+def test_job_type_without_a_live_worker_is_reported_with_its_schedules(schedules, look, take):
     schedules.add("a", cron="0 * * * *")
     schedules.add("b", cron="0 * * * *")
     schedules.add("c", cron="0 * * * *", job="shop.other")
-    assert look("schedule_targets").level is Level.OK  # no worker lives: `workers` says so
+    assert look("schedule_targets").level is Level.OK  # The `workers` check reports that no worker is alive.
 
     worker = take("shop.other")
     found = look("schedule_targets")
@@ -134,7 +134,7 @@ def test_a_type_that_no_live_worker_takes_is_told_with_its_schedules(schedules, 
     assert look("schedule_targets").figures["unknown_types"] == {"shop.other": ["c"]}
 
 
-def test_the_jobs_and_callbacks_of_a_run_group_are_looked_at_and_disabled_schedules_are_not(schedules, look, take):
+def test_run_group_callbacks_are_checked_and_disabled_schedules_are_not(schedules, look, take):
     take(JOB)
     create_schedule(
         "group",
@@ -153,7 +153,7 @@ def test_the_jobs_and_callbacks_of_a_run_group_are_looked_at_and_disabled_schedu
     assert look("schedule_targets").level is Level.OK
 
 
-def test_a_paused_queue_is_told_whether_the_definition_or_the_settings_name_it(schedules, look, take):
+def test_paused_queue_is_reported_whether_explicit_or_default(schedules, look, take):
     take(JOB)
     schedules.add("by default", cron="0 * * * *")
     schedules.add("slow", cron="0 * * * *", queue="slow")
@@ -177,9 +177,9 @@ def test_a_schedule_follows_the_queue_of_its_tenant(schedules, look, settings):
     assert look("schedule_targets").figures["paused_queues"] == {"slow": ["routed"]}
 
 
-def test_a_queue_that_no_live_worker_serves_is_told_before_a_job_waits_in_it(schedules, look, take):
+def test_unserved_queue_is_reported_before_it_has_jobs(schedules, look, take):
     schedules.add("nightly", cron="0 3 * * *", queue="mial")
-    assert look("schedule_targets").level is Level.OK  # no worker lives: `workers` says so
+    assert look("schedule_targets").level is Level.OK  # The `workers` check reports that no worker is alive.
 
     take(JOB, queues=["default"])
     found = look("schedule_targets")
@@ -194,7 +194,7 @@ def test_a_queue_that_no_live_worker_serves_is_told_before_a_job_waits_in_it(sch
     assert look("schedule_targets").figures["unserved_queues"] == {"mial": ["nightly"]}
 
 
-def test_queues_of_a_run_group_are_looked_at_and_a_paused_one_waits_for_its_pause(schedules, look, take):
+def test_run_group_queues_are_reported_as_unserved_or_paused(schedules, look, take):
     take(JOB, queues=["default"])
     members = {"a": {"job": JOB}, "b": {"job": JOB, "queue": "slow"}}
     group = {"jobs": members, "on_ended": {"job": JOB, "queue": "mail"}}
@@ -209,7 +209,7 @@ def test_queues_of_a_run_group_are_looked_at_and_a_paused_one_waits_for_its_paus
     assert look("schedule_targets").level is Level.OK
 
 
-def test_who_serves_a_queue_counts_for_what_is_due_within_a_day(schedules, look, take):
+def test_unserved_queue_is_reported_only_for_runs_due_within_a_day(schedules, look, take):
     schedules.add("monthly", cron="0 12 2 12 *", queue="rare")
     take(JOB)
     assert look("schedule_targets").level is Level.OK
@@ -218,7 +218,7 @@ def test_who_serves_a_queue_counts_for_what_is_due_within_a_day(schedules, look,
     assert look("schedule_targets").figures["unserved_queues"] == {"rare": ["monthly"]}
 
 
-def test_a_type_that_is_taken_in_other_queues_only_is_told_with_its_queue(schedules, look, take):
+def test_job_type_served_only_in_other_queues_is_reported(schedules, look, take):
     schedules.add("nightly", cron="0 3 * * *", queue="slow")
     take(JOB, queues=["default"])
     take("shop.other", queues=["slow"])
@@ -229,7 +229,7 @@ def test_a_type_that_is_taken_in_other_queues_only_is_told_with_its_queue(schedu
     assert look("schedule_targets").level is Level.OK
 
 
-def test_a_synced_schedule_is_as_the_code_says(look, declare):
+def test_declared_schedule_is_out_of_sync_until_it_is_synced(look, declare):
     declare({"hourly": HOURLY})
     found = look("declared_schedules")
     assert found.level is Level.WARNING
@@ -245,7 +245,7 @@ def test_a_synced_schedule_is_as_the_code_says(look, declare):
     assert look("declared_schedules").level is Level.OK
 
 
-def test_every_difference_is_told(look, declare):
+def test_each_difference_from_the_code_is_reported(look, declare):
     declare({"other": HOURLY, "gone": HOURLY, "back": HOURLY})
     sync_schedules()
     declare({"other": HOURLY, "gone": HOURLY})
@@ -267,7 +267,7 @@ def test_every_difference_is_told(look, declare):
     assert {each["name"] for each in look("declared_schedules").figures["faults"]} == {"mine", "wrong"}
 
 
-def test_two_of_one_name_and_another_database_are_told(look, declare):
+def test_duplicate_declaration_is_reported_and_other_databases_are_skipped(look, declare):
     declare({"shop.report": HOURLY})
     job("shop.report", schedule=cron("0 * * * *", tz="UTC"))(lambda: None)
     try:
@@ -280,7 +280,7 @@ def test_two_of_one_name_and_another_database_are_told(look, declare):
     assert found.level is Level.OK
 
 
-def test_the_report_of_the_doctor_and_its_json_have_them(schedules, declare):
+def test_json_output_includes_the_schedule_checks(schedules, declare):
     schedules.add("broken", cron="0 * * * *", job="nobody.knows")
     schedules.tick()
     output = StringIO()
@@ -293,7 +293,7 @@ def test_the_report_of_the_doctor_and_its_json_have_them(schedules, declare):
 
 @pytest.mark.parametrize("is_analysed", [False, True])
 @pytest.mark.drill
-def test_those_that_are_due_are_found_by_their_index_among_thousands(schedules, is_analysed):
+def test_late_schedule_query_uses_the_due_index(schedules, is_analysed):
     schedules.rows.run(
         "insert into pgbroker.schedule (tenant_id, name, definition, counts_from, next_run_at, wake_at)"
         " select (select min(id) from pgbroker.tenant), 's' || number, '{}', moment, moment, moment"

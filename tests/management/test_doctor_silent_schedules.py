@@ -1,4 +1,4 @@
-"""The doctor on schedules that wait for a future in which the clock of the database once was."""
+"""The doctor finds silent schedules: ones that stall because the database clock was once set too far ahead."""
 
 from datetime import datetime, timedelta
 
@@ -24,7 +24,7 @@ def look(schedules):
 
 @pytest.fixture
 def visit(schedules):
-    """Has the scheduler tick while the clock is ahead, and sets it right."""
+    """Return a function that runs the scheduler with the clock set ahead and then corrects the clock."""
 
     def visit(ahead: timedelta, now: datetime = NOON) -> None:
         schedules.set_clock(now + ahead)
@@ -40,7 +40,7 @@ def start_anew(name):
     enable_schedule(name, actor="ada")
 
 
-def test_one_that_ran_while_the_clock_was_years_ahead_is_named_until_it_is_enabled_anew(schedules, look, visit):
+def test_schedule_that_ran_in_the_future_is_reported_until_reenabled(schedules, look, visit):
     schedule = schedules.add("hourly", cron="0 * * * *")
     assert look().level is Level.OK
     visit(5 * YEAR)
@@ -61,13 +61,13 @@ def test_one_that_ran_while_the_clock_was_years_ahead_is_named_until_it_is_enabl
 
 
 @pytest.mark.parametrize(("ahead", "level"), [(MINUTE, Level.OK), (2 * MINUTE, Level.WARNING)])
-def test_a_clock_that_is_ahead_by_a_minute_is_let_pass(schedules, look, visit, ahead, level):
+def test_clock_one_minute_ahead_is_tolerated(schedules, look, visit, ahead, level):
     schedules.add("often", cron="* * * * *")
     visit(ahead)
     assert look().level is level
 
 
-def test_one_that_failed_in_that_future_is_silent_too(schedules, look, visit):
+def test_schedule_that_failed_in_the_future_is_reported(schedules, look, visit):
     schedules.add("broken", cron="0 * * * *", job="nobody.knows")
     schedules.set_clock(NOON + YEAR)
     schedules.tick()
@@ -78,7 +78,7 @@ def test_one_that_failed_in_that_future_is_silent_too(schedules, look, visit):
     assert look().level is Level.OK
 
 
-def test_one_that_ended_in_that_future_is_named_while_it_would_still_run(schedules, look, visit):
+def test_schedule_that_ended_in_the_future_is_reported_until_its_end(schedules, look, visit):
     schedules.add("until spring", cron="0 * * * *", end=NOON + 100 * DAY)
     visit(YEAR)
     assert look().level is Level.WARNING
@@ -92,7 +92,7 @@ def test_one_that_ended_in_that_future_is_named_while_it_would_still_run(schedul
     assert refused.value.field == "end"
 
 
-def test_those_that_rest_or_wait_for_their_time_are_not_silent(schedules, look, visit):
+def test_disabled_removed_and_new_schedules_are_not_reported(schedules, look, visit):
     schedules.add("resting", cron="0 * * * *")
     removed = schedules.add("removed", cron="0 * * * *")
     visit(YEAR)
@@ -103,7 +103,7 @@ def test_those_that_rest_or_wait_for_their_time_are_not_silent(schedules, look, 
     assert look().level is Level.OK
 
 
-def test_the_figures_name_so_many_and_the_words_say_that_there_may_be_more(schedules, look, visit, monkeypatch):
+def test_list_is_capped_and_the_summary_indicates_more(schedules, look, visit, monkeypatch):
     monkeypatch.setattr(silent_schedules, "_MOST_NAMED", 2)
     for name in ("a", "b", "c"):
         schedules.add(name, cron="0 * * * *", job=JOB)

@@ -1,4 +1,4 @@
-"""The doctor on jobs that wait where no live worker takes their type."""
+"""The doctor finds jobs in a queue where no live worker accepts their type."""
 
 import pytest
 
@@ -20,7 +20,7 @@ def look(rows):
 
 @pytest.fixture
 def shop(rows):
-    """Two queues and a type; one worker serves ``default`` and takes the type, another serves ``mail`` without it."""
+    """Two workers: one runs ``shop.charge`` in ``default``, the other runs ``mail.send`` in ``mail``."""
     charge, send = rows.job_type("shop.charge"), rows.job_type("mail.send")
     rows.worker(knows=[charge])
     serves_mail = rows.worker(knows=[send])
@@ -28,7 +28,7 @@ def shop(rows):
     return charge, send
 
 
-def test_a_type_that_is_taken_in_another_queue_only_is_named_with_its_queue(rows, look, shop):
+def test_job_type_served_only_in_another_queue_is_reported(rows, look, shop):
     charge, send = shop
     rows.job(rows.queue("default"), job_type_id=charge)
     rows.job(rows.queue("mail"), job_type_id=send)
@@ -41,7 +41,7 @@ def test_a_type_that_is_taken_in_another_queue_only_is_named_with_its_queue(rows
     assert found.figures == {"untaken": [{"queue": "mail", "job_type": "shop.charge", "waiting": 1}]}
 
 
-def test_a_queue_that_no_worker_serves_is_one_of_them_and_a_paused_one_is_not(rows, look, shop):
+def test_unserved_queue_is_reported_unless_it_is_paused(rows, look, shop):
     charge, _ = shop
     rows.job(rows.queue("mial"), job_type_id=charge)
     assert look().figures["untaken"][0]["queue"] == "mial"
@@ -49,14 +49,14 @@ def test_a_queue_that_no_worker_serves_is_one_of_them_and_a_paused_one_is_not(ro
     assert look().level is Level.OK
 
 
-def test_what_runs_or_is_taken_by_nobody_at_all_is_the_business_of_others(rows, look, shop):
+def test_running_jobs_and_entirely_unknown_types_are_ignored(rows, look, shop):
     charge, _ = shop
     rows.job(rows.queue("mail"), JobState.RUNNING, job_type_id=charge)
     rows.job(rows.queue("mail"), job_type_id=rows.job_type("nobody.knows"))
     assert look().level is Level.OK
 
 
-def test_while_no_worker_lives_the_topic_has_nothing_to_say(rows, look, shop):
+def test_nothing_is_reported_without_live_workers(rows, look, shop):
     charge, _ = shop
     rows.job(rows.queue("mail"), job_type_id=charge)
     rows.run("update pgbroker.worker set stopped_at = now()")
@@ -64,7 +64,7 @@ def test_while_no_worker_lives_the_topic_has_nothing_to_say(rows, look, shop):
 
 
 @pytest.mark.drill
-def test_the_head_of_each_queue_is_read_by_the_claim_index(rows, look, shop):
+def test_query_uses_the_claim_index(rows, look, shop):
     forget_statistics()
     text = statement("find_untaken_types").text % {"batch": 100, "lost_after": 5.0}
     gateway = open_gateway("default", "test plan")

@@ -1,4 +1,4 @@
-"""``pgbroker_errors``: which faults there are, everything about one, and what operators do about it."""
+"""``pgbroker_errors``: listing and showing error groups, and the actions on them."""
 
 import re
 
@@ -19,7 +19,7 @@ HEX = f"{42:016x}"
 
 @pytest.fixture(autouse=True)
 def empty(broker_database: None) -> None:
-    """Every test counts from nothing."""
+    """Start every test with empty tables."""
 
 
 def errors(*arguments: str, **options: bool):
@@ -36,7 +36,7 @@ def make_dead(**fields: object):
     return factories.ArchivedJobFactory(dead=True, **fields)
 
 
-def test_a_list_tells_what_who_how_often_and_since_when():
+def test_list_shows_error_counts_and_flags():
     make(dead_count=2, muted_at=timezone.now(), note="known")
 
     ran = errors("list")
@@ -67,7 +67,7 @@ def test_filters_and_pages():
     assert rest["next_after"] is None
 
 
-def test_everything_about_one_with_what_to_do_next():
+def test_show_prints_details_and_next_steps():
     make(dead_count=1, note="see the runbook\nask the bank", noted_by="ada")
     dead = make_dead()
     errors("mute", HEX, "--reason", "being fixed")
@@ -86,7 +86,7 @@ def test_everything_about_one_with_what_to_do_next():
     assert [job["id"] for job in shown["dead_letters"]] == [dead.pk]
 
 
-def test_the_commands_that_show_names_can_be_run():
+def test_commands_suggested_by_show_succeed():
     make(dead_count=1)
     make_dead()
     for words in re.findall(r"^  manage.py pgbroker_errors (\w+) (\w+)(.*)$", errors("show", HEX).out, re.M):
@@ -94,7 +94,7 @@ def test_the_commands_that_show_names_can_be_run():
 
 
 @pytest.mark.parametrize("name", HOSTILE)
-def test_no_stored_text_is_obeyed_by_a_terminal(name):
+def test_control_characters_are_escaped(name):
     make(message=name, traceback=name, error_class=name, note=name)
     make_dead(error_message=name)
     for words in (["list"], ["show", HEX]):
@@ -104,7 +104,7 @@ def test_no_stored_text_is_obeyed_by_a_terminal(name):
             assert not has_control_characters(ran.out)
 
 
-def test_an_error_that_is_not_there_changes_nothing():
+def test_unknown_error_group_is_reported():
     for words in (["show", HEX], ["mute", HEX], ["note", HEX, "x"]):
         ran = errors(*words)
         assert ran.status == 5
@@ -113,13 +113,13 @@ def test_an_error_that_is_not_there_changes_nothing():
 
 
 @pytest.mark.parametrize("word", ["42", "xyz", "0" * 16, "f" * 16, ""])
-def test_what_is_no_fingerprint_is_wrong_usage(word):
+def test_invalid_fingerprint_is_rejected(word):
     ran = errors("show", word)
     assert ran.status == 1
     assert mentions(ran.error, repr(word), 16)
 
 
-def test_mute_and_unmute_and_what_they_say_the_second_time():
+def test_mute_and_unmute_are_audited_and_repeats_are_refused():
     make()
     assert mentions(errors("mute", HEX, "--reason", "known", terminal=True).out, HEX)
     again = errors("mute", HEX, "--reason", "known")
@@ -135,7 +135,7 @@ def test_a_dry_run_mutes_nothing():
     assert ErrorGroup.objects.get().muted_at is None
 
 
-def test_a_note_is_written_and_taken_away():
+def test_note_can_be_set_and_cleared():
     make()
     errors("note", HEX, "known")
     assert ErrorGroup.objects.get().note == "known"
@@ -144,7 +144,7 @@ def test_a_note_is_written_and_taken_away():
     assert errors("note", HEX, "x" * 2_001).status == 1
 
 
-def test_its_dead_letters_are_redriven_and_no_others():
+def test_redrive_affects_only_this_errors_dead_letters():
     make()
     mine, other = [make_dead().pk for _ in range(2)], make_dead(fingerprint=43)
 
@@ -158,7 +158,7 @@ def test_its_dead_letters_are_redriven_and_no_others():
     assert AuditEntry.objects.get().target["filter"] == {"fingerprint": HEX}
 
 
-def test_a_paced_redrive_is_left_to_a_job_of_the_broker():
+def test_rate_limited_redrive_runs_as_a_background_job():
     make()
     make_dead()
     ran = errors("redrive", HEX, "--per-second", "5", "--yes", "--json")
@@ -166,7 +166,7 @@ def test_a_paced_redrive_is_left_to_a_job_of_the_broker():
     assert shown["arguments"]["chosen"] == {"states": ["dead"], "fingerprint": HEX}
 
 
-def test_its_dead_letters_are_discarded():
+def test_discard_affects_only_this_errors_dead_letters():
     make()
     make_dead(), make_dead(fingerprint=43)
     assert errors("discard", HEX, "--reason", "ordered twice", "--yes").status == 0
@@ -179,7 +179,7 @@ def test_jobs_are_listed_by_fingerprint():
     assert [job["id"] for job in jobs("list", "--fingerprint", HEX, "--json").json["jobs"]] == [mine.pk]
 
 
-def test_who_has_not_the_permission_is_refused():
+def test_user_without_permission_is_refused():
     make()
     make_dead()
     make_user("ada", "cancel_job")
@@ -195,7 +195,7 @@ def test_who_has_not_the_permission_is_refused():
 
 
 @pytest.mark.parametrize(("width", "times"), [(80, 0), (100, 1), (120, 2)])
-def test_a_narrow_terminal_shows_class_and_message_before_all_else(monkeypatch, width, times):
+def test_narrow_terminal_keeps_class_and_message(monkeypatch, width, times):
     make(muted_at=timezone.now(), message="the bank refused card 4711")
     monkeypatch.setenv("COLUMNS", str(width))
 

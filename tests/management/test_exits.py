@@ -1,4 +1,4 @@
-"""Exit statuses of the commands as a shell sees them, and output whose reader has gone."""
+"""Exit statuses, broken pipes and confirmation prompts of commands that run as real processes."""
 
 import json
 import os
@@ -20,7 +20,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture(autouse=True)
 def empty(broker_database: None) -> None:
-    """Every test counts from nothing."""
+    """Start every test with empty tables."""
 
 
 def manage(*arguments: str, **options: object) -> subprocess.CompletedProcess[str]:
@@ -35,7 +35,7 @@ def manage(*arguments: str, **options: object) -> subprocess.CompletedProcess[st
 
 
 @pytest.mark.extended
-def test_every_status_means_what_the_help_says():
+def test_exit_statuses_match_the_help():
     job, other = factories.JobFactory(), factories.JobFactory()
     make_user("ada")
     cases = {
@@ -64,7 +64,7 @@ def test_every_status_means_what_the_help_says():
 
 
 @pytest.mark.extended
-def test_without_a_subcommand_the_usage_is_told():
+def test_missing_subcommand_prints_the_usage():
     ran = manage("pgbroker_jobs")
 
     assert ran.returncode == 2
@@ -72,10 +72,10 @@ def test_without_a_subcommand_the_usage_is_told():
 
 
 @pytest.mark.extended
-def test_a_database_that_is_away_is_an_error_in_words():
+def test_unreachable_database_is_an_error_without_a_traceback():
     for command in (["pgbroker_jobs", "list"], ["pgbroker_audit"], ["pgbroker_redrive", "7"]):
         with socket.socket() as reserved:
-            reserved.bind(("127.0.0.1", 0))  # bound but not listening, so connections are refused
+            reserved.bind(("127.0.0.1", 0))  # The port is bound but not listening, so connections are refused.
             ran = manage(*command, url=f"postgres://nobody@127.0.0.1:{reserved.getsockname()[1]}/nothing")
         assert ran.returncode == 1
         assert "Traceback" not in ran.stderr
@@ -83,7 +83,7 @@ def test_a_database_that_is_away_is_an_error_in_words():
 
 
 @pytest.mark.extended
-def test_a_reader_that_has_seen_enough_ends_the_command_quietly():
+def test_broken_pipe_exits_quietly():
     """The listing is longer than the buffer of a pipe."""
     for _ in range(60):
         factories.JobFactory(job_type=factories.JobTypeFactory(name="x" * 200))
@@ -101,7 +101,7 @@ def test_a_reader_that_has_seen_enough_ends_the_command_quietly():
     assert error == ""
 
 
-def test_a_person_at_a_real_terminal_is_asked_and_says_no():
+def test_declining_the_prompt_on_a_real_terminal_changes_nothing():
     factories.JobFactory(), factories.JobFactory()
     master, slave = pty.openpty()
     process = subprocess.Popen(

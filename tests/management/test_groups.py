@@ -1,4 +1,4 @@
-"""What ``pgbroker_groups`` prints, and what it changes."""
+"""The ``pgbroker_groups`` command."""
 
 from datetime import timedelta
 from itertools import pairwise
@@ -35,7 +35,7 @@ def wait_for(child, **fields):
 
 @pytest.fixture
 def diamond(group):
-    """extract, then load and check, then report; a mail about the group; a signal."""
+    """A diamond (extract, then load and check, then report), with a callback for the group's failure."""
     extract = factories.JobFactory(run_group=group)
     load, check, report = (blocked(run_group=group) for _ in range(3))
     mail = blocked()
@@ -49,7 +49,7 @@ def diamond(group):
     return group
 
 
-def test_groups_are_listed_with_how_far_they_are():
+def test_list_shows_progress_and_supports_filters():
     factories.RunGroupFactory(
         name="hourly", unsealed=True, seal_by=timezone.now() - timedelta(minutes=1), failed_count=1, member_count=1,
         culprit_id=7,
@@ -68,7 +68,7 @@ def test_groups_are_listed_with_how_far_they_are():
     assert [each["is_overdue"] for each in groups("list", "--json").json["groups"]] == [True, False]
 
 
-def test_a_list_goes_on_after_the_last_of_the_page_before(group):
+def test_list_is_paged_with_after(group):
     factories.RunGroupFactory(name="hourly")
 
     ran = groups("list", "--limit", "1", "--json")
@@ -77,7 +77,7 @@ def test_a_list_goes_on_after_the_last_of_the_page_before(group):
     assert [row[1] for row in groups("list", "--after", str(group.pk + 1)).rows] == ["daily"]
 
 
-def test_one_is_shown_with_members_edges_and_what_to_do_next(diamond):
+def test_show_prints_members_edges_and_next_steps(diamond):
     factories.ArchivedJobFactory(dead=True, run_group=diamond)
     RunGroup.objects.update(failed_count=1)
 
@@ -116,7 +116,7 @@ def test_the_graph_is_drawn_with_shared_jobs_once(diamond):
     assert groups("graph", "--job", "99").status == 5
 
 
-def test_a_long_chain_does_not_run_off_the_screen(group):
+def test_graph_of_a_long_chain_fits_80_columns(group):
     jobs = [blocked(run_group=group) for _ in range(150)]
     for parent, child in pairwise(jobs):
         wait_for(child, depends_on_job_id=parent.pk)
@@ -149,7 +149,7 @@ def test_the_graph_draws_groups_within_the_group_and_their_dead_members(group):
     assert (edge["parent"], edge["standing"]) == (f"group:{inner.pk}", "member")
 
 
-def test_a_signal_stands_as_sent_only_where_it_was_sent(group):
+def test_graph_shows_whether_each_signal_was_sent(group):
     tenant = group.tenant
     freed, waiting = blocked(run_group=group), blocked(run_group=group)
     wait_for(freed, signal="paid", tenant=tenant, satisfied=True, reason="released by ada: by hand")
@@ -170,7 +170,7 @@ def test_a_signal_stands_as_sent_only_where_it_was_sent(group):
     }  # fmt: skip
 
 
-def test_the_open_edges_of_a_job_that_has_ended_are_not_met(group):
+def test_open_edges_of_a_finished_job_are_shown_as_not_met(group):
     other = factories.JobFactory(run_group=group)
     gone = make(JobState.CANCELLED, run_group=group)
     wait_for(gone, depends_on_job_id=other.pk)
@@ -179,7 +179,7 @@ def test_the_open_edges_of_a_job_that_has_ended_are_not_met(group):
     assert "waiting" not in groups("graph", "daily").out
 
 
-def test_a_graph_that_is_too_large_says_what_is_left_out(group):
+def test_large_graph_is_truncated_with_a_count(group):
     RunGroup.objects.update(member_count=250)
     factories.JobFactory.create_batch(250, run_group=group, payload=None)
 
@@ -190,7 +190,7 @@ def test_a_graph_that_is_too_large_says_what_is_left_out(group):
     assert mentions(groups("graph", "daily", "--ascii").out.splitlines()[-1], "...", 51)
 
 
-def test_a_cancel_and_a_redrive_tell_how_many_and_are_audited(diamond):
+def test_cancel_and_redrive_report_counts_and_are_audited(diamond):
     assert numbers_in(groups("cancel", "daily", "--dry-run", terminal=True).out)[0] == 4
     assert not AuditEntry.objects.exists()
     assert groups("cancel", "daily", "--reason", "wrong data").status == 4, "nobody can be asked"
@@ -212,7 +212,7 @@ def test_a_cancel_and_a_redrive_tell_how_many_and_are_audited(diamond):
     assert "run_group.redrive" in groups("show", "daily").out
 
 
-def test_a_person_confirms_the_number(diamond, monkeypatch):
+def test_cancel_prompt_shows_the_number_of_jobs(diamond, monkeypatch):
     monkeypatch.setattr("sys.stdin", Typed("n"))
     ran = groups("cancel", "daily")
     assert (ran.status, numbers_in(ran.error)[0]) == (4, 4)
@@ -220,7 +220,7 @@ def test_a_person_confirms_the_number(diamond, monkeypatch):
     assert groups("cancel", "daily").status == 0
 
 
-def test_a_group_without_open_members_is_only_sealed(group):
+def test_cancelling_a_group_without_open_members_only_seals_it(group):
     RunGroup.objects.update(sealed_at=None, member_count=0, completed_count=0)
 
     ran = groups("cancel", "daily", "--yes", terminal=True)
@@ -230,7 +230,7 @@ def test_a_group_without_open_members_is_only_sealed(group):
     assert group.sealed_at is not None
 
 
-def test_sealing_is_told_once():
+def test_second_seal_changes_nothing():
     RunGroup.objects.update(sealed_at=None)
     assert mentions(groups("seal", "daily", terminal=True).out, "daily")
     assert groups("seal", "daily").status == 5
@@ -245,7 +245,7 @@ def test_a_user_without_the_permission_is_refused(diamond):
 
 
 @pytest.mark.parametrize("text", HOSTILE)
-def test_no_name_is_obeyed_by_the_terminal(diamond, text):
+def test_control_characters_are_escaped(diamond, text):
     job = Job.objects.first()
     factories.JobNameFactory(job_id=job.pk, run_group=factories.RunGroupFactory(name="other"), name=text)
     wait_for(job, signal=text, failed_at=timezone.now(), reason=text)

@@ -1,4 +1,4 @@
-"""Jobs that a failed dependency holds wait for a person, who is told: by the log and by the doctor."""
+"""The log and the doctor report jobs that are on hold after a failed dependency, because they need an operator."""
 
 import pytest
 
@@ -35,7 +35,7 @@ def look(rows):
 
 @pytest.fixture
 def tick(rows, caplog):
-    """Run a duty once, and answer what it logs, which is nothing before its commit."""
+    """Return a function that runs a maintenance task once and returns its log records, all logged after the commit."""
 
     def run(duty):
         caplog.clear()
@@ -50,7 +50,7 @@ def tick(rows, caplog):
 
 
 def hold(flow, count):
-    """So many jobs, each with two parents that have just died."""
+    """Create ``count`` jobs that are on hold once their two dead parents are processed."""
     parents = flow.job(), flow.job()
     held = [flow.child(*parents, on_failure=OnFailure.HOLD) for _ in range(count)]
     for parent in parents:
@@ -58,7 +58,7 @@ def hold(flow, count):
     return held
 
 
-def test_jobs_that_are_held_together_are_one_warning_once(flow, tick):
+def test_jobs_held_together_log_a_single_warning(flow, tick):
     held = hold(flow, 20)
 
     [line] = tick(Settler())
@@ -68,7 +68,7 @@ def test_jobs_that_are_held_together_are_one_warning_once(flow, tick):
     assert not tick(Settler())
 
 
-def test_what_is_cancelled_or_released_is_not_called_held(flow, tick, look):
+def test_cancelled_and_released_jobs_are_not_reported_as_held(flow, tick, look):
     one, other = flow.job(), flow.job()
     flow.child(one, on_failure=OnFailure.RELEASE)
     flow.edge(flow.child(one), job=other, on_failure=OnFailure.HOLD)
@@ -79,21 +79,21 @@ def test_what_is_cancelled_or_released_is_not_called_held(flow, tick, look):
     assert look().level is Level.OK
 
 
-def test_a_missed_deadline_that_holds_is_told(flow, tick, look):
+def test_hold_after_a_missed_deadline_is_reported(flow, tick, look):
     flow.edge(flow.job(), signal="paid", deadline_in=-1, on_failure=OnFailure.HOLD)
     [line] = tick(Settler())
     assert mentions(line.getMessage(), "paid", "deadline")
     assert mentions(look().summary, "paid", "deadline")
 
 
-def test_a_failed_group_that_holds_is_told(flow, tick):
+def test_hold_after_a_failed_group_is_logged(flow, tick):
     group, held = flow.group(), flow.job()
     flow.edge(held, group=group, on_failure=OnFailure.HOLD)
     flow.kill(flow.member(group))
     assert [line.fields for line in tick(GroupFolder())] == [{**FIELDS, "job": held, "jobs": 1}]
 
 
-def test_a_worker_tells_of_what_it_holds(flow, rows, caplog):
+def test_worker_logs_the_jobs_it_puts_on_hold(flow, rows, caplog):
     parent = flow.job()
     held = flow.child(parent, on_failure=OnFailure.HOLD)
     endings = RunGroupUpdater()
@@ -114,7 +114,7 @@ def test_the_doctor_warns_until_its_remedy_is_followed(flow, tick, look):
     assert look().level is Level.OK
 
 
-def test_the_doctor_counts_up_to_a_bound_and_leaps_over_held_jobs_that_have_ended(flow, tick, look):
+def test_doctor_count_is_bounded_and_skips_finished_jobs(flow, tick, look):
     held = hold(flow, 10)
     tick(Settler())
     figures = look(most=3).figures
@@ -124,7 +124,7 @@ def test_the_doctor_counts_up_to_a_bound_and_leaps_over_held_jobs_that_have_ende
     assert look(most=3).figures == {"held": 1, "jobs": held[-1:], "has_more": False}
 
 
-def test_the_doctor_does_not_call_well_what_it_has_not_seen_to_the_end(flow, tick, look):
+def test_doctor_reports_unseen_after_an_incomplete_scan(flow, tick, look):
     flow.child(flow.job())
     ended, held = hold(flow, 2)
     tick(Settler())

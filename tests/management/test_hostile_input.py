@@ -1,4 +1,4 @@
-"""Commands print stored text as text, and answer huge or deeply nested arguments with a short message."""
+"""Commands escape stored text, and reject huge or deeply nested arguments with a short message."""
 
 import re
 from contextlib import suppress

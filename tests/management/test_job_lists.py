@@ -1,4 +1,4 @@
-"""What ``pgbroker_jobs list`` and ``show`` print, page by page, whatever is stored."""
+"""The output of ``pgbroker_jobs list`` and ``pgbroker_jobs show``."""
 
 import pytest
 from django.db import connection
@@ -15,10 +15,10 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 @pytest.fixture(autouse=True)
 def empty(broker_database: None) -> None:
-    """Every test counts from nothing."""
+    """Start every test with empty tables."""
 
 
-def test_live_jobs_come_newest_first_and_finished_ones_apart():
+def test_live_and_finished_jobs_are_listed_separately_newest_first():
     first, second = make(JobState.PENDING), make(JobState.RUNNING)
     done, dead = make(JobState.COMPLETED), make(JobState.DEAD)
 
@@ -29,7 +29,7 @@ def test_live_jobs_come_newest_first_and_finished_ones_apart():
     assert [each["id"] for each in jobs("list", "--json").json["jobs"]] == [second.pk, first.pk]
 
 
-def test_pages_lead_through_all_jobs_once():
+def test_paging_lists_every_job_once():
     every = [make(JobState.PENDING).pk for _ in range(5)]
 
     seen, after = [], None
@@ -43,7 +43,7 @@ def test_pages_lead_through_all_jobs_once():
     assert "--after" in jobs("list", "--limit", "2").error
 
 
-def test_a_filter_without_an_index_looks_at_a_bounded_number_of_rows_and_says_how_to_go_on(monkeypatch):
+def test_unindexed_filter_scans_a_bounded_window_and_prints_a_cursor(monkeypatch):
     rare = make(JobState.PENDING, priority=7, queue=factories.QueueFactory(name="rare"))
     last = [make(JobState.PENDING) for _ in range(6)][-1]
     monkeypatch.setitem(read_page.__kwdefaults__, "window_rows", 4)
@@ -54,7 +54,7 @@ def test_a_filter_without_an_index_looks_at_a_bounded_number_of_rows_and_says_ho
     assert [row[0] for row in jobs("list", "--queue", "rare", "--after", str(last.pk - 3)).rows] == [str(rare.pk)]
 
 
-def test_no_list_counts():
+def test_lists_run_no_count_queries():
     make(JobState.PENDING), make(JobState.DEAD)
     with CaptureQueriesContext(connection) as seen:
         for words in ([], ["--queue", "default"], ["--finished"], ["--state", "dead", "--error", "no such"]):
@@ -62,7 +62,7 @@ def test_no_list_counts():
     assert not [query["sql"] for query in seen.captured_queries if "count(" in query["sql"].lower()]
 
 
-def test_filters_of_the_finished():
+def test_finished_jobs_filter_by_error_and_finish_time():
     wanted = make(JobState.DEAD, error_class="shop.Refused", error_message="100%s sure")
     make(JobState.DEAD)
 
@@ -72,7 +72,7 @@ def test_filters_of_the_finished():
     assert len(jobs("list", "--finished", "--finished-after", "1h").rows) == 2
 
 
-def test_hostile_names_break_neither_lines_nor_terminals():
+def test_list_escapes_control_characters():
     for text in HOSTILE:
         kind = factories.JobTypeFactory(name=text)
         make(JobState.PENDING, job_type=kind, queue=factories.QueueFactory(name=text[:100]))
@@ -87,12 +87,12 @@ def test_hostile_names_break_neither_lines_nor_terminals():
     assert [each["type"] for each in jobs("list", "--json").json["jobs"]] == HOSTILE[::-1]
 
 
-def test_a_terminal_says_that_there_is_nothing():
+def test_empty_list_prints_a_notice_on_a_terminal():
     assert jobs("list", terminal=True).is_empty_notice
     assert jobs("list").out.split("\t")[0] == "id"
 
 
-def test_a_live_job_with_all_that_is_known():
+def test_show_prints_all_details_of_a_live_job():
     job = make(JobState.RUNNING, is_tracked=True)
     factories.JobProgressFactory(job=job)
     factories.ExecutionFactory(failed=True, job_id=job.pk, worker=job.worker)
@@ -111,7 +111,7 @@ def test_a_live_job_with_all_that_is_known():
         assert part in text
 
 
-def test_a_dead_letter_with_its_error_and_steps():
+def test_show_prints_the_error_and_steps_of_a_dead_letter():
     job = factories.ArchivedJobFactory(dead=True, result={"rows": 3})
     factories.JobStepFactory(job_id=job.pk, name="load")
 
@@ -126,7 +126,7 @@ def test_a_dead_letter_with_its_error_and_steps():
         assert part in text
 
 
-def test_nothing_stored_can_steer_the_terminal():
+def test_show_escapes_control_characters():
     text = "".join(HOSTILE)
     job = factories.ArchivedJobFactory(dead=True, error_message=text, reason=text, arguments={text: text})
     factories.ExecutionFactory(failed=True, job_id=job.pk, error_message=text, traceback=text)

@@ -1,4 +1,4 @@
-"""What ``pgbroker_jobs`` does: every verb, by id and by filter, tried, asked, refused."""
+"""The actions of ``pgbroker_jobs``, by ID and by filter: dry runs, confirmation, permissions and refusals."""
 
 from datetime import timedelta
 
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 @pytest.fixture(autouse=True)
 def empty(broker_database: None) -> None:
-    """Every test counts from nothing."""
+    """Start every test with empty tables."""
 
 
 def state_of(job: object) -> JobState:
@@ -24,7 +24,7 @@ def state_of(job: object) -> JobState:
     return JobState(found.state)
 
 
-#: Subcommand with its options, a state it takes a job from, the state it leaves it in, the action in the audit.
+#: The subcommand with its options, the job's state before and after, the audited action, and the permission.
 VERBS = [
     (["cancel"], JobState.PENDING, JobState.CANCELLED, "job.cancel", "cancel_job"),
     (["retry"], JobState.SCHEDULED, JobState.PENDING, "job.retry", "retry_job"),
@@ -41,7 +41,7 @@ each_verb = pytest.mark.parametrize(("words", "before", "after", "action", "perm
 
 
 @each_verb
-def test_a_verb_changes_one_job_by_id_without_a_question_and_is_audited(words, before, after, action, permission):
+def test_action_on_one_id_needs_no_confirmation_and_is_audited(words, before, after, action, permission):
     factories.QueueFactory(name="other")
     job = make(before)
 
@@ -56,7 +56,7 @@ def test_a_verb_changes_one_job_by_id_without_a_question_and_is_audited(words, b
 
 
 @each_verb
-def test_a_dry_run_tells_what_would_happen_and_changes_nothing(words, before, after, action, permission):
+def test_dry_run_reports_the_changes_without_making_them(words, before, after, action, permission):
     factories.QueueFactory(name="other")
     job = make(before)
 
@@ -84,7 +84,7 @@ def test_a_user_without_the_permission_is_refused_and_nothing_is_audited(words, 
 
 
 @each_verb
-def test_a_user_with_the_permission_does_it_in_his_own_name(words, before, after, action, permission):
+def test_user_with_permission_succeeds_and_is_audited(words, before, after, action, permission):
     factories.QueueFactory(name="other")
     job = make(before)
     make_user("ada", permission)
@@ -107,7 +107,7 @@ def test_a_job_in_another_state_is_refused_with_the_reason(words, before, after,
     assert "completed" in ran.rows[0][2]
 
 
-def test_some_refused_is_done_in_part_and_each_is_told():
+def test_partial_success_reports_each_refusal():
     job, ended = make(JobState.PENDING), make(JobState.COMPLETED)
 
     ran = jobs("cancel", str(job.pk), str(ended.pk), "999", "--yes", "--json")
@@ -118,7 +118,7 @@ def test_some_refused_is_done_in_part_and_each_is_told():
     assert "2 refused" in ran.error
 
 
-def test_refusals_stand_in_a_table_on_a_terminal():
+def test_refusals_are_printed_as_a_table_on_a_terminal():
     job = make(JobState.PENDING)
 
     ran = jobs("cancel", str(job.pk), "999", "--yes", terminal=True)
@@ -129,7 +129,7 @@ def test_refusals_stand_in_a_table_on_a_terminal():
     assert numbers_in(ran.error) == [job.pk, 1]
 
 
-def test_a_running_job_is_asked_to_end_once():
+def test_cancellation_of_a_running_job_is_requested_once():
     job = make(JobState.RUNNING)
 
     first, second = jobs("cancel", str(job.pk), terminal=True), jobs("cancel", str(job.pk), terminal=True)
@@ -142,7 +142,7 @@ def test_a_running_job_is_asked_to_end_once():
     assert "cancel" in jobs("list").out
 
 
-def test_more_than_one_needs_yes_where_nobody_can_be_asked():
+def test_multiple_jobs_require_yes_without_a_terminal():
     first, second = make(JobState.PENDING), make(JobState.PENDING)
 
     for selection in ([str(first.pk), str(second.pk)], ["--queue", "default"]):
@@ -155,7 +155,7 @@ def test_more_than_one_needs_yes_where_nobody_can_be_asked():
 
 
 @pytest.mark.parametrize(("answer", "left"), [("y\n", 0), ("YES\n", 0), ("n\n", 2), ("\n", 2), ("", 2)])
-def test_a_person_is_asked_with_the_count_in_words(monkeypatch, answer, left):
+def test_prompt_shows_the_count_and_honours_the_answer(monkeypatch, answer, left):
     make(JobState.PENDING), make(JobState.PENDING)
     monkeypatch.setattr("sys.stdin", Typed(answer))
 
@@ -168,7 +168,7 @@ def test_a_person_is_asked_with_the_count_in_words(monkeypatch, answer, left):
     assert AuditEntry.objects.exists() is not bool(left)
 
 
-def test_nobody_is_asked_about_nothing(monkeypatch):
+def test_no_prompt_when_nothing_matches(monkeypatch):
     monkeypatch.setattr("sys.stdin", Typed("y\n"))
     factories.QueueFactory()
 
@@ -179,7 +179,7 @@ def test_nobody_is_asked_about_nothing(monkeypatch):
     assert ran.error
 
 
-def test_filters_choose_by_all_that_is_given():
+def test_filters_are_combined():
     mail = factories.QueueFactory(name="mail")
     wanted = make(JobState.DEAD, queue=mail, error_message="Connection REFUSED by peer")
     make(JobState.DEAD, error_message="connection refused")
@@ -191,7 +191,7 @@ def test_filters_choose_by_all_that_is_given():
     assert ran.json["ids"] == [wanted.pk]
 
 
-def test_dead_letters_are_retried_by_their_ids_and_by_a_filter_only_redriven():
+def test_dead_letters_can_be_retried_by_id_but_not_by_filter():
     dead = make(JobState.DEAD)
     refused = jobs("retry", "--state", "dead", "--yes")
     assert refused.code == "invalid_option"
@@ -200,7 +200,7 @@ def test_dead_letters_are_retried_by_their_ids_and_by_a_filter_only_redriven():
     assert state_of(dead) is JobState.PENDING
 
 
-def test_spans_are_ago_and_by_the_clock_of_the_database():
+def test_durations_in_time_filters_count_back_from_now():
     now = timezone.now()
     old, new = (make(JobState.PENDING, created_at=now - timedelta(hours=hours)) for hours in (5, 1))
 
@@ -236,14 +236,14 @@ def test_spans_are_ago_and_by_the_clock_of_the_database():
         (["list", "--type", "no.such"], ["unknown_job_type", "no.such"]),
     ],
 )
-def test_what_cannot_be_is_an_error_with_the_next_step(words, told):
+def test_invalid_arguments_give_a_specific_error(words, told):
     ran = jobs(*words)
 
     assert ran.status == 1
     assert mentions(f"{ran.code} {ran.error}", *told)
 
 
-def test_many_are_left_to_a_job_of_the_broker(monkeypatch):
+def test_large_action_runs_as_a_background_job(monkeypatch):
     monkeypatch.setattr("django_pgbroker.operations.job_changes.MOST_AT_ONCE", 2)
     for _ in range(3):
         make(JobState.PENDING)
@@ -260,7 +260,7 @@ def test_many_are_left_to_a_job_of_the_broker(monkeypatch):
     assert Job.objects.count() == 4
 
 
-def test_many_are_done_at_once_in_the_foreground(monkeypatch):
+def test_foreground_runs_a_large_action_immediately(monkeypatch):
     monkeypatch.setattr("django_pgbroker.operations.job_changes.MOST_AT_ONCE", 2)
     for _ in range(3):
         make(JobState.PENDING)

@@ -1,4 +1,4 @@
-"""Tables on a terminal: no wider than it where that can be, and both ends of a long name are to be read."""
+"""Tables are narrowed to fit the terminal, and truncated names keep both ends."""
 
 import pytest
 
@@ -16,26 +16,26 @@ def test_lines_are_no_wider_than_the_terminal(width):
     assert len({line.split()[1] for line in lines[1:]}) == 12, "names are told apart by their ends"
 
 
-def test_what_fits_is_whole_and_where_nothing_can_fit_columns_keep_a_readable_width():
+def test_columns_are_cut_only_when_needed_and_keep_a_minimum_width():
     assert fit(HEAD, [["1", "mail", "shop.send"]], 80) == (HEAD, [["1", "mail", "shop.send"]])
     _, [row] = fit(HEAD, [["1", "q" * 50, "t" * 50]], 10)
     assert [len(cell) for cell in row] == [1, 7, 8]
 
 
-def test_columns_without_a_word_give_way_before_anything_is_cut():
+def test_empty_columns_are_dropped_before_cells_are_cut():
     row = ["1", "q" * 20, "", "t" * 20, ""]
     head = ("id", "queue", "reason", "job type", "")
     assert fit(head, [row], 60) == (head, [row])
     assert fit(head, [row], 50) == (["id", "queue", "job type"], [["1", "q" * 20, "t" * 20]])
 
 
-def test_the_tenant_gives_way_where_there_is_one_alone_that_nobody_has_named():
+def test_tenant_column_is_dropped_if_it_has_only_the_default_tenant():
     head = ("id", "tenant", "job type")
     assert fit(head, [["1", "default", "t" * 20]], 30) == (["id", "job type"], [["1", "t" * 20]])
     assert fit(head, [["1", "acme", "t" * 20], ["2", "default", "t"]], 30)[0] == list(head)
 
 
-def test_moments_are_written_shorter_and_fingerprints_stay_whole_so_that_they_can_be_copied():
+def test_times_are_shortened_and_fingerprints_are_never_cut():
     head = ("fingerprint", "message", "last seen")
     row = ["00b7cf851d54880a", "order 0: the supplier answers 503", "2026-12-01T04:31:15Z"]
     assert fit(head, [row], 80) == (head, [row])

@@ -1,4 +1,4 @@
-"""What ``pgbroker_jobs show`` advises for a job behind a failure works when it is followed."""
+"""The next steps that ``pgbroker_jobs show`` suggests for a job with a failed dependency work when you run them."""
 
 import pytest
 
@@ -20,7 +20,7 @@ def advice(job):
 
 
 @pytest.mark.parametrize("policy", [OnFailure.CANCEL, OnFailure.HOLD])
-def test_the_end_of_a_chain_names_the_culprit_whose_retry_brings_all_back(flow, rows, policy):
+def test_suggested_retry_of_the_root_cause_restores_the_chain(flow, rows, policy):
     first = flow.job()
     middle = flow.child(flow.child(first))
     last = flow.child(middle, on_failure=policy)
@@ -35,7 +35,7 @@ def test_the_end_of_a_chain_names_the_culprit_whose_retry_brings_all_back(flow, 
     assert flow.edges(last) == [(False, False, None)]
 
 
-def test_two_culprits_are_advised_one_after_the_other(flow, rows):
+def test_two_root_causes_are_suggested_one_after_the_other(flow, rows):
     culprits = flow.job(), flow.job()
     last = flow.child(flow.child(*culprits))
     for each in culprits:
@@ -63,7 +63,7 @@ def test_a_job_that_was_cancelled_while_it_was_held_is_retried_after_its_parent(
     assert flow.states(first, middle, last) == [JobState.PENDING, JobState.BLOCKED, JobState.BLOCKED]
 
 
-def test_no_retry_is_advised_of_a_culprit_whose_history_is_pruned(flow, rows):
+def test_no_retry_is_suggested_for_a_pruned_root_cause(flow, rows):
     first = flow.job()
     middle = flow.child(first)
     last = flow.child(middle)

@@ -1,4 +1,4 @@
-"""Log, doctor and ``pgbroker_jobs show`` say what keeps a job in quarantine or behind a breaker, and what helps."""
+"""The log, the doctor and ``pgbroker_jobs show`` explain why a job is parked and how to release it."""
 
 import pytest
 
@@ -65,13 +65,13 @@ def test_the_doctor_warns_of_a_job_type_until_its_remedy_is_followed(rows, look)
     assert (rows.state_of(job.pk), look().level) == (JobState.PENDING, Level.OK)
 
 
-def test_show_says_how_to_release_a_job(deadly, rows):
+def test_show_suggests_releasing_the_job(deadly, rows):
     follow(jobs("show", str(deadly)).out)
     assert rows.state_of(deadly) is JobState.PENDING
     assert jobs("show", str(deadly), "--json").json["parked_by"] == []
 
 
-def test_show_says_to_release_the_type_where_the_job_would_be_parked_again(rows):
+def test_show_suggests_releasing_a_quarantined_job_type(rows):
     job = park(ParkedReason.QUARANTINE)
     quarantine_job_type("shop.charge", actor="ada")
     [bar] = jobs("show", str(job.pk), "--json").json["parked_by"]
@@ -80,7 +80,7 @@ def test_show_says_to_release_the_type_where_the_job_would_be_parked_again(rows)
     assert rows.state_of(job.pk) is JobState.PENDING
 
 
-def test_show_names_the_breaker_that_holds_the_job_and_no_other(look):
+def test_show_names_only_the_breaker_that_parked_the_job(look):
     job = park(ParkedReason.BREAKER)
     BreakerFactory(name="resource:calm", job_type_ids=[job.job_type_id])
     open_breaker(BreakerFactory(name="resource:bank", job_type_ids=[job.job_type_id]).name, actor="ada")

@@ -1,4 +1,4 @@
-"""The how-to about permissions says what the code does: its matrix, and its hook, which is run as it stands there."""
+"""The permission matrix and the example hook in the permissions how-to match the code."""
 
 import re
 from pathlib import Path
@@ -17,7 +17,7 @@ PAGE = (Path(__file__).parents[2] / "docs/how-to/permissions.md").read_text(enco
 
 @pytest.fixture
 def hook(monkeypatch, settings):
-    """The function of the page, under a name that can be imported."""
+    """Install the documented hook under an importable name."""
     code = re.search(r"# shop/access.py\n(.*?)```", PAGE, re.DOTALL)
     names: dict[str, object] = {}
     exec(compile(code[1], "shop/access.py", "exec"), names)
@@ -25,7 +25,7 @@ def hook(monkeypatch, settings):
     settings.PGBROKER = {"PERMISSION_HOOK": f"{__name__}.may_operate"}
 
 
-def test_the_matrix_has_every_verb_with_its_permission_and_its_roles():
+def test_matrix_lists_every_action_with_its_permission_and_roles():
     rows = [re.findall(r"[^|]+", line) for line in PAGE.splitlines() if re.match(r"\| `[a-z_]+\.", line)]
     told = [[cell.strip().strip("`") for cell in row] for row in rows]
 
@@ -35,7 +35,7 @@ def test_the_matrix_has_every_verb_with_its_permission_and_its_roles():
 
 
 @pytest.mark.django_db(transaction=True)
-def test_the_hook_of_the_page_refuses_the_jobs_of_others_and_the_rest_is_done(broker_database, hook):
+def test_documented_hook_refuses_only_other_teams_jobs(broker_database, hook):
     mail = factories.JobFactory(queue=factories.QueueFactory(name="mail"))
     other = factories.JobFactory()
     ada = make_user("ada", "cancel_job", "purge_queue")

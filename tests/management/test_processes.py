@@ -1,4 +1,4 @@
-"""``pgbroker_worker --processes`` at its start; how the processes stop is told by tests/scenarios."""
+"""Startup of ``pgbroker_worker --processes``. Shutdown is covered by the scenario tests."""
 
 import re
 import signal
@@ -27,17 +27,17 @@ def start(broker_database):
 
 
 @pytest.mark.parametrize("number", [0, 65, -1])
-def test_an_impossible_number_is_refused(broker_database, number):
+def test_invalid_process_count_is_rejected(broker_database, number):
     with pytest.raises(CommandError, match=mentioning("--processes", 64, number)):
         call_command("pgbroker_worker", f"--processes={number}")
 
 
-def test_python_code_that_calls_the_command_is_told_to_start_a_process(broker_database):
+def test_processes_option_is_rejected_through_call_command(broker_database):
     with pytest.raises(CommandError, match=mentioning("manage.py pgbroker_worker", "--processes", "call_command")):
         call_command("pgbroker_worker", "--processes=2")
 
 
-def test_a_process_that_cannot_start_is_tried_again_with_a_growing_wait(start):
+def test_process_that_cannot_start_is_restarted_with_backoff(start):
     supervisor = start("--processes", "1", DJANGO_SETTINGS_MODULE="tests.management.broken_child")
     waits = []
 
@@ -56,18 +56,18 @@ def test_a_process_that_cannot_start_is_tried_again_with_a_growing_wait(start):
 
 
 @pytest.mark.extended
-def test_it_says_what_it_starts(start):
+def test_banner_describes_the_processes(start):
     supervisor = start("--processes", "2", "--concurrency", "3", "--queues", "a,b", "--strict", "--until-empty")
     assert supervisor.wait(60) == 0
     first = supervisor.lines[0]
-    # each process: turns, heartbeat, announcer, LISTEN and three slots; and the duties of the first two
+    # Each process has connections for polling, heartbeat, notifier, LISTEN and three slots. Two also run maintenance.
     assert mentions(first, 2, 3, "a", "b", 16)
     assert sum(mentions(line, 3, "a", "b", "connections") for line in supervisor.lines) == 1
 
 
 @pytest.mark.extended
-def test_where_setproctitle_is_installed_the_title_of_each_process_says_what_it_does(start, tmp_path):
-    """The package itself is not needed here: what it is given is told instead."""
+def test_process_titles_are_set_if_setproctitle_is_installed(start, tmp_path):
+    """A stub that prints the title stands in for the package."""
     (tmp_path / "setproctitle.py").write_text("def setproctitle(title):\n    print('TITLE', title, flush=True)\n")
     supervisor = start("--processes", "2", "--concurrency", "3", "--queues", "a,b", PYTHONPATH=f"{tmp_path}")
     for title in ("supervisor: 2 workers", "worker 1/2: a,b: 0 of 3 running", "worker 2/2: a,b: 0 of 3 running"):

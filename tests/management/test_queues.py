@@ -1,4 +1,4 @@
-"""What ``pgbroker_queues`` prints and does: pauses with an end, ageing, a purge that is tried and confirmed."""
+"""``pgbroker_queues``: list, pause, resume, set and purge."""
 
 from datetime import UTC, datetime, timedelta
 
@@ -24,7 +24,7 @@ def queues(*arguments, **options):
     return run("pgbroker_queues", *arguments, **options)
 
 
-def test_the_list_shows_counts_the_ageing_and_who_paused_until_when(mail):
+def test_list_shows_counts_ageing_and_pause_details(mail):
     until = datetime(2999, 1, 2, 3, 4, 5, tzinfo=UTC)
     Queue.objects.filter(pk=mail.pk).update(
         pending_count=7, oldest_pending_at=timezone.now() - timedelta(minutes=3), running_count=1,
@@ -55,7 +55,7 @@ def test_the_list_shows_counts_the_ageing_and_who_paused_until_when(mail):
     assert "queue" in queues("list", terminal=True).out.splitlines()[0]
 
 
-def test_a_list_without_queues_says_so_to_people_and_is_a_head_line_to_programs():
+def test_empty_list_prints_a_notice_only_on_a_terminal():
     Queue.objects.all().delete()
     assert queues("list", terminal=True).is_empty_notice
     assert queues("list").rows == []
@@ -63,7 +63,7 @@ def test_a_list_without_queues_says_so_to_people_and_is_a_head_line_to_programs(
 
 
 @pytest.mark.parametrize("text", HOSTILE)
-def test_no_text_of_a_pause_is_obeyed_by_the_terminal(mail, text):
+def test_control_characters_are_escaped(mail, text):
     Queue.objects.update(paused_at=timezone.now(), paused_by=text, pause_reason=text)
     for terminal in (True, False):
         ran = queues("list", terminal=terminal)
@@ -72,7 +72,7 @@ def test_no_text_of_a_pause_is_obeyed_by_the_terminal(mail, text):
     assert len(queues("list").out.splitlines()) == 2
 
 
-def test_a_pause_and_its_end_and_a_resume_are_audited(mail):
+def test_timed_pause_and_resume_are_audited(mail):
     ran = queues("pause", "mail", "--reason", "the relay is down", "--until", "2h", "--json")
     assert ran.status == 0
     assert (ran.json["verb"], ran.json["changed"]) == ("queue.pause", 1)
@@ -91,7 +91,7 @@ def test_a_pause_and_its_end_and_a_resume_are_audited(mail):
     assert mentions(queues("pause", "mail", terminal=True).out, "mail")
 
 
-def test_a_change_that_is_none_says_so_by_its_status(mail):
+def test_action_that_changes_nothing_exits_with_status_5(mail):
     ran = queues("resume", "mail")
     assert (ran.status, mentions(ran.error, "mail")) == (5, True)
     queues("pause", "mail")
@@ -112,7 +112,7 @@ def test_a_queue_that_does_not_exist_is_an_error_with_the_closest_name(words):
     ("until", "why"),
     [("soon", "'soon'"), ("2026-11-30T08:00", "+01:00"), ("2001-01-01T00:00Z", "2001-01-01")],
 )
-def test_an_end_that_is_no_time_to_come_is_refused(mail, until, why):
+def test_invalid_or_past_until_is_rejected(mail, until, why):
     ran = queues("pause", "mail", "--until", until)
     assert ran.status == 1
     assert why in ran.error
@@ -130,7 +130,7 @@ VERBS = [
 
 @pytest.mark.parametrize(("words", "permission"), VERBS, ids=lambda value: value[0] if isinstance(value, list) else "")
 @pytest.mark.parametrize("trial", [[], ["--dry-run"]], ids=["act", "trial"])
-def test_as_a_user_its_permission_decides(mail, words, permission, trial):
+def test_actions_require_the_users_permission(mail, words, permission, trial):
     job = JobFactory(queue=mail, priority=10)
     if words == ["resume"]:
         Queue.objects.update(paused_at=timezone.now())
@@ -149,7 +149,7 @@ def test_as_a_user_its_permission_decides(mail, words, permission, trial):
     assert (Queue.objects.values().get() == before and Job.objects.count() == 1) is bool(trial)
 
 
-def test_the_ageing_is_changed_and_the_jobs_have_another_place(mail):
+def test_changing_ageing_reorders_jobs(mail):
     job = JobFactory(queue=mail, priority=10)
     assert queues("set", "mail", "--ageing", "10", "--dry-run").rows == [["mail", "would be changed", "0"]]
     assert Job.objects.get().claim_order == job.claim_order
@@ -165,7 +165,7 @@ def test_the_ageing_is_changed_and_the_jobs_have_another_place(mail):
     assert mentions(queues("set", "mail", "--ageing", "7", terminal=True).out, "mail", 7, 1)
 
 
-def test_jobs_that_may_be_left_in_the_old_order_are_told(mail, rival, monkeypatch):
+def test_incomplete_reorder_is_reported(mail, rival, monkeypatch):
     monkeypatch.setattr(reordering, "_PATIENCE_SECONDS", (0.0,))
     with rival.transaction():
         rival.connection.execute("update pgbroker.job set priority = 0 where false")
@@ -177,13 +177,13 @@ def test_jobs_that_may_be_left_in_the_old_order_are_told(mail, rival, monkeypatc
 
 
 @pytest.mark.parametrize("trial", [[], ["--dry-run"]], ids=["act", "trial"])
-def test_a_number_that_no_ageing_can_be_is_an_error(mail, trial):
+def test_negative_ageing_is_rejected(mail, trial):
     ran = queues("set", "mail", "--ageing", "-1", *trial)
     assert (ran.status, ran.code) == (1, "invalid_option")
     assert mentions(ran.error, "ageing_seconds", -1)
 
 
-def test_a_purge_is_tried_asks_and_cancels_what_is_pending_alone(mail):
+def test_purge_needs_confirmation_and_cancels_only_pending_jobs(mail):
     pending = [JobFactory(queue=mail).pk for _ in range(3)]
     kept = JobFactory(queue=mail, state=JobState.SCHEDULED)
     other = JobFactory(queue=QueueFactory(name="other"))

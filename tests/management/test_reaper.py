@@ -1,4 +1,4 @@
-"""``pgbroker_reaper`` as a person starts it."""
+"""The ``pgbroker_reaper`` command."""
 
 import signal
 
@@ -13,7 +13,7 @@ from tests.messages import mentioning, mentions, numbers_in
 pytestmark = pytest.mark.slow
 
 
-def test_once_runs_each_duty_and_says_what_it_did(rows, capsys):
+def test_once_runs_each_task_and_prints_its_count(rows, capsys):
     job = rows.job(rows.queue(), expires_in=-1)
     call_command("pgbroker_reaper", "--once")
     lines = capsys.readouterr().out.splitlines()
@@ -29,7 +29,7 @@ def test_once_runs_each_duty_and_says_what_it_did(rows, capsys):
     assert rows.state_of(job) is JobState.EXPIRED
 
 
-def test_once_says_which_duty_another_process_is_in(rows, rival, capsys):
+def test_once_skips_a_task_that_another_process_is_running(rows, rival, capsys):
     from django_pgbroker.store.duty_lock import try_duty_lock
 
     job = rows.job(rows.queue(), expires_in=-1)
@@ -47,7 +47,7 @@ def test_an_unknown_database_is_refused_with_the_names_that_exist(broker_databas
 
 
 @pytest.mark.parametrize("command", ["pgbroker_worker", "pgbroker_reaper", "pgbroker_scheduler"])
-def test_before_migrate_every_process_ends_at_its_start_and_names_the_command(command, unmigrated_alias, capsys):
+def test_commands_suggest_migrate_on_an_unmigrated_database(command, unmigrated_alias, capsys):
     with pytest.raises(CommandError, match=f"manage.py migrate --database {unmigrated_alias}"):
         call_command(command, "--database", unmigrated_alias)
     assert capsys.readouterr().out == "", "no banner"
@@ -55,14 +55,14 @@ def test_before_migrate_every_process_ends_at_its_start_and_names_the_command(co
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("command", ["pgbroker_worker", "pgbroker_reaper", "pgbroker_scheduler"])
-def test_every_process_words_a_database_that_cannot_hold_jobs_alike(command, sqlite_alias):
+def test_commands_reject_a_non_postgresql_database(command, sqlite_alias):
     with pytest.raises(CommandError, match=mentioning(sqlite_alias, "sqlite", "PostgreSQL")):
         call_command(command, "--database", sqlite_alias)
 
 
 @pytest.mark.extended(except_ids=["15"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_it_works_until_a_signal_stops_it_with_status_zero(rows, number):
+def test_runs_until_a_signal_and_exits_with_status_zero(rows, number):
     job = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     with manage("pgbroker_reaper") as process:
         wait_until(lambda: rows.state_of(job) is JobState.DEAD, "the lapsed job is recovered")
@@ -74,7 +74,7 @@ def test_it_works_until_a_signal_stops_it_with_status_zero(rows, number):
 
 
 @pytest.mark.extended
-def test_a_killed_reaper_leaves_its_duties_to_the_next_one(rows):
+def test_next_reaper_takes_over_from_a_killed_one(rows):
     with manage("pgbroker_reaper") as process:
         connected = (
             "select 1 from pg_stat_activity"

@@ -1,4 +1,4 @@
-"""``pgbroker_redrive``: dead letters go back by id or by filter, tried first, paced, or by a job of the broker."""
+"""``pgbroker_redrive``: selection by ID or filter, dry runs, rate limits and background jobs."""
 
 import pytest
 
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 @pytest.fixture(autouse=True)
 def empty(broker_database: None) -> None:
-    """Every test counts from nothing."""
+    """Start every test with empty tables."""
 
 
 def redrive(*arguments: str, **options: bool):
@@ -24,7 +24,7 @@ def make_dead(**fields: object):
     return factories.ArchivedJobFactory(dead=True, **fields)
 
 
-def test_a_dead_letter_goes_back_as_the_same_job_with_all_attempts():
+def test_redrive_keeps_the_job_id_and_resets_attempts():
     dead = make_dead()
 
     ran = redrive(str(dead.pk), "--reason", "bank is back", terminal=True)
@@ -37,7 +37,7 @@ def test_a_dead_letter_goes_back_as_the_same_job_with_all_attempts():
     assert (entry.action, entry.source, entry.reason) == ("job.redrive", "command", "bank is back")
 
 
-def test_attempts_are_kept_where_asked():
+def test_keep_attempts_preserves_the_attempt_count():
     dead = make_dead()
 
     assert redrive(str(dead.pk), "--keep-attempts").status == 0
@@ -54,7 +54,7 @@ def test_a_filter_without_a_state_means_dead_letters():
     assert redrive("--state", "cancelled", "--yes", "--json").json["ids"] == [cancelled.pk]
 
 
-def test_a_dry_run_sends_nothing_back():
+def test_dry_run_redrives_nothing():
     dead = make_dead()
 
     ran = redrive("--error", "no such", "--dry-run")
@@ -64,7 +64,7 @@ def test_a_dry_run_sends_nothing_back():
     assert not AuditEntry.objects.exists()
 
 
-def test_a_paced_redrive_is_left_to_a_job_of_the_broker_that_can_be_watched():
+def test_rate_limited_redrive_runs_as_a_background_job():
     make_dead(), make_dead()
 
     tried = redrive("--state", "dead", "--per-second", "5", "--dry-run", terminal=True)
@@ -78,7 +78,7 @@ def test_a_paced_redrive_is_left_to_a_job_of_the_broker_that_can_be_watched():
     assert (shown["type"], shown["arguments"]["options"]["per_second"]) == ("pgbroker.change_jobs", 5.0)
 
 
-def test_a_paced_redrive_in_the_foreground_is_done_here():
+def test_rate_limited_redrive_can_run_in_the_foreground():
     make_dead(), make_dead()
 
     ran = redrive("--state", "dead", "--per-second", "1000", "--foreground", "--yes", "--json")
@@ -100,14 +100,14 @@ def test_a_user_without_the_permission_is_refused():
 
 
 @pytest.mark.parametrize("pace", ["0", "-1", "nan", "inf", "1e9"])
-def test_a_pace_that_is_none_is_refused(pace):
+def test_invalid_rate_is_rejected(pace):
     ran = redrive("--state", "dead", "--per-second", pace, "--yes")
 
     assert ran.status == 1
     assert "per_second" in ran.error
 
 
-def test_without_a_selection_nothing_is_meant():
+def test_ids_or_a_filter_are_required():
     make_dead()
 
     ran = redrive("--yes")

@@ -1,4 +1,4 @@
-"""What commands say where there is a database and no broker in it."""
+"""The error that commands print when the database has not been migrated."""
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -10,7 +10,7 @@ pytestmark = pytest.mark.django_db
 
 
 @pytest.mark.parametrize("command", [["pgbroker_jobs", "list"], ["pgbroker_status"], ["pgbroker_retention"]])
-def test_a_database_without_tables_is_told_in_one_line_with_what_to_run(command: list[str]):
+def test_missing_tables_give_a_one_line_error_that_suggests_migrate(command: list[str]):
     with connection.cursor() as cursor:
         cursor.execute("alter schema pgbroker rename to elsewhere")
     with pytest.raises(CommandError) as refused, transaction.atomic():

@@ -1,4 +1,4 @@
-"""``pgbroker_roles`` makes the groups, completes them, takes nothing away, and is quiet the second time."""
+"""``pgbroker_roles`` creates the role groups and adds missing permissions. It never removes any."""
 
 import threading
 
@@ -19,7 +19,7 @@ def permissions_of(name: str) -> set[str]:
 
 
 @pytest.mark.django_db
-def test_each_role_includes_the_one_before_and_its_own_verbs():
+def test_each_role_adds_its_actions_to_the_previous_role():
     assert run("pgbroker_roles").status == 0
 
     viewer, operator, admin = map(permissions_of, NAMES)
@@ -32,7 +32,7 @@ def test_each_role_includes_the_one_before_and_its_own_verbs():
 
 
 @pytest.mark.django_db
-def test_it_tells_what_it_added_and_nothing_the_second_time():
+def test_added_permissions_are_reported_only_on_the_first_run():
     first, second = run("pgbroker_roles", "--json").json, run("pgbroker_roles", "--json").json
 
     assert [role["group"] for role in first["roles"]] == NAMES
@@ -42,7 +42,7 @@ def test_it_tells_what_it_added_and_nothing_the_second_time():
 
 
 @pytest.mark.django_db
-def test_a_dry_run_makes_no_group():
+def test_dry_run_creates_no_groups():
     ran = run("pgbroker_roles", "--dry-run", "--json").json
 
     assert ran["is_dry_run"] is True
@@ -52,7 +52,7 @@ def test_a_dry_run_makes_no_group():
 
 
 @pytest.mark.django_db
-def test_what_people_added_or_took_away_is_respected_and_completed():
+def test_extra_permissions_are_kept_and_missing_ones_restored():
     run("pgbroker_roles")
     viewer = Group.objects.get(name="pgbroker viewer")
     viewer.permissions.add(Permission.objects.get(codename="cancel_job"), Permission.objects.get(codename="add_user"))
@@ -65,7 +65,7 @@ def test_what_people_added_or_took_away_is_respected_and_completed():
 
 
 @pytest.mark.django_db
-def test_a_member_of_a_group_may_do_what_its_role_may():
+def test_group_member_has_the_roles_permissions():
     run("pgbroker_roles")
     user = make_user("ada")
     user.groups.add(Group.objects.get(name="pgbroker operator"))
@@ -75,7 +75,7 @@ def test_a_member_of_a_group_may_do_what_its_role_may():
 
 
 @pytest.mark.django_db
-def test_without_the_permissions_it_says_migrate():
+def test_missing_permission_row_suggests_migrate():
     Permission.objects.filter(codename="cancel_job").delete()
 
     ran = run("pgbroker_roles")
@@ -87,7 +87,7 @@ def test_without_the_permissions_it_says_migrate():
 
 
 @pytest.mark.django_db(transaction=True)
-def test_two_at_once_make_each_group_once():
+def test_concurrent_runs_create_each_group_once():
     barrier, failures = threading.Barrier(2), []
 
     def create() -> None:

@@ -1,4 +1,4 @@
-"""``pgbroker_run JOB_ID``: in this thread, claimed and recorded like in any worker."""
+"""``pgbroker_run JOB_ID`` runs a job in the main thread, and claims and records it as a worker does."""
 
 import os
 import signal
@@ -20,7 +20,7 @@ __all__ = ["declare", "tolerate_late_heartbeats"]
 
 @pytest.fixture
 def run(capsys):
-    """Runs the command and returns its exit status and all that it printed."""
+    """Return a function that runs the command and returns its exit status and output."""
 
     def run(job_id, *arguments):
         status = 0
@@ -35,7 +35,7 @@ def run(capsys):
 
 
 def refuse(job_id, *arguments):
-    """The message with which a job is not claimed."""
+    """Run the command, expect it to refuse the job, and return the message."""
     with pytest.raises(CommandError) as caught:
         call_command("pgbroker_run", str(job_id), *arguments)
     assert caught.value.returncode == 2
@@ -66,7 +66,7 @@ def test_a_job_is_run_in_the_main_thread_and_completed(greet, run):
     assert Execution.objects.get().worker_id == worker.pk
 
 
-def test_a_failure_shows_its_traceback_and_what_comes_next(declare, broker_database, run):
+def test_failure_prints_the_traceback_and_the_next_state(declare, broker_database, run):
     @declare(max_attempts=2)
     def fail():
         raise ValueError("wrong")
@@ -84,7 +84,7 @@ def test_a_failure_shows_its_traceback_and_what_comes_next(declare, broker_datab
     assert mentions(said, "dead", ArchivedJob.objects.get().reason)
 
 
-def test_a_scheduled_job_says_when_it_is_due_and_runs_when_it_is_told_to(greet, run):
+def test_scheduled_job_runs_only_with_now(greet, run):
     handle = greet.using(delay=3600).enqueue("you")
     assert mentions(refuse(handle.id), handle.id, f"{Job.objects.get().available_at:%Y-%m-%d}", "--now")
     assert handle.status() is JobState.SCHEDULED
@@ -92,7 +92,7 @@ def test_a_scheduled_job_says_when_it_is_due_and_runs_when_it_is_told_to(greet, 
     assert handle.status() is JobState.COMPLETED
 
 
-def test_what_cannot_be_claimed_says_why_and_leaves_no_worker_behind(greet, rows):
+def test_unclaimable_job_is_explained_and_registers_no_worker(greet, rows):
     done, running, expired, unknown = (greet.enqueue(str(number)) for number in range(4))
     call_command("pgbroker_run", str(done.id))
     rows.run(
@@ -111,7 +111,7 @@ def test_what_cannot_be_claimed_says_why_and_leaves_no_worker_behind(greet, rows
     assert Worker.objects.count() == 1
 
 
-def test_a_paused_queue_is_no_obstacle_and_said(greet, run):
+def test_job_in_a_paused_queue_runs_with_a_notice(greet, run):
     handle = greet.enqueue("you")
     pause_queue("default", actor="test")
     status, said = run(handle.id)
@@ -129,7 +129,7 @@ def test_an_async_handler_runs_too(declare, broker_database, run):
     assert handle.result() == 7
 
 
-def test_the_first_signal_asks_and_the_second_hands_the_job_back_without_an_attempt(declare, broker_database, run):
+def test_first_signal_requests_a_stop_and_second_releases_the_job(declare, broker_database, run):
     heard, before = [], signal.getsignal(signal.SIGINT)
 
     @declare()
@@ -153,7 +153,7 @@ def test_the_first_signal_asks_and_the_second_hands_the_job_back_without_an_atte
 
 
 @pytest.mark.usefixtures("tolerate_late_heartbeats")
-def test_the_lease_is_kept_and_the_time_out_is_not_minded(declare, broker_database, run, settings, rows):
+def test_lease_is_renewed_and_timeouts_are_ignored(declare, broker_database, run, settings, rows):
     settings.PGBROKER = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 0.5}
 
     @declare(timeout=1, heartbeat_timeout=1)
@@ -168,7 +168,7 @@ def test_the_lease_is_kept_and_the_time_out_is_not_minded(declare, broker_databa
     assert handle.result() is False
 
 
-def test_a_lost_claim_is_told_and_changes_nothing(declare, broker_database, run, rows):
+def test_lost_claim_is_reported_and_changes_nothing(declare, broker_database, run, rows):
     @declare()
     def lose(ctx):
         rows.run("update pgbroker.job set lease_token = lease_token + 1000 where id = %s", ctx.id)
@@ -181,7 +181,7 @@ def test_a_lost_claim_is_told_and_changes_nothing(declare, broker_database, run,
     assert handle.status() is JobState.RUNNING
 
 
-def test_a_lost_connection_does_not_lose_the_verdict(declare, broker_database, run, rows):
+def test_outcome_is_recorded_after_a_lost_connection(declare, broker_database, run, rows):
     @declare()
     def cut():
         rows.run(
@@ -197,7 +197,7 @@ def test_a_lost_connection_does_not_lose_the_verdict(declare, broker_database, r
 
 
 @pytest.mark.parametrize("number", ["0", str(2**63)])
-def test_a_number_that_no_job_has_is_refused(number, broker_database):
+def test_out_of_range_id_is_rejected(number, broker_database):
     with pytest.raises(CommandError, match=mentioning(number)) as refused:
         call_command("pgbroker_run", number)
     assert refused.value.returncode == 2

@@ -1,4 +1,4 @@
-"""``pgbroker_scheduler`` as a person starts it."""
+"""The ``pgbroker_scheduler`` command."""
 
 import pytest
 from django.core.management import call_command
@@ -11,7 +11,7 @@ from tests.messages import mentions, numbers_in
 pytestmark = pytest.mark.slow
 
 
-def test_once_promotes_and_resumes_what_is_due_and_says_so(rows, capsys):
+def test_once_promotes_due_jobs_resumes_queues_and_prints_counts(rows, capsys):
     job = rows.job(rows.queue(), JobState.SCHEDULED, due_in=-1)
     rows.run("update pgbroker.queue set paused_at = now() - interval '2 s', resume_at = now() - interval '1 s'")
     call_command("pgbroker_scheduler", "--once")
@@ -24,7 +24,7 @@ def test_once_promotes_and_resumes_what_is_due_and_says_so(rows, capsys):
 
 
 @pytest.mark.extended
-def test_it_promotes_until_it_is_stopped_with_status_zero(rows):
+def test_runs_until_sigterm_and_exits_with_status_zero(rows):
     job = rows.job(rows.queue(), JobState.SCHEDULED, due_in=-1)
     with manage("pgbroker_scheduler") as process:
         wait_until(lambda: rows.state_of(job) is JobState.PENDING, "the job is promoted")

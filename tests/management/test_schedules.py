@@ -1,4 +1,4 @@
-"""What ``pgbroker_schedules`` prints, and what it changes."""
+"""The ``pgbroker_schedules`` command."""
 
 import json
 import re
@@ -19,7 +19,7 @@ GROUP = {"run_group": {"jobs": {"a": {"job": JOB}, "b": {"job": JOB, "depends_on
 
 @pytest.fixture(autouse=True)
 def noon(schedules):
-    """The clock of the database stands at noon, on Monday, 30 November 2026."""
+    """Freeze the database clock at noon on Monday, 30 November 2026."""
     schedules.set_clock(NOON)
 
 
@@ -37,7 +37,7 @@ def only() -> Schedule:
     return Schedule.objects.get()
 
 
-def test_schedules_are_listed_by_name_with_how_they_stand(schedules):
+def test_list_is_sorted_by_name_and_supports_filters(schedules):
     create("weekly", cron="0 7 * * mon")
     create("nightly")
     create("group", every=6 * HOUR, **GROUP)
@@ -61,7 +61,7 @@ def test_schedules_are_listed_by_name_with_how_they_stand(schedules):
     ]  # fmt: skip
 
 
-def test_a_list_goes_on_after_the_last_of_the_page_before():
+def test_list_is_paged_with_after():
     ids = [create(name) for name in ("c", "a", "b")]
 
     first = command("list", "--limit", "2", "--json")
@@ -71,7 +71,7 @@ def test_a_list_goes_on_after_the_last_of_the_page_before():
     assert [row[1] for row in command("list", "--after", str(ids[2])).rows] == ["c"]
 
 
-def test_one_is_shown_with_its_words_instants_and_what_came_of_it(schedules):
+def test_show_prints_definition_upcoming_runs_and_history(schedules):
     schedule = create(cron="30 2 * * *", overlap="skip", misfire="skip", grace=300)
     for day in (2, 3, 4):
         schedules.set_clock(datetime(2026, 12, day, 1, 30, 2, tzinfo=UTC))
@@ -103,7 +103,7 @@ def test_one_is_shown_with_its_words_instants_and_what_came_of_it(schedules):
     assert command("show", "weekly").status == 5
 
 
-def test_the_same_as_json(schedules):
+def test_show_as_json(schedules):
     schedule = create(cron="30 2 * * *", misfire="skip")
     schedules.set_clock(datetime(2026, 12, 2, 1, 30, 2, tzinfo=UTC))
     schedules.tick()
@@ -122,7 +122,7 @@ def test_the_same_as_json(schedules):
     assert [entry["action"] for entry in shown["audit"]] == ["schedule.create"]
 
 
-def test_what_stands_in_the_way_is_shown_with_what_to_do_next(schedules):
+def test_show_explains_late_failing_and_disabled_schedules(schedules):
     late = create("late", cron="0 * * * *")
     broken = schedules.insert("broken", '{"job": "gone.job", "tz": "Atlantis/Capital"}', NOON + 2 * HOUR)
     Schedule.objects.filter(pk=broken).update(failures=3, failure="gone.job is unknown")
@@ -142,7 +142,7 @@ def test_what_stands_in_the_way_is_shown_with_what_to_do_next(schedules):
     assert f"manage.py pgbroker_schedules enable '#{late}'" in rests
 
 
-def test_hostile_names_reach_no_terminal():
+def test_control_characters_are_escaped():
     for number, name in enumerate(HOSTILE):
         factories.ScheduleFactory(name=name, failures=1, failure=name, disabled_by=name, disabled_reason=name)
         assert not has_control_characters(command("show", f"#{Schedule.objects.latest('pk').pk}").out), number
@@ -152,7 +152,7 @@ def test_hostile_names_reach_no_terminal():
     assert len(command("list").rows) == len(HOSTILE)
 
 
-def test_what_is_due_next_comes_soonest_first(schedules):
+def test_next_lists_the_soonest_run_first(schedules):
     create("evening", cron="0 20 * * *")
     create("soon", cron="5 * * * *")
     create("monday", cron="0 7 * * mon")
@@ -165,7 +165,7 @@ def test_what_is_due_next_comes_soonest_first(schedules):
     assert [each["name"] for each in command("next", "--json").json["schedules"]] == ["soon", "evening"]
 
 
-def test_a_definition_is_tried_and_nothing_is_stored():
+def test_check_previews_a_definition_without_saving_it():
     words = ("--cron", "30 2 * * *", "--tz", "America/New_York", "--as-of", "2026-03-07T12:00Z", "--count", "2")
 
     out = command("check", *words).out
@@ -197,12 +197,12 @@ def test_a_definition_is_tried_and_nothing_is_stored():
         (("--cron", "1 2 * * *", "--tz", "UTC", "--as-of", "2026-03-07T12:00"), ["--as-of", "+01:00"]),
     ],
 )
-def test_what_cannot_be_is_refused_with_the_word_and_the_reason(words, told):
+def test_check_names_the_invalid_option(words, told):
     ran = command("check", *words)
     assert (ran.status, mentions(ran.error, *told)) == (1, True), ran.error
 
 
-def test_one_is_created_and_edited_by_its_words():
+def test_create_and_edit_from_options():
     ran = command("create", "report", "--job", JOB, "--arguments", '{"text": "x"}', "--every", "6h", "--tz", "UTC",
                   "--definition", '{"anchor": "2026-11-30T07:00Z"}', "--overlap", "skip", "--reason", "asked for",
                   terminal=True)  # fmt: skip
@@ -225,7 +225,7 @@ def test_one_is_created_and_edited_by_its_words():
     assert only().next_run_at == datetime(2026, 12, 24, 17, tzinfo=UTC)
 
 
-def test_one_that_cannot_be_created_is_refused_and_nothing_is_stored():
+def test_invalid_create_saves_nothing():
     create("taken")
     words = ("--cron", "0 7 * * *", "--tz", "UTC")
     for ran, code, told in (
@@ -240,7 +240,7 @@ def test_one_that_cannot_be_created_is_refused_and_nothing_is_stored():
     assert not Schedule.objects.get(name="s").is_enabled
 
 
-def test_one_is_disabled_and_enabled_once():
+def test_disable_and_enable_are_audited_and_repeats_are_refused():
     create()
 
     assert command("disable", "nightly", "--reason", "too loud").status == 0
@@ -254,7 +254,7 @@ def test_one_is_disabled_and_enabled_once():
     ]  # fmt: skip
 
 
-def test_a_run_by_hand_tells_its_job_or_run_group():
+def test_run_now_reports_the_created_job_or_run_group():
     create()
     create("group", **GROUP)
 
@@ -267,7 +267,7 @@ def test_a_run_by_hand_tells_its_job_or_run_group():
     assert command("run-now", "weekly").status == 5
 
 
-def test_a_run_by_hand_that_overlaps_is_refused(schedules):
+def test_overlapping_run_now_is_refused(schedules):
     create(overlap="skip")
     command("run-now", "nightly")
     schedules.set_clock(NOON + HOUR)
@@ -278,7 +278,7 @@ def test_a_run_by_hand_that_overlaps_is_refused(schedules):
     assert mentions(ran.error, Job.objects.get().pk)
 
 
-def test_a_range_of_the_past_is_made_up_for_once(monkeypatch):
+def test_backfill_creates_each_past_occurrence_once(monkeypatch):
     create(cron="0 * * * *")
     words = ("backfill", "nightly", "--from", "2026-11-29T00:00Z", "--to", "2026-11-29T03:00Z")
 
@@ -303,7 +303,7 @@ def test_a_range_of_the_past_is_made_up_for_once(monkeypatch):
     assert AuditEntry.objects.filter(action="schedule.backfill").count() == 2
 
 
-def test_one_is_deleted_and_one_of_the_code_is_not():
+def test_schedule_declared_in_code_cannot_be_deleted_or_edited():
     schedule = create()
     factories.ScheduleFactory(name="declared", owner="code")
 
@@ -316,7 +316,7 @@ def test_one_is_deleted_and_one_of_the_code_is_not():
     assert (edit.status, edit.code) == (5, "verb_refused")
 
 
-def test_the_schedules_of_the_code_are_synced_and_each_is_told(settings):
+def test_sync_reports_the_result_for_each_schedule(settings):
     words = {"job": JOB, "cron": "0 * * * *", "tz": "UTC"}
     create("taken")
     settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"a": words, "b": words, "taken": words}}
@@ -337,7 +337,7 @@ def test_the_schedules_of_the_code_are_synced_and_each_is_told(settings):
     assert [row[1] for row in command("list", "--standing", "removed").rows] == ["b"]
 
 
-def test_permissions_of_the_user_count():
+def test_actions_require_the_users_permission():
     create()
     make_user("viewer", "view_schedule")
     make_user("operator", "toggle_schedule")
@@ -349,7 +349,7 @@ def test_permissions_of_the_user_count():
     assert AuditEntry.objects.filter(actor="operator").count() == 1
 
 
-def test_a_step_of_hours_is_not_said_to_run_in_elapsed_time():
+def test_hour_step_and_hourly_cron_describe_different_policies():
     policies = command("check", "--cron", "0 */2 * * *", "--tz", "Europe/Berlin", "--json").json["policies"]
 
     hourly = command("check", "--cron", "0 * * * *", "--tz", "Europe/Berlin", "--json").json["policies"]
@@ -357,13 +357,13 @@ def test_a_step_of_hours_is_not_said_to_run_in_elapsed_time():
     assert policies != hourly
 
 
-def test_a_run_group_that_is_made_by_hand_is_called_one():
+def test_run_now_message_names_the_run_group():
     create(**GROUP)
 
     assert mentions(command("run-now", "nightly", terminal=True).out, "group", RunGroup.objects.get().pk)
 
 
-def test_one_that_is_gone_from_the_code_has_no_next_instant():
+def test_schedule_removed_from_code_has_no_next_run():
     create()
     assert "2026-12-01T01:30:00Z" in command("show", "nightly").out
     Schedule.objects.update(owner="code")
@@ -377,7 +377,7 @@ def test_one_that_is_gone_from_the_code_has_no_next_instant():
     assert "2026-12-01T01:30:00Z" not in shown
 
 
-def test_migrate_names_the_schedules_that_it_changes_unless_it_is_to_be_quiet(settings):
+def test_migrate_prints_changed_schedules_unless_verbosity_is_zero(settings):
     settings.PGBROKER = {**settings.PGBROKER, "SCHEDULES": {"hourly": {"job": JOB, "every": 3600, "tz": "UTC"}}}
 
     assert "hourly" in run("migrate").out

@@ -1,4 +1,4 @@
-"""What ``pgbroker_signals`` prints and sends, and what ``pgbroker_jobs`` tells of jobs that wait."""
+"""The ``pgbroker_signals`` command, and dependencies in the output of ``pgbroker_jobs``."""
 
 from datetime import timedelta
 
@@ -52,7 +52,7 @@ def test_awaited_signals_are_listed_with_their_jobs_and_the_nearest_deadline(ten
     assert ([each["name"] for each in shown["sent"]], shown["awaited"]) == (["sent"], [])
 
 
-def test_one_that_is_sent_lets_jobs_go_on_and_is_audited(tenant):
+def test_send_unblocks_waiting_jobs_and_is_audited(tenant):
     job = wait_for("paid", tenant)
 
     assert signals("send", "paid", "--dry-run").rows == [["paid", "would change", ""]]
@@ -66,7 +66,7 @@ def test_one_that_is_sent_lets_jobs_go_on_and_is_audited(tenant):
     assert (entry.action, entry.source, entry.reason) == ("signal.send", "command", "by phone")
 
 
-def test_one_that_was_sent_says_when_and_by_whom(tenant):
+def test_second_send_reports_the_original_time_and_sender(tenant):
     sent = factories.SignalFactory(name="paid", tenant=tenant, payload=1)
 
     ran = signals("send", "paid", "--payload", "2")
@@ -77,7 +77,7 @@ def test_one_that_was_sent_says_when_and_by_whom(tenant):
     assert not AuditEntry.objects.exists()
 
 
-def test_what_cannot_be_sent_is_refused(tenant):
+def test_unpermitted_or_invalid_send_is_rejected(tenant):
     make_user("ben")
     assert signals("send", "paid", "--as", "ben").status == 4
     unknown = signals("send", "paid", "--tenant", "acme")
@@ -87,8 +87,8 @@ def test_what_cannot_be_sent_is_refused(tenant):
     assert Tenant.objects.count() == 1
 
 
-def test_a_job_shows_what_it_waits_for_and_what_to_do_next(tenant):
-    # what is waited for has the lower id
+def test_show_prints_dependencies_and_next_steps(tenant):
+    # A dependency must have a lower ID than its dependent.
     before = factories.JobFactory()
     Job.objects.filter(pk=before.pk).delete()
     dead = make(JobState.DEAD, pk=before.pk)
@@ -132,7 +132,7 @@ def test_the_members_of_a_group_are_listed():
 
 
 @pytest.mark.parametrize("name", [text for text in HOSTILE if text.strip()])
-def test_no_name_is_obeyed_by_the_terminal(name, tenant):
+def test_control_characters_are_escaped(name, tenant):
     job = wait_for(name, tenant)
     for terminal in (False, True):
         for ran in (signals("list", terminal=terminal), jobs("show", str(job.pk), terminal=terminal)):
@@ -140,7 +140,7 @@ def test_no_name_is_obeyed_by_the_terminal(name, tenant):
             assert not has_control_characters(ran.out)
 
 
-def test_a_signal_that_no_job_waits_for_is_sent_with_a_remark(tenant):
+def test_sending_a_signal_that_no_job_awaits_prints_a_warning(tenant):
     wait_for("paid", tenant)
 
     misspelt, right = signals("send", "payd"), signals("send", "paid")

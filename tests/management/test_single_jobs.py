@@ -1,4 +1,4 @@
-"""The verbs of ``pgbroker_jobs`` for one job: edit, clone, enqueue; and what is said of a job that is not there."""
+"""The single-job actions of ``pgbroker_jobs``: edit, clone and enqueue."""
 
 import pytest
 from django.utils import translation
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 @pytest.fixture(autouse=True)
 def empty(broker_database: None) -> None:
-    """Every test counts from nothing."""
+    """Start every test with empty tables."""
 
 
 @pytest.fixture
@@ -78,7 +78,7 @@ def test_a_user_without_the_permission_is_refused(job, words):
     assert not AuditEntry.objects.exists()
 
 
-def test_a_job_is_enqueued_by_hand_in_the_name_of_who_asked():
+def test_manual_enqueue_records_the_user():
     make_user("ada", "enqueue_job")
     words = ["--arguments", '{"left": 1}', "--queue", "bulk", "--priority", "7", "--at", "2h", "--as", "ada"]
 
@@ -112,7 +112,7 @@ def test_a_dry_run_enqueues_nothing_and_checks_everything():
         (["pgbroker.change_jobs"], "pgbroker.change_jobs"),
     ],
 )
-def test_what_cannot_be_enqueued_is_refused(words, told):
+def test_invalid_enqueue_is_rejected(words, told):
     ran = jobs("enqueue", *words)
 
     assert ran.status == 1

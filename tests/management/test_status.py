@@ -1,4 +1,4 @@
-"""What ``pgbroker_status`` prints, for people and for scripts."""
+"""The text and JSON output of ``pgbroker_status``."""
 
 import json
 import re
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.django_db
 
 @pytest.fixture(autouse=True)
 def without_declared_names(db: None) -> None:
-    """Migrate declares names; these tests say themselves what there is."""
+    """Delete the queues that ``migrate`` registers, so that each test creates its own."""
     Queue.objects.all().delete()
 
 
@@ -34,7 +34,7 @@ def sampled_queue(name: str, **fields: object) -> object:
     return factories.QueueFactory(name=name, **({"sampled_at": timezone.now(), "pending_count": 0} | counts | fields))
 
 
-def test_an_empty_broker_says_what_to_do_next():
+def test_empty_system_suggests_starting_a_worker():
     text = status()
 
     assert "queue" in text.splitlines()[0]
@@ -72,7 +72,7 @@ def test_queues_are_printed_with_the_longest_wait_first():
     assert [queue["name"] for queue in json.loads(status("--json"))["queues"]] == ["late", "brisk", "idle"]
 
 
-def test_json_gives_numbers_and_judgements():
+def test_json_has_counts_and_flags():
     now = timezone.now()
     sampled_queue("late", pending_count=9, oldest_pending_at=now - timedelta(minutes=3), paused_at=now, paused_by="ada")
 
@@ -101,7 +101,7 @@ def test_old_samples_are_marked_and_fresh_ones_are_not():
     }
 
 
-def test_a_pause_is_told_with_its_author_and_reason():
+def test_paused_queue_shows_actor_and_reason():
     sampled_queue("mail", paused_at=timezone.now(), paused_by="ada", pause_reason="bank is down")
 
     assert mentions(status(), "paused", "ada", "bank is down")
@@ -123,7 +123,7 @@ def test_workers_are_alive_draining_or_lost():
     assert "`manage.py pgbroker_worker`" not in status()
 
 
-def test_a_queue_with_pending_jobs_that_no_live_worker_serves_says_so():
+def test_queue_with_pending_jobs_and_no_live_worker_is_flagged():
     now = timezone.now()
     for name, pending in (("mail", 3), ("mial", 2), ("empty", 0)):
         factories.QueueFactory(name=name, pending_count=pending, sampled_at=now)
@@ -135,7 +135,7 @@ def test_a_queue_with_pending_jobs_that_no_live_worker_serves_says_so():
     assert states == {"mail": "active", "mial": "no worker", "empty": "active"}
 
 
-def test_lost_workers_alone_are_no_live_worker():
+def test_starting_a_worker_is_suggested_when_all_workers_are_lost():
     factories.WorkerFactory(name="silent", heartbeat_at=timezone.now() - timedelta(seconds=61))
 
     assert "`manage.py pgbroker_worker`" in status()
@@ -160,13 +160,13 @@ def test_job_types_that_no_live_worker_knows_are_named():
     assert mentions(status(), "new.pending", "old.parked")
 
 
-def test_without_any_live_worker_no_type_is_called_unknown():
+def test_unknown_types_are_not_reported_without_live_workers():
     factories.JobFactory()
 
     assert json.loads(status("--json"))["unknown_types"] == []
 
 
-def test_names_cannot_steer_the_terminal():
+def test_control_characters_are_escaped():
     sampled_queue("\x1b[2J\nfake  active")
 
     text = status()
@@ -180,7 +180,7 @@ def test_an_unknown_database_is_an_error_that_names_it():
         status("--database", "replica")
 
 
-def test_a_database_without_the_schema_is_an_error_that_says_migrate():
+def test_missing_schema_suggests_migrate():
     from django.db import connection, transaction
 
     with transaction.atomic():
@@ -192,7 +192,7 @@ def test_a_database_without_the_schema_is_an_error_that_says_migrate():
             cursor.execute("alter schema elsewhere rename to pgbroker")
 
 
-def test_schedules_are_told_in_lines_and_figures(schedules):
+def test_schedule_summary_in_text_and_json(schedules):
     schedules.set_clock(NOON)
     schedules.add("minutely", cron="* * * * *")
     schedules.add("broken", cron="* * * * *", job="nobody.knows")

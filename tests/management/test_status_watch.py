@@ -1,4 +1,4 @@
-"""``pgbroker_status --watch`` under a real pseudo-terminal; and what its board is made of."""
+"""``pgbroker_status --watch`` in a real pseudo-terminal, and the components of its board."""
 
 import fcntl
 import os
@@ -39,7 +39,7 @@ ENTER_SCREEN, LEAVE_SCREEN, SHOW_CURSOR = "\x1b[?1049h", "\x1b[?1049l", "\x1b[?2
 
 
 class Screen:
-    """A terminal of 80 by 24 with a process in it."""
+    """An 80x24 pseudo-terminal with a process attached."""
 
     def __init__(self, master: int, process: subprocess.Popen[bytes]) -> None:
         self.master = master
@@ -47,7 +47,7 @@ class Screen:
         self.seen = ""
 
     def wait_for(self, text: str, since: int = 0, seconds: float = 60) -> int:
-        """Read on until the text is there; where it ends."""
+        """Read until the text appears, and return the length of the output so far."""
         until = time.monotonic() + seconds
         while (found := self.plain(since).find(text)) < 0:
             assert time.monotonic() < until, f"{text!r} never came: {self.seen[-3000:]!r}"
@@ -55,7 +55,7 @@ class Screen:
         return len(self.seen) if found >= 0 else 0
 
     def read(self) -> bool:
-        """Whether the terminal is still open."""
+        """Read any available output, and return whether the terminal is still open."""
         ready, _, _ = select.select([self.master], [], [], 0.2)
         if not ready:
             return True
@@ -70,7 +70,7 @@ class Screen:
         return re.sub(r"\x1b\[[0-9;?]*[A-Za-z]", "", self.seen[since:])
 
     def end(self, seconds: float = 60) -> int:
-        """Read to the end; the exit status."""
+        """Read until the process exits, and return its exit status."""
         until = time.monotonic() + seconds
         while self.read():
             if self.process.poll() is not None and time.monotonic() > until:
@@ -112,7 +112,7 @@ def broker(broker_database: None) -> None:
 
 
 @pytest.mark.extended
-def test_it_draws_within_the_terminal_again_and_again_and_gives_it_back_on_ctrl_c(broker):
+def test_board_refreshes_and_ctrl_c_restores_the_terminal(broker):
     factories.ArchivedJobFactory(dead=True)
     with watching() as screen:
         screen.wait_for("1,234")
@@ -132,7 +132,7 @@ def test_it_draws_within_the_terminal_again_and_again_and_gives_it_back_on_ctrl_
 
 
 @pytest.mark.extended
-def test_sigterm_gives_the_terminal_back_too(broker):
+def test_sigterm_restores_the_terminal(broker):
     with watching() as screen:
         screen.wait_for("1,234")
         screen.process.terminate()
@@ -142,7 +142,7 @@ def test_sigterm_gives_the_terminal_back_too(broker):
 
 @contextmanager
 def nobody_may_connect() -> Iterator[psycopg.Connection]:
-    """As in a restart: a superuser is refused too. Answers a session in another database of the server."""
+    """Reject all connections, even a superuser's, as during a restart. Yield a session in another database."""
     params = connections["default"].get_connection_params()
     given = {key: params[key] for key in ("host", "port", "user", "password") if params.get(key)}
     name = sql.Identifier(params["dbname"])
@@ -154,7 +154,7 @@ def nobody_may_connect() -> Iterator[psycopg.Connection]:
             session.execute(sql.SQL("alter database {} allow_connections true").format(name))
 
 
-def test_a_database_that_goes_away_and_comes_back_is_told_and_survived(broker):
+def test_database_outage_is_shown_and_the_board_recovers(broker):
     name = f"watched {os.getpid()}"
     with watching(PGAPPNAME=name) as screen:
         screen.wait_for("1,234")
@@ -175,7 +175,7 @@ def test_a_database_that_goes_away_and_comes_back_is_told_and_survived(broker):
 
 
 @pytest.mark.extended
-def test_a_database_that_is_away_at_the_start_is_an_ordinary_error(broker):
+def test_unreachable_database_at_startup_is_a_command_error(broker):
     with nobody_may_connect(), watching() as screen:
         screen.wait_for("CommandError")
         assert screen.end() == 1
@@ -192,7 +192,7 @@ def draw(width: int = 80, height: int = 24, board: StatusBoard | None = None, **
 
 @pytest.mark.django_db
 @pytest.mark.parametrize(("width", "height"), [(80, 24), (60, 12), (200, 60)])
-def test_the_board_fits_the_terminal_however_much_there_is(width, height):
+def test_board_fits_the_terminal_with_many_rows(width, height):
     for number in range(30):
         factories.QueueFactory(name=f"queue-{number}-{'x' * 80}")
         factories.WorkerFactory(heartbeat_at=timezone.now())
@@ -206,7 +206,7 @@ def test_the_board_fits_the_terminal_however_much_there_is(width, height):
 
 
 @pytest.mark.django_db
-def test_hostile_names_are_printed_and_never_obeyed():
+def test_control_characters_and_markup_are_escaped():
     for text in HOSTILE:
         factories.QueueFactory(name=text[:100])
         factories.WorkerFactory(name=text, queues={text: 1}, heartbeat_at=timezone.now())
@@ -221,7 +221,7 @@ def test_hostile_names_are_printed_and_never_obeyed():
 
 
 @pytest.mark.django_db
-def test_rates_are_executions_a_second_of_this_minute_and_the_one_before(monkeypatch):
+def test_rates_cover_the_current_and_previous_minute(monkeypatch):
     queue, kind = factories.QueueFactory(name="mail"), factories.JobTypeFactory()
     minute = timezone.now().replace(second=0, microsecond=0)
     monkeypatch.setattr("django_pgbroker.operations.board.read_clock", lambda _using: minute + timedelta(seconds=15))
@@ -246,14 +246,14 @@ def test_rates_are_executions_a_second_of_this_minute_and_the_one_before(monkeyp
 
 
 @pytest.mark.django_db
-def test_a_board_is_a_handful_of_queries(django_assert_max_num_queries):
+def test_board_makes_at_most_five_queries(django_assert_max_num_queries):
     factories.QueueFactory(), factories.WorkerFactory(), factories.ArchivedJobFactory(dead=True)
     with django_assert_max_num_queries(5):
         draw()
 
 
 @pytest.mark.django_db
-def test_an_empty_broker_says_what_is_missing():
+def test_empty_board_reports_no_queues_and_no_workers():
     Queue.objects.all().delete()
 
     text = draw()
@@ -263,7 +263,7 @@ def test_an_empty_broker_says_what_is_missing():
 
 
 @pytest.mark.django_db
-def test_paused_queues_and_lost_workers_are_told_in_words():
+def test_paused_queues_and_lost_workers_are_labelled():
     factories.QueueFactory(name="mail", paused_at=timezone.now())
     factories.WorkerFactory(name="silent", heartbeat_at=timezone.now() - timedelta(minutes=5))
     factories.WorkerFactory(name="lively", heartbeat_at=timezone.now())
@@ -277,7 +277,7 @@ def test_paused_queues_and_lost_workers_are_told_in_words():
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("words", [["--watch"], ["--watch", "--json"]])
-def test_without_a_terminal_scripts_are_shown_another_way(words):
+def test_watch_without_a_terminal_suggests_json(words):
     with pytest.raises(CommandError, match=mentioning("--watch", "--json")):
         call_command("pgbroker_status", *words, stdout=StringIO())
 
@@ -290,13 +290,13 @@ def test_an_unknown_alias_is_an_error_before_anything_is_drawn():
 
 @pytest.mark.django_db
 @pytest.mark.parametrize("seconds", ["0", "-1", "nan", "soon", "1e9"])
-def test_an_interval_that_is_none_is_refused(seconds):
+def test_invalid_interval_is_rejected(seconds):
     with pytest.raises(CommandError, match=mentioning("--watch", repr(seconds))):
         call_command("pgbroker_status", f"--watch={seconds}", stdout=Terminal())
 
 
 @pytest.mark.extended
-def test_without_rich_only_the_board_is_missing_and_the_remedy_is_named(broker_database):
+def test_only_watch_requires_rich_and_suggests_installing_it(broker_database):
     program = (
         "import sys; sys.modules['rich'] = None; sys.stdout.isatty = lambda: True;"
         "from django.core.management import execute_from_command_line as run; run(['manage.py', *sys.argv[1:]])"
@@ -330,7 +330,7 @@ def test_without_rich_only_the_board_is_missing_and_the_remedy_is_named(broker_d
         (7, [9, 9, 9], [3, 2, 2]),
     ],
 )
-def test_lines_go_to_those_that_want_them(total, wanted, shares):
+def test_lines_are_shared_fairly_between_sections(total, wanted, shares):
     assert share_lines(total, wanted) == shares
 
 

@@ -1,4 +1,4 @@
-"""A dry run leaves nothing: no job, no schedule, no audit, and no row of a name that is used for the first time."""
+"""A dry run creates no job, schedule or audit entry, and no row for a new queue, tenant or job type."""
 
 import pytest
 
@@ -18,7 +18,7 @@ def count_rows():
 
 
 @pytest.mark.parametrize("words", [CREATE, ENQUEUE], ids=lambda words: f"{words[0]} {words[1]}")
-def test_a_dry_run_leaves_no_row_of_a_new_name(schedules, words):
+def test_dry_run_creates_no_rows_for_new_names(schedules, words):
     before = count_rows()
     tried = run(*words, "--dry-run")
     assert (tried.status, tried.rows[0][1]) == (0, "would change")
@@ -28,14 +28,14 @@ def test_a_dry_run_leaves_no_row_of_a_new_name(schedules, words):
     assert Tenant.objects.filter(name="new").exists(), "in earnest it is made"
 
 
-def test_a_run_by_hand_that_is_tried_leaves_no_row_of_its_queue(schedules):
+def test_dry_run_of_run_now_creates_no_queue(schedules):
     schedules.add("nightly", cron="0 0 * * *", queue="new", tenant="acme")
     before = count_rows()
     assert run("pgbroker_schedules", "run-now", "nightly", "--dry-run").status == 0
     assert count_rows() == before
 
 
-def test_what_nobody_confirms_leaves_none_either(schedules, monkeypatch):
+def test_declined_confirmation_creates_no_rows(schedules, monkeypatch):
     schedules.add("nightly", cron="0 0 * * *", run_group={"jobs": {"a": {"job": JOB, "queue": "new"}}})
     before = count_rows()
     monkeypatch.setattr("sys.stdin", Typed("n\n"))

@@ -1,4 +1,4 @@
-"""``pgbroker_worker`` as a person starts it; how it stops is told by tests/scenarios."""
+"""Options and startup of ``pgbroker_worker``. Shutdown is covered by the scenario tests."""
 
 import signal
 from secrets import token_hex
@@ -26,7 +26,7 @@ def run(*arguments):
     call_command("pgbroker_worker", "--until-empty", *arguments)
 
 
-def test_until_empty_runs_what_is_there_and_says_what_it_is(broker_database, capsys):
+def test_until_empty_runs_all_jobs_and_prints_a_banner(broker_database, capsys):
     handles = [enqueue("tests.management.noop") for _ in range(5)]
     run("--queues", "default,mail:5", "--concurrency", "3")
     assert [handle.result() for handle in handles] == ["done"] * 5
@@ -35,11 +35,11 @@ def test_until_empty_runs_what_is_there_and_says_what_it_is(broker_database, cap
     assert mentions(last, "stopped")
 
 
-def test_a_short_run_leaves_figures_of_all_queues_as_they_are_after_it(rows):
+def test_short_run_samples_all_queues_on_exit(rows):
     for number in range(12):
         rows.queue(f"other{number:02}")
     enqueue("tests.management.noop")
-    # taken a moment ago, while the job ran: too young for the duty to look again
+    # Simulate a sample from while the job ran, which is too recent for the sampler to replace.
     rows.run("update pgbroker.queue set sampled_at = now(), running_count = 1")
     run()
     assert rows.one("select count(*) from pgbroker.queue where running_count is distinct from 0") == 0
@@ -57,12 +57,12 @@ def test_a_short_run_leaves_figures_of_all_queues_as_they_are_after_it(rows):
         (("--concurrency", "many"), ["--concurrency", "many"]),
     ],
 )
-def test_options_that_make_no_sense_are_refused_before_anything_starts(arguments, message):
+def test_invalid_options_are_rejected_before_startup(arguments, message):
     with pytest.raises(CommandError, match=mentioning(*message)):
         run(*arguments)
 
 
-def test_a_queue_that_is_not_declared_is_refused_with_those_that_are(broker_database, settings):
+def test_undeclared_queue_is_rejected_with_the_declared_names(broker_database, settings):
     settings.PGBROKER = {"QUEUES": ["default", "mail"]}
     with pytest.raises(CommandError, match=mentioning("post", "default", "mail")):
         run("--queues", "post")
@@ -82,13 +82,13 @@ def test_an_unknown_database_is_refused_with_the_names_that_exist(broker_databas
         (("--queues", "a:2,b", "--strict"), [":2", "--strict"]),
     ],
 )
-def test_a_choice_that_makes_no_sense_is_refused_before_anything_starts(rows, arguments, message):
+def test_invalid_type_or_queue_selection_is_rejected_before_startup(rows, arguments, message):
     with pytest.raises(CommandError, match=mentioning(*message)):
         run(*arguments)
     assert rows.one("select count(*) from pgbroker.worker") == 0
 
 
-def test_a_worker_takes_the_types_that_it_is_told_and_leaves_the_others(broker_database):
+def test_types_and_exclude_types_select_job_types(broker_database):
     handle = enqueue("tests.management.noop")
     run("--exclude-types", "tests.management.*")
     assert handle.status() is JobState.PENDING
@@ -98,7 +98,7 @@ def test_a_worker_takes_the_types_that_it_is_told_and_leaves_the_others(broker_d
 
 @pytest.fixture
 def narrow_role(rows):
-    """A role that may do what the owner may, by five connections."""
+    """A role with the owner's privileges and a limit of five connections."""
     name = f"pgbroker_{token_hex(6)}"
     owner = rows.one("select session_user")
     rows.run(f'create role {name} login connection limit 5 in role "{owner}"')
@@ -108,9 +108,7 @@ def narrow_role(rows):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("processes", [(), ("--processes", "2")])
-def test_more_connections_than_the_role_may_ever_have_are_refused_before_anything_is_registered(
-    rows, narrow_role, processes
-):
+def test_exceeding_the_roles_connection_limit_is_rejected_before_startup(rows, narrow_role, processes):
     database = {**database_of_this_run(), "USER": narrow_role}
     worker = ManageProcess(("pgbroker_worker", "--concurrency", "2", *processes), {}, database)
     assert worker.wait(60) == 1
@@ -118,7 +116,7 @@ def test_more_connections_than_the_role_may_ever_have_are_refused_before_anythin
     assert rows.one("select count(*) from pgbroker.worker") == 0
 
 
-def test_fewer_connections_than_may_be_needed_now_are_a_warning(rows, narrow_role):
+def test_too_few_free_connections_is_a_warning(rows, narrow_role):
     database = {**database_of_this_run(), "USER": narrow_role}
     with psycopg.connect(rows.gateway.connection.info.dsn, user=narrow_role):
         worker = ManageProcess(
@@ -131,7 +129,7 @@ def test_fewer_connections_than_may_be_needed_now_are_a_warning(rows, narrow_rol
 
 
 @pytest.mark.extended
-def test_it_does_the_duties_beside_its_jobs_unless_told_otherwise(rows):
+def test_worker_runs_maintenance_unless_disabled(rows):
     lapsed = rows.job(rows.queue(), JobState.RUNNING, lease_in=-1, attempt=3, max_attempts=3)
     with manage("pgbroker_worker", "--no-maintenance") as process:
         wait_until(lambda: rows.one("select count(*) from pgbroker.worker"), "it is there")

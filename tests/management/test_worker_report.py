@@ -39,7 +39,7 @@ def declare(name="shop.a", **options):
     return job(name, **options)(lambda: None)
 
 
-def test_hundreds_of_job_types_are_shortened_for_people_and_complete_in_json(run, capsys):
+def test_long_job_type_list_is_shortened_in_text_and_complete_in_json(run, capsys):
     names = [declare(f"shop.n{number:03}", aliases=[f"old.n{number}"]).name for number in range(300)]
     declare("other.excluded")
 
@@ -52,7 +52,7 @@ def test_hundreds_of_job_types_are_shortened_for_people_and_complete_in_json(run
     assert mentions(capsys.readouterr().out, *names)
 
 
-def test_a_project_without_job_types_learns_where_the_worker_looked(run, settings):
+def test_warning_about_no_job_types_names_the_searched_modules(run, settings):
     settings.PGBROKER = {"JOB_MODULES": ["work", "tests.messages"]}
     [record] = run("worker.no_job_types")
     assert mentions(record.getMessage(), "work.py", "tests.messages", "JOB_MODULES")

@@ -1,4 +1,4 @@
-"""What ``pgbroker_workers`` prints, and the orders that it writes."""
+"""``pgbroker_workers``: the list of workers, and the control commands that it stores."""
 
 from datetime import timedelta
 
@@ -23,9 +23,9 @@ def workers(*arguments, **options):
     return run("pgbroker_workers", *arguments, **options)
 
 
-def test_the_list_shows_state_size_queues_and_orders(one):
+def test_list_shows_state_concurrency_queues_and_control_commands(one):
     Worker.objects.update(ordered_concurrency=20, started_at=timezone.now() - timedelta(hours=2))
-    # an age that is told in minutes stays the same while the test runs
+    # An age that is shown in minutes doesn't change while the test runs.
     Worker.objects.update(heartbeat_seconds=300, heartbeat_at=timezone.now() - timedelta(minutes=3))
     WorkerFactory(name="gone", stopped_at=timezone.now(), stop_reason="stopped")
     [row] = workers("list").rows
@@ -38,14 +38,14 @@ def test_the_list_shows_state_size_queues_and_orders(one):
     assert mentions(workers("list", terminal=True).out.splitlines()[1], "w1", "bulk")
 
 
-def test_a_list_without_workers_says_so():
+def test_empty_list_prints_a_notice():
     Worker.objects.all().delete()
     assert workers("list", terminal=True).is_empty_notice
     assert workers("list").rows == []
 
 
 @pytest.mark.parametrize("text", HOSTILE)
-def test_no_name_is_obeyed_by_the_terminal(text):
+def test_control_characters_are_escaped(text):
     Worker.objects.update(name=text, hostname=text, version=text, queues={text: 1}, paused_queues=[text])
     for terminal in (True, False):
         ran = workers("list", terminal=terminal)
@@ -72,7 +72,7 @@ def standing():
 
 
 @each_order
-def test_an_order_is_tried_given_and_told_when_it_is_there_already(one, words, action, permission):
+def test_control_command_supports_dry_run_and_refuses_a_repeat(one, words, action, permission):
     before = standing()
     ran = workers(*words, str(one.pk), "--dry-run")
     assert (ran.status, ran.rows) == (0, [[str(one.pk), "would change", ""]])
@@ -90,7 +90,7 @@ def test_an_order_is_tried_given_and_told_when_it_is_there_already(one, words, a
 
 
 @each_order
-def test_as_a_user_its_permission_decides(one, words, action, permission):
+def test_control_command_requires_the_users_permission(one, words, action, permission):
     before = standing()
     make_user("eve")
     ran = workers(*words, str(one.pk), "--as", "eve")
@@ -104,7 +104,7 @@ def test_as_a_user_its_permission_decides(one, words, action, permission):
 
 
 @each_order
-def test_several_workers_are_confirmed_and_one_that_has_ended_holds_no_other_up(one, words, action, permission):
+def test_several_workers_need_confirmation_and_a_stopped_one_is_skipped(one, words, action, permission):
     ended = WorkerFactory(name="ended", stopped_at=timezone.now(), stop_reason="lost", queues={"mail": 1, "bulk": 1})
     ids = [str(one.pk), str(ended.pk)]
     assert workers(*words, *ids).status == 4
@@ -117,14 +117,14 @@ def test_several_workers_are_confirmed_and_one_that_has_ended_holds_no_other_up(
     assert mentions(refusal["why"], "lost")
 
 
-def test_one_that_never_was_is_refused_and_named():
+def test_unknown_worker_is_refused():
     ran = workers("drain", "4711")
     assert ran.status == 5
     assert ran.rows[0][:2] == ["4711", "refused"]
     assert "4711" in ran.rows[0][2]
 
 
-def test_a_worker_that_does_not_serve_the_queue_is_told_and_holds_no_other_up(one):
+def test_worker_that_does_not_serve_the_queue_is_skipped_with_a_reason(one):
     other = WorkerFactory(name="w2", queues={"bulk": 1})
     ran = workers("pause-queue", "mail", str(one.pk), str(other.pk), "--yes", "--json")
     assert (ran.status, ran.json["ids"]) == (3, [one.pk])
@@ -135,10 +135,10 @@ def test_a_worker_that_does_not_serve_the_queue_is_told_and_holds_no_other_up(on
 
 
 @pytest.mark.parametrize("words", [["drain", "w1"], ["drain", "0"], ["set", "1", "--concurrency", "0"]])
-def test_what_is_no_id_or_no_size_is_refused(words):
+def test_invalid_id_or_concurrency_is_rejected(words):
     assert workers(*words).status in {1, 2}
     assert standing()[:3] == (None, None, None)
 
 
-def test_a_person_reads_a_sentence(one):
+def test_terminal_output_names_the_worker(one):
     assert numbers_in(workers("drain", str(one.pk), terminal=True).out) == [one.pk]

@@ -1,4 +1,4 @@
-"""The how-to about operating workflows: every command on it is run in its order, and its drawing is what is drawn."""
+"""The commands, graph and code in the workflow operations how-to work as documented."""
 
 import re
 import shlex
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.django_db(transaction=True)
 
 @pytest.fixture
 def scene(broker_database):
-    """The workflow of the page: load has died, and report is held because of it."""
+    """The workflow from the page: ``load`` is dead, so ``report`` is on hold."""
     daily = factories.RunGroupFactory(name="daily-2026-11-30", member_count=4, completed_count=1, failed_count=1)
     late = timezone.now() - timedelta(minutes=1)
     factories.RunGroupFactory(name="import-2026-11-30", unsealed=True, seal_by=late)
@@ -56,7 +56,7 @@ def scene(broker_database):
     return daily
 
 
-def test_every_command_of_the_page_does_what_it_says(scene):
+def test_documented_commands_succeed_in_order(scene):
     commands = re.findall(r"^\$ python manage.py (.*)$", PAGE, re.MULTILINE)
     assert len(commands) == 13
 
@@ -73,14 +73,14 @@ def test_every_command_of_the_page_does_what_it_says(scene):
     }
 
 
-def test_the_drawing_of_the_page_is_what_is_drawn(scene):
+def test_documented_graph_matches_the_output(scene):
     drawing = re.search(r"```text\n(extract .*?)```", PAGE, re.DOTALL)
 
     assert drawing is not None
     assert run("pgbroker_groups", "graph", "daily-2026-11-30").out == drawing[1]
 
 
-def test_the_code_of_the_page_runs(scene):
+def test_documented_code_runs(scene):
     code = re.search(r"```python\n(.*?)```", PAGE, re.DOTALL)
 
     assert code is not None

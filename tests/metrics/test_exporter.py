@@ -50,7 +50,7 @@ def test_an_exporter_that_is_not_scraped_is_replaced(exporters, monkeypatch, mea
     assert (found("up"), found("exporter_active")) == (1, 0)
 
 
-def test_a_lost_connection_costs_no_scrape(exporters, rows):
+def test_scrape_succeeds_after_a_lost_connection(exporters, rows):
     scrape(exporters[0])
     assert rows.one(f"select pg_terminate_backend(pid, 60000) {SESSIONS}")
     assert scrape(exporters[0])("exporter_active") == 1

@@ -1,4 +1,4 @@
-"""The figures that are read from the database."""
+"""The values of the metrics that are read from the database."""
 
 from concurrent.futures import ThreadPoolExecutor
 

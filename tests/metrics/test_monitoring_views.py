@@ -24,7 +24,7 @@ def monitor(settings, broker_database):
 
 
 @pytest.mark.parametrize("token", [None, " ", "secret"])
-def test_the_views_are_closed_without_the_token(admin_client, settings, token):
+def test_views_require_the_token(admin_client, settings, token):
     settings.PGBROKER = {"METRICS_TOKEN": token}
     for name in ("metrics", "backlog", "health"):
         for header in ("", "Bearer ", "Bearer None", "Bearer secre", "Basic secret", "Bearer é"):
@@ -89,7 +89,7 @@ def test_a_parked_job_is_pending_when_the_job_ahead_of_it_is_cancelled(monitor, 
     assert read_backlog(monitor) == (1, 0)
 
 
-def test_a_pause_that_is_over_hides_no_jobs(monitor, shop, rows):
+def test_expired_pause_does_not_hide_jobs(monitor, shop, rows):
     shop.job(due_in=-3600)
     rows.run("update pgbroker.queue set paused_at = now(), resume_at = now() + interval '1 h'")
     assert read_backlog(monitor) == (0, 0)

@@ -1,4 +1,4 @@
-"""Clones for the tests of the embedded server: nothing here touches the server that other tests use."""
+"""Project copies for the tests of the embedded server. They never touch the server that other tests use."""
 
 import os
 import shutil
@@ -28,7 +28,7 @@ for statement in sys.stdin:
 
 
 def wait_until(condition: Callable[[], object], seconds: float = 60) -> None:
-    """Return when ``condition`` holds; fail after ``seconds``."""
+    """Wait until ``condition`` is true, or fail after ``seconds``."""
     deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline, "the condition did not come true in time"
@@ -36,7 +36,7 @@ def wait_until(condition: Callable[[], object], seconds: float = 60) -> None:
 
 
 class ServerUser:
-    """A process that attaches to the server of a clone, stays connected, and runs statements that it is told."""
+    """A process that attaches to a clone's server, stays connected, and runs the statements that it receives."""
 
     def __init__(self, clone: Path) -> None:
         self.process = subprocess.Popen(
@@ -72,7 +72,7 @@ class ServerUser:
 
 
 class Clone:
-    """A copy of what boots the server, in a folder whose name has a space, and the processes that use it."""
+    """A copy of the embedded server's code in a path with a space, and the processes that use it."""
 
     def __init__(self, folder: Path) -> None:
         self.folder = folder
@@ -86,7 +86,7 @@ class Clone:
 
     @property
     def url(self) -> str:
-        """Of its database, as DATABASE_URL."""
+        """The clone's database as a ``DATABASE_URL``."""
         return f"postgres://postgres@/pgbroker?host={self.place.sockets}"
 
     def attach(self) -> ServerUser:

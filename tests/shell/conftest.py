@@ -1,4 +1,4 @@
-"""Clones of their own for the tests of the project's shell."""
+"""Fixtures that create project copies for the tests of the embedded server."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -17,14 +17,14 @@ def module_clone(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clone]:
 
 @pytest.fixture
 def clone(module_clone: Clone) -> Iterator[Clone]:
-    """A clone whose server does not run; its data may be there already, for making them takes a second or two."""
+    """A clone whose server is stopped. Its data directory is reused, because creating one takes a second or two."""
     yield module_clone
     module_clone.kill_users()
 
 
 @pytest.fixture
 def new_clone(tmp_path: Path) -> Iterator[Clone]:
-    """A clone in which nothing ever ran."""
+    """A clone whose server has never been started."""
     clone = Clone(tmp_path / "a new clone")
     yield clone
     clone.remove()

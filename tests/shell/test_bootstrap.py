@@ -1,4 +1,4 @@
-"""tools/bootstrap.py as people call it: a process of its own in a clone, with the interpreters and the uv it finds."""
+"""tools/bootstrap.py: building the virtual environment, and finding Python and uv."""
 
 import importlib.util
 import json
@@ -30,7 +30,7 @@ def uv() -> str:
 
 @pytest.fixture
 def clone(tmp_path: Path) -> Path:
-    """A clone under a path with a space, which requires no package: nothing is fetched."""
+    """A clone in a path with a space. It has no requirements, so nothing is downloaded."""
     folder = tmp_path / "a clone"
     (folder / "tools").mkdir(parents=True)
     shutil.copy(SOURCE / "tools/bootstrap.py", folder / "tools")
@@ -69,11 +69,11 @@ def make_program(path: Path, text: str) -> Path:
 
 
 def make_python(path: Path, version: str) -> Path:
-    """Make a program that answers the bootstrap's question as a Python of that version would."""
+    """Create a fake interpreter that reports the given version."""
     return make_program(path, f"#!/bin/sh\necho '{version}'\necho '{path}'\n")
 
 
-def test_the_environment_runs_and_a_second_call_does_nothing(clone: Path, uv: str) -> None:
+def test_environment_works_and_a_second_run_does_nothing(clone: Path, uv: str) -> None:
     first = call(clone, uv)
     assert first.returncode == 0, first.stderr
     python = clone / ".venv/bin/python"
@@ -89,7 +89,7 @@ def test_the_environment_runs_and_a_second_call_does_nothing(clone: Path, uv: st
 
 @pytest.mark.extended
 @pytest.mark.parametrize("change", ["the requirements change", "the clone moves", "the interpreter is gone"])
-def test_the_environment_is_built_again_when(change: str, clone: Path, uv: str) -> None:
+def test_environment_is_rebuilt_after_a_change(change: str, clone: Path, uv: str) -> None:
     assert call(clone, uv).returncode == 0
     if change == "the requirements change":
         (clone / "requirements/dev.txt").write_text("# still nothing\n")
@@ -116,9 +116,7 @@ def test_a_half_built_environment_is_built_again(clone: Path, uv: str) -> None:
     assert call(clone, uv).returncode == 0
 
 
-def test_a_named_interpreter_that_does_not_run_is_reported_in_its_own_words(
-    clone: Path, uv: str, tmp_path: Path
-) -> None:
+def test_broken_interpreter_is_reported_with_its_error_output(clone: Path, uv: str, tmp_path: Path) -> None:
     broken = make_program(tmp_path / "python", "#!/bin/sh\necho 'libpython3.13.so.1.0: cannot open' >&2\nexit 127\n")
 
     answer = call(clone, uv, PYTHON=str(broken))
@@ -138,7 +136,7 @@ def test_a_named_interpreter_that_is_too_old_is_refused_with_its_version(clone: 
     assert answer.stderr == Mentions(f"PYTHON={old}", "3.11.7", "3.12")
 
 
-def test_make_hands_the_named_interpreter_on_and_fails_with_the_bootstrap(clone: Path, uv: str) -> None:
+def test_make_passes_python_to_the_bootstrap_and_fails_with_it(clone: Path, uv: str) -> None:
     answer = subprocess.run(
         ["make", "test", "PYTHON=/no/python"],
         cwd=clone,
@@ -152,7 +150,7 @@ def test_make_hands_the_named_interpreter_on_and_fails_with_the_bootstrap(clone:
     assert "PYTHON=/no/python" in answer.stderr
 
 
-def test_another_named_interpreter_means_another_environment(clone: Path, uv: str) -> None:
+def test_changing_the_interpreter_rebuilds_the_environment(clone: Path, uv: str) -> None:
     assert call(clone, uv).returncode == 0
     stamp = clone / ".venv/bootstrap.json"
     stamp.write_text(json.dumps({**json.loads(stamp.read_text()), "python": "/another/python3"}))
@@ -162,7 +160,7 @@ def test_another_named_interpreter_means_another_environment(clone: Path, uv: st
     assert call(clone, uv, PYTHON=sys.executable).stderr == ""
 
 
-def test_an_interpreter_off_the_path_is_found_behind_shims_that_do_not_run(
+def test_pyenv_interpreter_is_found_despite_broken_shims(
     clone: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     make_program(tmp_path / "bin/python3.13", SHIM)
@@ -178,7 +176,7 @@ def test_an_interpreter_off_the_path_is_found_behind_shims_that_do_not_run(
     assert (found.version, found.path) == ((3, 12, 1), str(wanted))
 
 
-def test_without_any_new_enough_interpreter_the_message_lists_what_is_there_and_the_ways_out(
+def test_error_lists_old_interpreters_and_remedies(
     clone: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bootstrap = bootstrap_of(clone)
@@ -196,7 +194,7 @@ def test_without_any_new_enough_interpreter_the_message_lists_what_is_there_and_
     assert "apt-get install python3.13" in message
 
 
-def test_a_uv_that_is_too_old_is_passed_over(clone: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_outdated_uv_is_ignored(clone: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     bootstrap = bootstrap_of(clone)
     monkeypatch.setenv("PATH", str(tmp_path))
     monkeypatch.delenv("UV", raising=False)
@@ -207,7 +205,7 @@ def test_a_uv_that_is_too_old_is_passed_over(clone: Path, tmp_path: Path, monkey
     assert bootstrap.find_uv() == str(uv)
 
 
-def test_without_venv_and_pip_the_message_names_the_packages_of_the_system(
+def test_missing_venv_and_pip_suggest_system_packages(
     clone: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     bootstrap = bootstrap_of(clone)

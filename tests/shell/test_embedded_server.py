@@ -26,7 +26,7 @@ on_linux = pytest.mark.skipif(not Path("/proc/self/cmdline").exists(), reason="l
 
 @pytest.mark.extended
 @on_linux
-def test_four_starters_at_once_share_one_server_and_leave_no_process_behind(clone: Clone) -> None:
+def test_concurrent_clients_share_one_server_and_leave_no_processes(clone: Clone) -> None:
     starters = [clone.start_to_attach() for _ in range(4)]
     for starter in starters:
         starter.wait_until_attached()
@@ -41,7 +41,7 @@ def test_four_starters_at_once_share_one_server_and_leave_no_process_behind(clon
     wait_until(lambda: not clone.processes("keep"))
 
 
-def test_the_server_outlives_all_users_but_the_last_and_stops_when_that_one_is_killed(clone: Clone) -> None:
+def test_server_stops_only_when_its_last_client_is_killed(clone: Clone) -> None:
     first, last = clone.attach(), clone.attach()
 
     first.die()
@@ -53,7 +53,7 @@ def test_the_server_outlives_all_users_but_the_last_and_stops_when_that_one_is_k
 
 @pytest.mark.extended
 @on_linux
-def test_after_a_killed_keeper_the_next_user_brings_a_new_one(clone: Clone) -> None:
+def test_next_client_replaces_a_killed_keeper(clone: Clone) -> None:
     first = clone.attach()
     (keeper,) = clone.processes("keep")
     os.kill(keeper, signal.SIGKILL)
@@ -67,7 +67,7 @@ def test_after_a_killed_keeper_the_next_user_brings_a_new_one(clone: Clone) -> N
 
 
 @pytest.mark.extended
-def test_a_killed_server_starts_again_although_its_backends_and_its_pid_file_are_left(clone: Clone) -> None:
+def test_killed_server_restarts_despite_leftover_backends_and_pid_file(clone: Clone) -> None:
     user = clone.attach()
     assert user.ask("select count(*) from (select pg_switch_wal()) as some_work") == "1"
     killed = clone.server
@@ -79,7 +79,7 @@ def test_a_killed_server_starts_again_although_its_backends_and_its_pid_file_are
 
 
 @pytest.mark.extended
-def test_a_pid_file_that_names_a_stranger_neither_stops_the_start_nor_harms_the_stranger(clone: Clone) -> None:
+def test_stale_pid_file_neither_blocks_startup_nor_kills_another_process(clone: Clone) -> None:
     clone.attach().leave()
     wait_until(lambda: clone.server is None)
     as_the_server = {"user": UNPRIVILEGED_USER, "group": pwd.getpwnam(UNPRIVILEGED_USER).pw_gid} if as_root() else {}
@@ -100,7 +100,7 @@ def test_a_pid_file_that_names_a_stranger_neither_stops_the_start_nor_harms_the_
 
 
 @pytest.mark.extended
-def test_a_starter_killed_while_it_makes_the_data_does_not_spoil_the_next_start(new_clone: Clone) -> None:
+def test_interrupted_initdb_does_not_break_the_next_start(new_clone: Clone) -> None:
     unlucky = new_clone.start_to_attach()
     wait_until(lambda: list(new_clone.place.home.glob("unfinished-*/PG_VERSION")))
     assert not new_clone.place.data.exists()
@@ -110,7 +110,7 @@ def test_a_starter_killed_while_it_makes_the_data_does_not_spoil_the_next_start(
 
 
 @pytest.mark.extended
-def test_stop_works_under_a_user_and_the_next_start_finds_the_data(clone: Clone) -> None:
+def test_stop_works_with_a_connected_client_and_keeps_the_data(clone: Clone) -> None:
     assert clone.attach().ask("create table kept as select 7 as number; select 1") == "1"
 
     clone.command("stop")
@@ -119,7 +119,7 @@ def test_stop_works_under_a_user_and_the_next_start_finds_the_data(clone: Clone)
     assert clone.attach().ask("select number from kept") == "7"
 
 
-def test_the_server_is_closed_to_others_and_keeps_its_default_durability(clone: Clone) -> None:
+def test_server_is_private_and_keeps_default_durability(clone: Clone) -> None:
     user = clone.attach()
 
     assert stat.S_IMODE(clone.place.sockets.stat().st_mode) == 0o700
@@ -135,7 +135,7 @@ def test_the_server_is_closed_to_others_and_keeps_its_default_durability(clone: 
 
 @pytest.mark.extended
 @pytest.mark.skipif(not as_root(), reason="only root's servers live outside their clones")
-def test_as_root_the_server_runs_unprivileged_and_goes_when_its_clone_is_gone(new_clone: Clone, clone: Clone) -> None:
+def test_as_root_the_server_is_unprivileged_and_orphaned_data_is_deleted(new_clone: Clone, clone: Clone) -> None:
     user = new_clone.attach()
     assert Path(f"/proc/{new_clone.server}").stat().st_uid == pwd.getpwnam(UNPRIVILEGED_USER).pw_uid
     user.leave()
@@ -150,7 +150,7 @@ def test_as_root_the_server_runs_unprivileged_and_goes_when_its_clone_is_gone(ne
         shutil.move(new_clone.folder.with_name("moved away"), new_clone.folder)
 
 
-def test_a_socket_folder_that_would_not_fit_into_an_address_moves_to_a_short_one() -> None:
+def test_long_socket_path_is_replaced_by_a_short_one() -> None:
     near, far = Place(Path("/srv/clone/.postgres")), Place(Path("/srv") / ("long" * 25))
 
     assert near.sockets == near.run
@@ -159,7 +159,7 @@ def test_a_socket_folder_that_would_not_fit_into_an_address_moves_to_a_short_one
 
 
 @pytest.mark.extended
-def test_a_socket_folder_that_somebody_else_laid_out_is_refused(tmp_path: Path) -> None:
+def test_symlinked_socket_directory_is_rejected(tmp_path: Path) -> None:
     trap = tmp_path / "trap"
     trap.symlink_to(tmp_path)
 
@@ -168,7 +168,7 @@ def test_a_socket_folder_that_somebody_else_laid_out_is_refused(tmp_path: Path) 
 
 
 @pytest.mark.extended
-def test_stop_and_remove_say_what_they_did(new_clone: Clone, capfd: pytest.CaptureFixture[str]) -> None:
+def test_stop_and_remove_print_their_result(new_clone: Clone, capfd: pytest.CaptureFixture[str]) -> None:
     new_clone.command("stop")
     user = new_clone.attach()
     new_clone.command("stop")

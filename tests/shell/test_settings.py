@@ -1,4 +1,4 @@
-"""The settings and manage.py of the example project, as separate processes see them."""
+"""The example project's settings and manage.py, tested in subprocesses."""
 
 import os
 import subprocess
@@ -41,7 +41,7 @@ def test_reading_the_settings_and_the_models_starts_no_server() -> None:
     assert run_python("-c", code, DATABASE_URL="").stdout == "postgresql 0\n"
 
 
-def test_database_url_names_another_server() -> None:
+def test_database_url_selects_another_server() -> None:
     url = "postgres://someone:secret@db.example.org:6543/shop"
 
     shown = show("[settings.DATABASES['default'][key] for key in ('ENGINE', 'HOST', 'PORT', 'USER')]", DATABASE_URL=url)
@@ -58,7 +58,7 @@ def test_without_debug_a_secret_key_must_be_given() -> None:
     assert show("settings.SECRET_KEY", DEBUG="False", SECRET_KEY="given") == "given"
 
 
-def test_secrets_may_lie_in_files_which_win_over_the_environment(tmp_path: Path) -> None:
+def test_secret_files_override_environment_variables(tmp_path: Path) -> None:
     (tmp_path / "url").write_text("postgres://someone:s%2Fecret@db.example.org:6543/shop\n")
     (tmp_path / "key").write_text("from a file\n")
     files = {"DATABASE_URL_FILE": str(tmp_path / "url"), "SECRET_KEY_FILE": str(tmp_path / "key")}
@@ -68,7 +68,7 @@ def test_secrets_may_lie_in_files_which_win_over_the_environment(tmp_path: Path)
 
 
 @pytest.mark.extended
-def test_a_secret_file_that_is_not_there_stops_the_start() -> None:
+def test_missing_secret_file_stops_startup() -> None:
     refused = run_python("-c", "import example_project.settings", DATABASE_URL_FILE="/nowhere/url")
 
     assert refused.returncode == 1
@@ -76,7 +76,7 @@ def test_a_secret_file_that_is_not_there_stops_the_start() -> None:
 
 
 @pytest.mark.extended
-def test_manage_py_reaches_the_embedded_server_from_any_folder_whatever_the_variables_of_libpq_say(
+def test_manage_py_ignores_the_working_directory_and_libpq_variables(
     tmp_path: Path,
 ) -> None:
     stray = {"PGPORT": "1234", "PGHOST": "nowhere.example.org", "PGUSER": "somebody", "PGDATABASE": "other"}
