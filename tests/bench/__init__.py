@@ -1,1 +1,1 @@
-"""The bench: each measurement once, with numbers so small that only its shape and its cleaning up can be judged."""
+"""Tests for the benchmarks. Each runs once at a size that only checks its report and its cleanup."""

@@ -1,4 +1,4 @@
-"""``pgbroker_bench`` as a person starts it, and what it leaves behind."""
+"""Run ``pgbroker_bench`` in a subprocess and check that it cleans up."""
 
 import json
 import subprocess
@@ -14,7 +14,7 @@ PROJECT = Path(__file__).parent.parent.parent
 
 
 def start_bench(*arguments: str) -> subprocess.Popen[str]:
-    """A bench in a session of its own."""
+    """Start a benchmark in a new process session."""
     return subprocess.Popen(
         [sys.executable, "manage.py", "pgbroker_bench", *arguments],
         cwd=PROJECT,
@@ -27,7 +27,7 @@ def start_bench(*arguments: str) -> subprocess.Popen[str]:
 
 
 def run_bench(*arguments: str) -> dict[str, Any]:
-    """The figures of a bench, after which nothing of it is left."""
+    """Run a benchmark, check that it cleaned up, and return its JSON report."""
     process = start_bench(*arguments, "--json")
     output, errors = process.communicate(timeout=200)
     assert process.returncode == 0, errors
@@ -37,11 +37,11 @@ def run_bench(*arguments: str) -> dict[str, Any]:
 
 
 def check_nothing_is_left(process_id: int) -> None:
-    """Neither a database nor a process of the bench that was this process."""
+    """Check that the benchmark with this process ID left no database and no process."""
     with connection.cursor() as cursor:
         cursor.execute("select datname from pg_database where datname = %s", [scratch_name(process_id)])
         assert cursor.fetchall() == []
-    # the resource tracker of multiprocessing ends a moment after the process that it served
+    # multiprocessing's resource tracker exits shortly after the process that it served.
     wait_until(lambda: not processes_of_session(process_id), "its processes have ended")
 
 
@@ -50,7 +50,7 @@ def scratch_name(process_id: int) -> str:
 
 
 def count_sessions(process_id: int, role: str) -> int:
-    """Sessions of the broker in the scratch database of this bench, such as ``worker``."""
+    """Count the sessions with this role, such as ``worker``, in the benchmark's scratch database."""
     with connection.cursor() as cursor:
         cursor.execute(
             "select count(*) from pg_stat_activity where datname = %s and application_name like %s",
@@ -60,7 +60,7 @@ def count_sessions(process_id: int, role: str) -> int:
 
 
 def processes_of_session(session_id: int) -> list[int]:
-    """Processes that work, by /proc; one that has ended and waits for nobody does not count."""
+    """Return the IDs of the session's processes from /proc, excluding zombies."""
     found = []
     for stat in Path("/proc").glob("[0-9]*/stat"):
         try:

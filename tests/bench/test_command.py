@@ -1,4 +1,4 @@
-"""What the command refuses before it makes a database."""
+"""``pgbroker_bench`` validates its options before it creates a database."""
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -31,7 +31,7 @@ def refuse(*arguments):
         (("idle", "--database", "nowhere"), ["nowhere", "default"]),
     ],
 )
-def test_it_refuses_what_makes_no_sense(arguments, values):
+def test_invalid_options_are_rejected(arguments, values):
     assert refuse(*arguments) == Mentions(*values)
 
 

@@ -1,4 +1,4 @@
-"""A bench that is ended, and one whose worker dies, leave neither a process nor a database."""
+"""A benchmark that is interrupted, or whose worker dies, leaves no process or database behind."""
 
 import os
 import signal
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.drill, pytest.mark.django_db(transaction=True)]
 
 @pytest.fixture
 def bench(request):
-    """A long run in full swing, of churn where a test names nothing else."""
+    """A long benchmark that is already running. The default is ``churn``."""
     process = start_bench(getattr(request, "param", "churn"), "--seconds", "300")
     try:
         wait_until(lambda: count_sessions(process.pid, "heartbeat") == 1, "its worker is there", seconds=60)
@@ -43,7 +43,7 @@ def test_ctrl_c_ends_everything(bench):
     check_nothing_is_left(bench.pid)
 
 
-def test_sigterm_ends_everything_too_and_a_second_one_changes_nothing(bench):
+def test_sigterm_cleans_up_even_if_it_is_sent_twice(bench):
     bench.terminate()
     bench.terminate()
     _, errors = bench.communicate(timeout=60)
@@ -60,7 +60,7 @@ def test_a_worker_that_dies_ends_the_bench_with_a_reason(bench):
     check_nothing_is_left(bench.pid)
 
 
-# a worker that tells nothing is not ended by a broken pipe
+# An idle worker writes nothing, so a broken pipe can't be what ends it.
 @pytest.mark.parametrize("bench", ["idle"], indirect=True)
 def test_workers_end_when_the_bench_is_killed(bench):
     assert len(worker_processes(bench.pid)) == 1
@@ -71,7 +71,7 @@ def test_workers_end_when_the_bench_is_killed(bench):
 
 
 def worker_processes(session_id):
-    """Those that run a worker; the others are the bench and the tracker of Python's multiprocessing."""
+    """Return the worker processes, excluding the benchmark itself and multiprocessing's resource tracker."""
     found = []
     for process_id in processes_of_session(session_id):
         with open(f"/proc/{process_id}/cmdline") as file:  # noqa: PTH123 - no file of ours

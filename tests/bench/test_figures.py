@@ -1,4 +1,4 @@
-"""How figures are made, and that the handlers add nothing to the project's models."""
+"""The benchmarks' statistics and process measurements, and the isolation of the ORM handler's model."""
 
 import os
 
@@ -18,7 +18,7 @@ def test_a_percentile_is_a_sample():
     assert milliseconds([0.0012345], 50) == pytest.approx(1.234, abs=0.001)
 
 
-def test_no_samples_are_told_and_not_taken_for_zero():
+def test_percentile_of_no_samples_raises():
     with pytest.raises(BenchError):
         percentile([], 99)
 
@@ -40,7 +40,7 @@ def test_memory_and_processor_time_of_a_process():
     assert after > before
 
 
-def test_a_process_that_is_not_there_has_no_figures():
+def test_missing_process_has_no_measurements():
     assert resident_mb(2**30) is None
     assert processor_seconds(2**30) is None
 

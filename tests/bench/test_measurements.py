@@ -1,4 +1,4 @@
-"""Each measurement for real. The figures mean nothing at this size; how they hang together does."""
+"""Run each benchmark. At this size the numbers are meaningless, so the tests check only their consistency."""
 
 import pytest
 
@@ -14,13 +14,13 @@ def check_conditions(report, measurement):
 
 
 def is_quotient(report, numerator, denominator):
-    """As far as rounding lets it be seen: rates are whole, times have one decimal at least, ratios three."""
+    """Check the ratio within rounding: rates are integers, times have at least one decimal, and ratios have three."""
     above, below = report[numerator], report[denominator]
     half = 0.5 if isinstance(above, int) else 0.05
     return (above - half) / (below + half) - 0.0005 <= report["ratio"] <= (above + half) / (below - half) + 0.0005
 
 
-def test_drain_of_nothing_beside_the_bare_statements():
+def test_drain_of_noop_jobs_against_bare_statements():
     report = run_bench("drain", "--jobs", "600", "--runs", "1", "--concurrency", "3")
     check_conditions(report, "drain")
     assert (report["jobs"], report["concurrency"], report["handler"]) == (600, 3, "noop")
@@ -33,7 +33,7 @@ def test_drain_of_nothing_beside_the_bare_statements():
 
 
 @pytest.mark.drill
-def test_drain_of_orm_jobs_beside_plain_threads():
+def test_drain_of_orm_jobs_against_plain_threads():
     report = run_bench("drain", "--jobs", "150", "--runs", "1", "--handler", "orm")
     check_conditions(report, "drain")
     assert report["handler"] == "orm"
@@ -41,7 +41,7 @@ def test_drain_of_orm_jobs_beside_plain_threads():
 
 
 @pytest.mark.drill
-def test_drain_by_several_processes_beside_one():
+def test_drain_by_several_processes_against_one():
     report = run_bench("drain", "--jobs", "500", "--runs", "1", "--processes", "2", "--concurrency", "1")
     check_conditions(report, "drain")
     assert (report["processes"], report["concurrency"]) == (2, 1)
@@ -70,7 +70,7 @@ def test_latency_of_an_idle_worker(arguments):
 
 
 @pytest.mark.drill
-def test_backlog_large_beside_small():
+def test_large_backlog_against_a_small_one():
     report = run_bench("backlog", "--pending", "2000", "--small-pending", "200", "--claims", "5")
     check_conditions(report, "backlog")
     assert (report["pending"], report["small_pending"], report["claims"], report["batch"]) == (2000, 200, 5, 100)
@@ -98,7 +98,7 @@ def test_churn_with_an_old_snapshot_in_the_middle():
 
 
 @pytest.mark.drill
-def test_churn_without_a_snapshot_has_no_figures_of_one():
+def test_churn_without_a_snapshot_reports_no_snapshot_values():
     report = run_bench("churn", "--seconds", "4")
     assert [report[key] for key in report if key.startswith("snapshot_")] == [None] * 4
 
@@ -114,7 +114,7 @@ def test_an_idle_worker():
 
 @pytest.mark.parametrize("shape", ["chains", "group", "fan-in", "blocked"])
 @pytest.mark.drill
-def test_workflows_beside_the_same_jobs_without(shape):
+def test_workflows_against_plain_jobs(shape):
     report = run_bench("workflow", "--shape", shape, "--jobs", "300", "--runs", "1", "--processes", "2")
     check_conditions(report, "workflow")
     assert (report["shape"], report["jobs"], report["processes"]) == (shape, 300, 2)
@@ -126,7 +126,7 @@ def test_workflows_beside_the_same_jobs_without(shape):
 
 
 @pytest.mark.drill
-def test_a_tick_of_the_scheduler_beside_its_statements():
+def test_scheduler_tick_against_bare_statements():
     report = run_bench("schedules", "--schedules", "20", "--planned", "50", "--runs", "1")
     check_conditions(report, "schedules")
     assert (report["schedules"], report["planned"]) == (20, 50)
@@ -137,7 +137,7 @@ def test_a_tick_of_the_scheduler_beside_its_statements():
 
 @pytest.mark.parametrize("handler", ["keyed", "fair", "fair-single", "unused-limits"])
 @pytest.mark.drill
-def test_drain_with_limits_beside_plain_jobs(handler):
+def test_drain_with_limits_against_plain_jobs(handler):
     report = run_bench("drain", "--jobs", "1500", "--runs", "1", "--handler", handler)
     assert report["handler"] == handler
     assert is_quotient(report, "jobs_per_second", "floor_jobs_per_second")

@@ -1,1 +1,1 @@
-"""Bugs that other job queues have had, each tried against this one under its id (see table.py); also a Django app."""
+"""Regression tests for bugs that other job queues have had, indexed by case ID in table.py. Also a Django app."""

@@ -1,15 +1,15 @@
-"""What is said of one public bug case, and the capabilities that some still wait for. For the table."""
+"""The ``Case`` type for the table of bug cases, and the features that some cases still depend on."""
 
 from typing import NamedTuple
 
 
 class Case(NamedTuple):
-    """One bug that another job queue has had.
+    """A bug that another job queue has had.
 
     Args:
-        title: what went wrong, in a few words.
-        tests: that meet it here, or the part of it that can be met now.
-        waits_for: the capability without which the rest of it cannot be tried; empty when nothing is left.
+        title: A short description of the bug.
+        tests: The tests that cover the bug, or the part of it that can be tested now.
+        waits_for: The feature that is needed to test the rest. Empty if the case is fully covered.
     """
 
     title: str

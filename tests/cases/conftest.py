@@ -1,4 +1,4 @@
-"""What the cases share with the tests of the parts."""
+"""Fixtures that the bug cases share with other test packages, and a proxy for the test database."""
 
 from collections.abc import Iterator
 from typing import Any
@@ -37,14 +37,14 @@ __all__ = [
 
 @pytest.fixture
 def proxy(broker_database: None) -> Iterator[Proxy]:
-    """A proxy before the test database; what goes through it is an alias ``proxied``."""
+    """A TCP proxy in front of the test database."""
     with proxied() as made:
         yield made
 
 
 @pytest.fixture
 def proxied_alias(proxy: Proxy) -> Iterator[str]:
-    """An alias of the test database behind the proxy."""
+    """The name of a database alias that connects through the proxy."""
     settings: dict[str, Any] = {**connection.settings_dict, **proxy.database}
     connections.settings["proxied"] = settings
     yield "proxied"

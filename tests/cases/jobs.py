@@ -1,4 +1,4 @@
-"""Handlers of the cases, known to workers with ``tests.cases.settings`` alone."""
+"""Handlers for the bug cases. Only workers that use ``tests.cases.settings`` register them."""
 
 import asyncio
 import threading
@@ -8,7 +8,7 @@ from tests.scenarios.jobs import tell
 
 
 class Unusual(BaseException):
-    """Neither an Exception nor anything that Python knows."""
+    """A custom exception that does not derive from ``Exception``."""
 
 
 EXITS = {
@@ -23,7 +23,7 @@ EXITS = {
 
 @job("cases.leave", retry=Constant(0), max_attempts=2)
 def leave(how: str):
-    """Ends as a process or a thread would."""
+    """Raise an exception that normally ends a process, thread or generator."""
     tell("begun")
     raise EXITS[how]
 

@@ -1,4 +1,4 @@
-"""Workers of the cases that are processes of their own and reach the database in a special way."""
+"""Start a worker process that connects to the database through a proxy."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -10,12 +10,12 @@ from tests.scenarios.processes import ManageProcess
 
 @contextmanager
 def start_through(proxy: Proxy, *arguments: str, **settings: Any) -> Iterator[ManageProcess]:
-    """A worker with one slot whose connections all go through the proxy; killed after the block.
+    """Run a worker with one slot whose connections go through the proxy, and kill it after the block.
 
     Args:
-        proxy: before the test database.
-        arguments: more of them.
-        settings: of the broker.
+        proxy: The proxy in front of the test database.
+        arguments: Additional command-line arguments.
+        settings: Overrides for the ``PGBROKER`` setting.
     """
     worker = ManageProcess(
         ("pgbroker_worker", "--concurrency", "1", "--no-maintenance", *arguments), settings, proxy.database

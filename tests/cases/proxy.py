@@ -1,4 +1,4 @@
-"""A TCP proxy before PostgreSQL that can swallow what one kind of connection is sent, without a FIN or a reset."""
+"""A TCP proxy for PostgreSQL that can withhold the responses on chosen connections, without a FIN or a reset."""
 
 import contextlib
 import socket
@@ -15,16 +15,16 @@ from tests.scenarios.processes import database_of_this_run
 
 _SIZE = 65_536
 
-#: A connection on which the server spoke last, and that long ago, is in no statement.
+#: A connection is idle if its last message came from the server at least this long ago.
 _QUIET_SECONDS = 0.1
 
 
-#: With this alone psycopg sometimes ends a pipeline that is answered already; the server says nothing to it.
+#: psycopg sometimes ends a completed pipeline with a lone Flush message, which gets no response.
 _FLUSH = b"H\x00\x00\x00\x04"
 
 
 class Flow:
-    """One connection through the proxy; its application name is in the first packet."""
+    """One connection through the proxy. Its first packet contains the application name."""
 
     def __init__(self, client: socket.socket, server: socket.socket) -> None:
         self.ends = (client, server)
@@ -36,7 +36,7 @@ class Flow:
 
     @property
     def is_quiet(self) -> bool:
-        """Whether no statement is on its way."""
+        """Whether no statement is in flight."""
         return self._answered_at is not None and time.monotonic() - self._answered_at > _QUIET_SECONDS
 
     def note(self, *, is_answer: bool) -> None:
@@ -51,7 +51,7 @@ class Flow:
 
 
 class Proxy:
-    """Listens on loopback and forwards to the server of the test database."""
+    """Listens on the loopback interface and forwards to the test database's server."""
 
     def __init__(self) -> None:
         self._reservation = contextlib.ExitStack()
@@ -64,7 +64,7 @@ class Proxy:
 
     @property
     def database(self) -> dict[str, Any]:
-        """The test database through the proxy, as Django's settings want it."""
+        """A ``DATABASES`` entry for the test database that connects through the proxy."""
         return {
             **database_of_this_run(),
             "HOST": "127.0.0.1",
@@ -73,7 +73,7 @@ class Proxy:
         }
 
     def hold_answers(self, role: str) -> list[Flow]:
-        """Between two statements of theirs, begin to keep back what the server says on the connections for ``role``."""
+        """Wait until the connections for ``role`` are idle, then withhold the server's responses on them."""
         wait_until(lambda: self._find(role) and all(flow.is_quiet for flow in self._find(role)), f"{role} is idle")
         held = self._find(role)
         for flow in held:
@@ -85,7 +85,7 @@ class Proxy:
         return [flow for flow in free if f"pgbroker {role}".encode() in flow.begin]
 
     def refuse(self) -> None:
-        """From now on nobody gets in any more."""
+        """Stop accepting new connections."""
         # A thread in accept() keeps the socket open until it is shut down.
         with contextlib.suppress(OSError):
             self._listening.shutdown(socket.SHUT_RDWR)
@@ -136,7 +136,7 @@ class Proxy:
 
 @contextlib.contextmanager
 def proxied() -> Iterator[Proxy]:
-    """A proxy for the block."""
+    """Run a proxy for the duration of the block."""
     proxy = Proxy()
     try:
         yield proxy

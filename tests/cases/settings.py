@@ -1,4 +1,4 @@
-"""Settings of the processes that a case starts: those of the scenarios, and the job types of the cases."""
+"""Settings for the processes of the bug cases: the scenario settings plus this app's job types."""
 
 from tests.scenarios.settings import *  # noqa: F403
 from tests.scenarios.settings import INSTALLED_APPS as _INSTALLED_APPS

@@ -1,6 +1,7 @@
-"""Which tests meet which public bug case, and which cases wait for a capability that is still to come.
+"""The tests that cover each public bug case, and the features that some cases still depend on.
 
-A case is named by its number in the collection, a test by its file and function below ``tests/``. See test_table.py.
+Cases are identified by their number in the collection, and tests by their file and function below ``tests/``.
+test_table.py checks this table.
 """
 
 from tests.cases.case import (
@@ -13,13 +14,9 @@ from tests.cases.table_of_schedules import SCHEDULED
 
 _KEYS = "cases/test_b053_b078_b080_keys.py::"
 _ODD_ARGUMENTS = (
-    "cases/test_b066_values.py::"
-    "test_b065_b067_b068_b069_an_argument_without_json_form_is_refused_before_any_sql_with_its_path"
+    "cases/test_b066_values.py::test_b065_b067_b068_b069_invalid_argument_is_rejected_with_its_path_before_sql"
 )
-_ODD_RESULTS = (
-    "cases/test_b066_values.py::"
-    "test_b066_b067_b068_b069_a_result_without_json_form_leaves_the_job_completed_and_says_why"
-)
+_ODD_RESULTS = "cases/test_b066_values.py::test_b066_b067_b068_b069_invalid_result_completes_the_job_with_a_reason"
 
 _TIME_OUTS = "worker/test_b063_time_outs.py::test_b063_after_a_hundred_time_outs_of_all_kinds_the_pool_has_its_size"
 _LATE_FINISH = (
@@ -32,18 +29,17 @@ CASES: dict[str, Case] = {
     "B037": Case(
         "SIGTERM while the claim commits",
         (
-            "cases/test_b037_signal_in_commit.py::test_b037_what_was_committed_runs_or_goes_back_and_the_worker_ends_well",
+            "cases/test_b037_signal_in_commit.py::test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly",
             "cases/test_b037_signal_in_commit.py::"
-            "test_b037_a_worker_that_goes_while_the_database_is_silent_leaves_the_job_to_its_lease",
+            "test_b037_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable",
             "store/test_doubt.py::test_a_commit_whose_answer_was_lost_is_found_and_its_claims_are_given_back",
         ),
     ),
     "B038": Case(
-        "orphans behind a missing or reborn worker",
+        "jobs are orphaned by a missing or restarted worker",
         (
-            "scenarios/test_kill.py::test_the_jobs_of_killed_workers_complete_elsewhere_within_lease_and_sweep",
-            "cases/test_b038_b040_leases.py::"
-            "test_b038_a_job_comes_back_although_its_dead_worker_seems_to_live_under_the_same_name",
+            "scenarios/test_kill.py::test_jobs_of_killed_workers_complete_elsewhere_after_their_leases_expire",
+            "cases/test_b038_b040_leases.py::test_b038_job_is_reclaimed_although_its_dead_worker_appears_alive",
         ),
     ),
     "B039": Case(
@@ -58,7 +54,7 @@ CASES: dict[str, Case] = {
     "B040": Case(
         "heartbeats slower than the lease",
         (
-            "cases/test_b038_b040_leases.py::test_b040_jobs_that_outlive_their_leases_several_times_run_once_each",
+            "cases/test_b038_b040_leases.py::test_b040_jobs_that_outlast_several_leases_run_once",
             "worker/test_leases.py::test_a_job_that_outlives_several_leases_runs_once",
         ),
     ),
@@ -66,18 +62,17 @@ CASES: dict[str, Case] = {
         "a claim returns more than its limit",
         (
             "store/test_claim.py::test_rivals_never_get_more_than_they_asked_nor_one_job_twice",
-            "cases/test_b041_limits.py::test_b041_a_batch_is_never_larger_than_its_limit_and_takes_nothing_twice",
+            "cases/test_b041_limits.py::test_b041_batch_never_exceeds_its_limit_or_takes_a_job_twice",
         ),
     ),
     "B042": Case(
         "connections cross a fork",
-        ("cases/test_b042_fork.py::test_b042_thirty_jobs_that_fork_and_ask_the_database_all_complete",),
+        ("cases/test_b042_fork.py::test_b042_jobs_that_fork_and_query_the_database_complete",),
     ),
     "B043": Case(
         "an idle connection is dropped",
         (
-            "scenarios/test_cut_connections.py::"
-            "test_all_connections_are_cut_at_once_and_the_idle_worker_takes_the_next_job",
+            "scenarios/test_cut_connections.py::test_idle_worker_recovers_after_all_connections_are_cut",
             "worker/test_hygiene.py::"
             "test_a_connection_that_was_killed_between_two_jobs_is_opened_again_before_the_second",
         ),
@@ -99,17 +94,16 @@ CASES: dict[str, Case] = {
         ),
     ),
     "B046": Case(
-        "the listener is cut for good",
+        "the listener never reconnects",
         (
-            "cases/test_b046_listener.py::"
-            "test_b046_jobs_start_at_once_after_the_listener_was_cut_although_polls_are_a_minute_apart",
+            "cases/test_b046_listener.py::test_b046_jobs_start_promptly_after_the_listener_reconnects",
             "runtime/test_listener.py::"
             "test_a_connection_that_was_cut_comes_back_by_itself_with_a_look_at_what_was_missed",
         ),
     ),
     "B047": Case(
         "a job that kills its process is retried for ever",
-        ("scenarios/test_kill.py::test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead",),
+        ("scenarios/test_kill.py::test_job_that_kills_its_worker_is_dead_after_max_attempts",),
     ),
     "B048": Case(
         "MemoryError blocks a slot",
@@ -121,33 +115,31 @@ CASES: dict[str, Case] = {
     "B049": Case(
         "sys.exit in a handler",
         (
-            "cases/test_b049_exits.py::test_b049_whatever_ends_a_process_is_a_failure_with_its_type_and_its_retries",
+            "cases/test_b049_exits.py::test_b049_base_exceptions_are_recorded_and_retried_as_failures",
             "worker/test_executor.py::test_whatever_is_raised_is_a_failure_with_its_class_and_text",
         ),
     ),
     "B050": Case(
         "a second copy after a lost connection",
         (
-            "scenarios/test_cut_connections.py::"
-            "test_each_of_its_connections_is_cut_in_turn_and_nothing_is_lost_or_done_twice",
-            "scenarios/test_kill.py::test_the_verdict_of_a_zombie_is_refused_and_the_zombie_lives_on",
+            "scenarios/test_cut_connections.py::test_cutting_each_connection_in_turn_loses_and_repeats_no_job",
+            "scenarios/test_kill.py::test_outcome_from_a_frozen_worker_is_rejected_and_the_worker_continues",
             "worker/test_leases.py::test_a_failure_of_a_lost_claim_burns_no_attempt_of_the_next_one",
         ),
         DEPENDENCIES,
     ),
     "B051": Case(
-        "a database that is away ends the worker",
+        "a database outage stops the worker",
         (
-            "scenarios/test_outage.py::test_workers_outlive_an_outage_answer_signals_in_it_and_then_take_the_next_job",
-            "cases/test_b051_b060_away.py::"
-            "test_b051_a_minute_without_a_server_costs_little_and_says_little_and_work_goes_on",
+            "scenarios/test_outage.py::test_workers_survive_an_outage_and_handle_signals_during_it",
+            "cases/test_b051_b060_away.py::test_b051_minute_long_outage_uses_little_cpu_logs_little_and_recovers",
         ),
     ),
     "B052": Case(
         "a handler that cannot be imported wedges the worker",
         (
             "cases/test_b052_unknown_handlers.py::"
-            "test_b052_b084_such_jobs_stand_aside_with_a_reason_and_the_good_one_behind_them_runs",
+            "test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs",
             "maintenance/test_unknown_types.py::test_people_are_told_the_type_and_what_to_do",
         ),
     ),
@@ -158,17 +150,16 @@ CASES: dict[str, Case] = {
     "B054": Case(
         "an old transaction starves the claim",
         (
-            "cases/test_b054_old_snapshot.py::"
-            "test_b054_a_claim_that_begins_where_the_last_one_ended_touches_no_more_than_the_first",
+            "cases/test_b054_old_snapshot.py::test_b054_claim_with_a_lower_bound_skips_dead_rows",
             "plans/test_old_snapshot.py::test_an_urgent_job_is_found_below_the_place_that_a_busy_worker_has_reached",
-            "management/test_doctor.py::test_the_holder_of_an_old_snapshot_is_named_with_the_way_to_end_it",
+            "management/test_doctor.py::test_session_with_an_old_snapshot_is_reported_with_a_remedy",
         ),
     ),
     "B055": Case("a transaction pooler", ("pooler/test_workers.py::test_b055_200_jobs_run_once_and_leave_no_trace",)),
     "B056": Case(
         "32-bit identities",
         (
-            "cases/test_b056_wide_ids.py::test_b056_workers_that_complete_fail_and_die_and_the_pages_about_it",
+            "cases/test_b056_wide_ids.py::test_b056_workers_and_admin_pages_handle_64_bit_ids",
             "store/test_wide_ids.py::test_every_id_key_and_token_column_is_a_bigint_and_every_sequence_too",
             "store/test_wide_ids.py::test_a_job_lives_its_whole_life_beyond_32_bits",
         ),
@@ -181,8 +172,7 @@ CASES: dict[str, Case] = {
             "test_an_enqueue_on_another_alias_leaves_the_callers_connection_and_transaction_alone",
             "operations/test_transactions.py::test_another_alias_has_a_transaction_of_its_own",
             "worker/test_session.py::test_a_worker_that_runs_within_a_transaction_of_its_caller_leaves_that_one_alone",
-            "cases/test_b002_b033_schedules.py::"
-            "test_b057_the_duty_of_a_second_alias_leaves_the_transaction_of_the_caller_open",
+            "cases/test_b002_b033_schedules.py::test_b057_scheduler_leaves_a_transaction_on_another_alias_open",
             f"{_KEYS}test_b057_a_keyed_enqueue_on_another_alias_leaves_the_callers_transaction_alone",
         ),
     ),
@@ -196,11 +186,10 @@ CASES: dict[str, Case] = {
     ),
     "B059": Case("a recycled worker runs its last job twice", ("worker/test_recycling.py::test_b059_each_job_once",)),
     "B060": Case(
-        "an error of the listener makes a busy loop",
+        "a listener error causes a busy loop",
         (
-            "scenarios/test_cut_connections.py::"
-            "test_where_nobody_can_listen_polling_goes_on_without_a_busy_loop_until_it_can_again",
-            "cases/test_b051_b060_away.py::test_b060_a_minute_without_a_listener_is_a_minute_of_calm_polling",
+            "scenarios/test_cut_connections.py::test_worker_polls_without_a_busy_loop_until_it_can_listen_again",
+            "cases/test_b051_b060_away.py::test_b060_minute_without_a_listener_causes_no_busy_polling",
         ),
     ),
     "B061": Case(
@@ -214,24 +203,21 @@ CASES: dict[str, Case] = {
         "the heartbeat ends while the handler goes on",
         (
             "worker/test_leases.py::test_a_renewal_whose_connection_was_cut_is_tried_again_and_the_job_runs_once",
-            "worker/test_renewals.py::test_after_three_failed_renewals_handlers_are_told_while_their_lease_holds_"
-            "and_the_worker_ends",
+            "worker/test_renewals.py::"
+            "test_after_three_failed_renewals_handlers_are_told_while_their_lease_holds_and_the_worker_ends",
             "worker/test_leases.py::test_a_lost_lease_is_told_to_the_handler_whose_verdict_then_changes_nothing",
             "worker/test_leases.py::"
             "test_a_verdict_that_comes_while_another_worker_runs_the_job_leaves_that_claim_alone",
-            "cases/test_b064_half_open.py::"
-            "test_b064_b062_a_worker_whose_heartbeat_falls_silent_keeps_its_leases_on_a_new_connection",
+            "cases/test_b064_half_open.py::test_b064_b062_heartbeat_reconnects_and_keeps_its_leases",
         ),
     ),
-    "B063": Case("time-outs eat the threads", (_TIME_OUTS,)),
+    "B063": Case("timeouts exhaust the threads", (_TIME_OUTS,)),
     "B064": Case(
         "a half-open listener",
         (
-            "cases/test_b064_half_open.py::"
-            "test_b064_a_listener_that_hears_nothing_any_more_is_found_out_and_listens_anew",
-            "cases/test_b064_half_open.py::test_b064_no_statement_of_the_broker_waits_for_a_silent_server_for_ever",
-            "cases/test_b064_half_open.py::"
-            "test_b064_with_the_time_outs_as_they_are_one_job_waits_for_the_detection_and_no_other",
+            "cases/test_b064_half_open.py::test_b064_listener_detects_a_half_open_connection_and_reconnects",
+            "cases/test_b064_half_open.py::test_b064_statement_on_a_half_open_connection_times_out",
+            "cases/test_b064_half_open.py::test_b064_with_default_timeouts_only_one_job_waits_for_the_detection",
         ),
     ),
     "B065": Case(
@@ -247,13 +233,13 @@ CASES: dict[str, Case] = {
         "NUL in a result or an error",
         (
             _ODD_RESULTS,
-            "cases/test_b066_values.py::test_b066_nul_in_an_error_is_stored_in_a_form_that_can_be_read",
+            "cases/test_b066_values.py::test_b066_nul_in_an_error_message_is_stored_escaped",
             "worker/test_recovery.py::test_one_verdict_that_cannot_be_stored_is_recorded_bare_and_its_neighbours_whole",
         ),
-        "progress of jobs",
+        "job progress",
     ),
-    "B067": Case("NaN and Infinity", (_ODD_ARGUMENTS, _ODD_RESULTS), "progress of jobs"),
-    "B068": Case("keys that are no text", (_ODD_ARGUMENTS, _ODD_RESULTS), MODES),
+    "B067": Case("NaN and Infinity", (_ODD_ARGUMENTS, _ODD_RESULTS), "job progress"),
+    "B068": Case("non-string keys", (_ODD_ARGUMENTS, _ODD_RESULTS), MODES),
     "B069": Case(
         "datetime, UUID, Decimal",
         (
@@ -264,12 +250,10 @@ CASES: dict[str, Case] = {
         ),
     ),
     "B070": Case(
-        "a wait too long for a date",
+        "a retry delay overflows a date",
         (
-            "cases/test_b070_b071_times.py::"
-            "test_b070_after_many_retries_the_wait_is_the_longest_one_and_the_job_is_still_there",
-            "cases/test_b070_b071_times.py::"
-            "test_b070_a_job_that_died_of_1_000_attempts_is_listed_and_a_redrive_gives_it_all_of_them_again",
+            "cases/test_b070_b071_times.py::test_b070_retry_delay_is_capped_after_many_attempts",
+            "cases/test_b070_b071_times.py::test_b070_job_dead_after_1000_attempts_can_be_listed_and_redriven",
             "domain/test_backoff.py::test_a_large_attempt_waits_for_the_cap_and_no_longer",
             "domain/test_backoff.py::test_every_wait_of_every_policy_lies_between_its_extremes_and_within_a_year",
             "domain/test_verdicts.py::test_a_delay_that_no_date_can_take_is_bounded",
@@ -278,17 +262,17 @@ CASES: dict[str, Case] = {
     "B071": Case(
         "naive and foreign times",
         (
-            "cases/test_b070_b071_times.py::test_b071_one_instant_is_one_run_time_in_whatever_zone_it_is_given",
-            "cases/test_b070_b071_times.py::test_b071_a_time_without_a_zone_is_refused_rather_than_guessed",
+            "cases/test_b070_b071_times.py::test_b071_same_time_in_different_zones_gives_the_same_run_time",
+            "cases/test_b070_b071_times.py::test_b071_naive_datetime_is_rejected",
         ),
     ),
     "B072": Case(
-        "a server of another language",
+        "localized server errors",
         (
             "cases/test_b072_other_languages.py::"
-            "test_b072_an_enqueue_that_fails_is_the_same_error_in_every_language_and_keeps_its_text",
-            "cases/test_b072_other_languages.py::test_b072_a_worker_whose_turns_fail_in_another_language_tries_again",
-            "cases/test_b072_other_languages.py::test_b072_nothing_is_decided_by_the_text_of_an_error",
+            "test_b072_enqueue_error_type_is_independent_of_language_and_keeps_the_message",
+            "cases/test_b072_other_languages.py::test_b072_worker_retries_after_errors_in_another_language",
+            "cases/test_b072_other_languages.py::test_b072_no_code_branches_on_the_text_of_an_error",
             f"{_KEYS}test_b072_a_keyed_enqueue_fails_with_the_same_error_in_another_language",
         ),
     ),
@@ -299,39 +283,26 @@ CASES: dict[str, Case] = {
             "test_an_edge_that_is_committed_while_the_acknowledge_runs_is_seen_by_the_second_statement",
             "store/test_dependency_races.py::"
             "test_a_parent_that_is_completed_while_the_enqueue_waits_for_it_is_found_completed",
-            "cases/test_b073_parent_finishes.py::"
-            "test_b073_children_that_are_enqueued_while_their_parents_finish_are_all_released",
+            "cases/test_b073_parent_finishes.py::test_b073_children_enqueued_while_their_parents_finish_are_released",
         ),
     ),
     "B074": Case(
         "a child of a dead parent waits for ever",
-        (
-            "cases/test_b074_b077_workflows.py::"
-            "test_b074_a_dead_parent_ends_its_descendants_with_a_reason_and_its_redrive_brings_them_back",
-        ),
+        ("cases/test_b074_b077_workflows.py::test_b074_dead_parent_cancels_its_descendants_and_redrive_restores_them",),
     ),
     "B075": Case(
         "an empty group",
-        (
-            "cases/test_b074_b077_workflows.py::"
-            "test_b075_an_empty_group_is_complete_at_once_and_each_of_its_callbacks_runs_once",
-        ),
+        ("cases/test_b074_b077_workflows.py::test_b075_empty_group_completes_immediately_and_runs_its_callbacks_once",),
         DEPENDENCIES,
     ),
     "B076": Case(
         "a callback before a retried member is done",
-        (
-            "cases/test_b074_b077_workflows.py::"
-            "test_b076_the_callback_waits_for_members_that_are_tried_again_and_runs_once",
-        ),
+        ("cases/test_b074_b077_workflows.py::test_b076_callback_waits_for_retried_members_and_runs_once",),
         DEPENDENCIES,
     ),
     "B077": Case(
         "redrive inside a finished group",
-        (
-            "cases/test_b074_b077_workflows.py::"
-            "test_b077_a_redrive_in_a_failed_group_opens_it_and_each_callback_runs_once_in_all",
-        ),
+        ("cases/test_b074_b077_workflows.py::test_b077_redrive_reopens_a_failed_group_and_each_callback_runs_once",),
     ),
     "B078": Case(
         "a dead job keeps its unique key",
@@ -354,58 +325,55 @@ CASES: dict[str, Case] = {
     "B081": Case(
         "scripts in arguments",
         (
-            "admin/test_escaping.py::test_hostile_text_adds_no_element_no_attribute_and_no_link",
-            "admin/test_argument_pages.py::test_hostile_arguments_stay_text_in_the_fields",
-            "browser/test_verbs.py::test_text_that_looks_like_code_stays_text",
+            "admin/test_escaping.py::test_malicious_text_adds_no_element_attribute_or_link",
+            "admin/test_argument_pages.py::test_arguments_are_escaped_in_form_fields",
+            "browser/test_verbs.py::test_stored_markup_is_displayed_as_text",
         ),
     ),
     "B082": Case(
-        "who may only view acts",
+        "view-only users can perform actions",
         (
-            "admin/test_permissions.py::test_the_view_permission_of_a_model_opens_its_list_and_its_details",
-            "admin/test_permissions.py::test_holders_of_every_permission_of_a_model_still_change_nothing",
-            "admin/test_verb_permissions.py::test_staff_with_all_permissions_but_the_verbs_may_not",
-            "admin/test_verb_permissions.py::test_an_action_of_view_only_staff_changes_nothing",
+            "admin/test_permissions.py::test_view_permission_grants_list_and_detail_pages",
+            "admin/test_permissions.py::test_model_permissions_do_not_allow_direct_writes",
+            "admin/test_verb_permissions.py::test_other_permissions_do_not_allow_the_action",
+            "admin/test_verb_permissions.py::test_bulk_action_by_view_only_staff_changes_nothing",
             "tenancy/test_limited_staff.py::test_actions_change_only_their_own_tenants",
         ),
     ),
     "B083": Case(
         "quotes in names",
         (
-            "cases/test_b083_names.py::test_b083_a_queue_or_job_type_of_such_a_name_is_refused_everywhere",
-            "cases/test_b083_names.py::test_b083_a_tenant_of_such_a_name_reaches_its_handler_and_no_other",
+            "cases/test_b083_names.py::test_b083_unsafe_queue_or_job_type_name_is_rejected_everywhere",
+            "cases/test_b083_names.py::test_b083_unsafe_tenant_name_reaches_only_its_own_handler",
             "tenancy/test_limited_staff.py::test_b083_any_tenant_name_selects_exactly_its_own_rows",
-            "cases/test_b083_names.py::"
-            "test_b083_a_queue_that_somebody_named_so_by_hand_is_served_paused_and_announced_like_any_other",
-            "cases/test_b083_names.py::"
-            "test_b083_a_notification_for_a_queue_of_another_name_wakes_nobody_and_harms_nobody",
+            "cases/test_b083_names.py::test_b083_manually_inserted_queue_with_an_unsafe_name_works",
+            "cases/test_b083_names.py::test_b083_notification_with_an_unsafe_payload_is_harmless",
         ),
     ),
     "B084": Case(
         "stored bytes run code",
         (
             "cases/test_b052_unknown_handlers.py::"
-            "test_b052_b084_such_jobs_stand_aside_with_a_reason_and_the_good_one_behind_them_runs",
-            "cases/test_b052_unknown_handlers.py::test_b084_nothing_in_the_package_makes_code_of_text",
+            "test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs",
+            "cases/test_b052_unknown_handlers.py::test_b084_package_never_evaluates_stored_text",
             "test_registry.py::test_a_dotted_path_that_nobody_registered_is_never_imported",
         ),
     ),
     "B085": Case(
-        "lists of the admin count everything",
+        "admin lists count every row",
         (
-            "cases/test_b085_admin_at_size.py::test_b085_a_list_and_its_second_page_touch_a_page_of_rows",
-            "cases/test_b085_admin_at_size.py::test_b085_the_page_of_a_job_and_the_search_for_it_touch_its_own_rows",
-            "cases/test_b085_admin_at_size.py::test_b085_a_filter_touches_a_bounded_number_of_rows_whatever_it_finds",
-            "admin/test_paging.py::test_a_full_list_costs_as_many_queries_as_one_of_5_and_counts_nothing",
+            "cases/test_b085_admin_at_size.py::test_b085_first_and_second_pages_read_one_page_of_rows",
+            "cases/test_b085_admin_at_size.py::test_b085_job_page_and_id_search_read_only_that_jobs_rows",
+            "cases/test_b085_admin_at_size.py::test_b085_filter_reads_a_bounded_number_of_rows",
+            "admin/test_paging.py::test_query_count_is_constant_and_counts_are_bounded",
         ),
     ),
     "B086": Case(
         "a paused queue leaks jobs",
         (
-            "cases/test_b086_pause.py::"
-            "test_b086_workers_that_come_and_go_run_nothing_of_a_paused_queue_until_it_is_resumed",
-            "cases/test_b086_pause.py::test_b086_no_claim_begins_after_the_pause_was_committed_and_what_runs_finishes",
-            "cases/test_b086_pause.py::test_b086_a_retry_waits_too",
+            "cases/test_b086_pause.py::test_b086_new_workers_run_nothing_from_a_paused_queue",
+            "cases/test_b086_pause.py::test_b086_no_claim_starts_after_the_pause_and_running_jobs_finish",
+            "cases/test_b086_pause.py::test_b086_retry_waits_while_the_queue_is_paused",
             "store/test_claim.py::test_a_pause_reaches_prepared_claims_as_soon_as_it_is_committed",
         ),
     ),
@@ -416,10 +384,10 @@ CASES: dict[str, Case] = {
     "B088": Case(
         "raw fields are edited in the admin",
         (
-            "admin/test_permissions.py::test_a_superuser_changes_nothing_either",
-            "admin/test_verb_pages.py::test_raw_columns_sent_along_are_ignored",
-            "admin/test_verb_pages.py::test_a_verb_that_the_state_does_not_allow_is_refused_in_words",
-            "admin/test_verb_pages.py::test_a_job_tells_on_its_page_who_did_what_to_it",
+            "admin/test_permissions.py::test_superuser_cannot_write_directly",
+            "admin/test_verb_pages.py::test_extra_post_fields_cannot_change_columns",
+            "admin/test_verb_pages.py::test_action_in_the_wrong_state_shows_a_warning",
+            "admin/test_verb_pages.py::test_job_page_shows_its_audit_history",
             "tenancy/test_limited_staff.py::test_actions_change_only_their_own_tenants",
         ),
     ),
@@ -431,10 +399,10 @@ CASES: dict[str, Case] = {
         ),
     ),
     "B090": Case(
-        "retries march in step",
+        "retries are synchronized",
         (
             "cases/test_b090_retry_storm.py::"
-            "test_b090_jobs_that_fail_together_come_back_spread_within_documented_bounds",
+            "test_b090_simultaneous_failures_are_retried_spread_within_documented_bounds",
             "domain/test_backoff.py::test_full_jitter_draws_from_zero_to_the_bound",
             "domain/test_backoff.py::test_fixed_waits_are_spread_upwards_and_never_above_the_cap",
             "domain/test_backoff.py::test_the_draws_of_a_jitter_are_even",
@@ -448,8 +416,7 @@ CASES: dict[str, Case] = {
     "B092": Case(
         "partitions run out",
         (
-            "cases/test_b092_partitions.py::"
-            "test_b092_jobs_finish_without_a_partition_of_their_time_and_are_moved_into_one_when_it_is_made",
+            "cases/test_b092_partitions.py::test_b092_jobs_finish_without_a_partition_and_are_moved_once_it_exists",
             "management/test_doctor.py::test_partitions_that_run_out_are_a_warning_and_then_an_alarm",
             "maintenance/test_retention.py::test_partitions_past_the_limit_go_with_their_rows_and_younger_ones_stay",
         ),

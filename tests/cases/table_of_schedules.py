@@ -1,4 +1,4 @@
-"""The rows of the cases about cron, time zones and misfires, for the table."""
+"""The part of the table of bug cases that covers cron, time zones and misfires."""
 
 from tests.cases.case import Case
 
@@ -13,20 +13,18 @@ _MOVE = f"{_FILE}test_b029_a_changed_zone_counts_from_the_change_and_runs_nothin
 _PROCESS = f"{_FILE}test_b032_the_zone_of_the_process_has_no_say"
 
 _RUNNING = "cases/test_b002_b033_schedules.py::"
-_RUN = f"{_RUNNING}test_b002_b004_b006_b018_b019_b023_b026_the_scheduler_makes_what_the_case_is_owed_and_each_once"
-_FORCED = f"{_RUNNING}test_b015_b020_what_never_comes_is_refused_and_where_it_is_forced_in_it_stops_no_other"
-_JUST = f"{_RUNNING}test_b019_a_tick_just_before_or_after_the_instant_makes_one_job_for_it"
-_DEPLOY = f"{_RUNNING}test_b024_a_noon_within_a_deploy_runs_once_within_its_grace_or_is_seen_in_the_history"
-_CHANGE = f"{_RUNNING}test_b025_b029_a_changed_expression_or_zone_counts_from_the_change"
-_WEEKS = f"{_RUNNING}test_b026_two_schedulers_released_at_one_instant_make_one_job_a_week"
+_RUN = f"{_RUNNING}test_b002_b004_b006_b018_b019_b023_b026_scheduler_creates_each_occurrence_once"
+_FORCED = f"{_RUNNING}test_b015_b020_impossible_expression_is_rejected_and_blocks_no_other_schedule"
+_JUST = f"{_RUNNING}test_b019_ticks_around_the_due_time_create_one_job"
+_DEPLOY = f"{_RUNNING}test_b024_run_during_a_deploy_happens_within_grace_or_is_recorded_as_missed"
+_CHANGE = f"{_RUNNING}test_b025_b029_changed_expression_or_zone_applies_from_the_change"
+_WEEKS = f"{_RUNNING}test_b026_two_ticks_at_the_same_time_create_one_job_a_week"
 _RACE = "store/test_schedule_races.py::test_ticks_of_two_processes_at_once_make_each_minute_once"
-_HOST = (
-    f"{_RUNNING}test_b027_three_schedulers_of_one_host_that_are_killed_and_started_again_make_ten_jobs_in_ten_minutes"
-)
-_DEATHS = "scenarios/test_killed_scheduler.py::test_three_schedulers_that_are_killed_at_random_make_every_minute_once"
-_DRIFT = f"{_RUNNING}test_b028_the_clock_of_a_process_has_no_say_whether_it_is_fast_or_slow"
-_ZONES = f"{_RUNNING}test_b032_the_zones_of_the_process_of_django_and_of_the_session_have_no_say"
-_LATE = f"{_RUNNING}test_b033_the_missed_slot_that_runs_late_is_none_of_the_future"
+_HOST = f"{_RUNNING}test_b027_restarting_schedulers_on_one_host_create_one_job_a_minute"
+_DEATHS = "scenarios/test_killed_scheduler.py::test_repeatedly_killed_schedulers_create_each_minute_once"
+_DRIFT = f"{_RUNNING}test_b028_process_clock_drift_has_no_effect"
+_ZONES = f"{_RUNNING}test_b032_process_django_and_session_time_zones_have_no_effect"
+_LATE = f"{_RUNNING}test_b033_misfired_occurrence_is_never_in_the_future"
 
 SCHEDULED: dict[str, Case] = {
     "B001": Case("a daily job an hour late after the clocks go back", (_INSTANTS,)),

@@ -1,4 +1,4 @@
-"""The cases about schedules through the scheduler itself, under the clock of the database: what is stored counts."""
+"""The bug cases about schedules, run through the real scheduler with a controlled database clock."""
 
 from contextlib import contextmanager
 from datetime import UTC, datetime, timedelta
@@ -36,10 +36,10 @@ def at(text):
     ("expression", "zone", "options", "start", "expected"),
     [pytest.param(*case[1:], id=f"{case[0]}-{number}") for number, case in enumerate(CASES)],
 )
-def test_b002_b004_b006_b018_b019_b023_b026_the_scheduler_makes_what_the_case_is_owed_and_each_once(  # noqa: PLR0917
+def test_b002_b004_b006_b018_b019_b023_b026_scheduler_creates_each_occurrence_once(  # noqa: PLR0917
     schedules, expression, zone, options, start, expected
 ):
-    """Every case, not only those that wait for a running scheduler: asked before, at and after each instant."""
+    """Run every cron case, with a tick just before, at and just after each expected time."""
     begin = at(start)
     schedules.set_clock(begin)
     schedule = schedules.add(cron=expression, tz=zone, since=begin + MICROSECOND, **options)
@@ -58,7 +58,7 @@ def test_b002_b004_b006_b018_b019_b023_b026_the_scheduler_makes_what_the_case_is
 @pytest.mark.parametrize(
     "expression", ["0 0 31 2 *", "*/0 * * * *", "5-5/0 * * * *", "59-0/0 * * * *", "* * 31-1/0 * *"]
 )
-def test_b015_b020_what_never_comes_is_refused_and_where_it_is_forced_in_it_stops_no_other(schedules, expression):
+def test_b015_b020_impossible_expression_is_rejected_and_blocks_no_other_schedule(schedules, expression):
     with pytest.raises(InvalidSchedule):
         read_schedule({"job": JOB, "cron": expression, "tz": "UTC"})
     now = at("2026-03-01T12:00:00Z")
@@ -74,7 +74,7 @@ def test_b015_b020_what_never_comes_is_refused_and_where_it_is_forced_in_it_stop
 
 
 @pytest.mark.parametrize("early", [MILLISECOND, -MILLISECOND, MICROSECOND])
-def test_b019_a_tick_just_before_or_after_the_instant_makes_one_job_for_it(schedules, early):
+def test_b019_ticks_around_the_due_time_create_one_job(schedules, early):
     schedules.set_clock(at("2020-01-01T10:00:59.500Z"))
     schedule = schedules.add(cron="1 * * * *")
     due = at("2020-01-01T10:01Z")
@@ -85,9 +85,7 @@ def test_b019_a_tick_just_before_or_after_the_instant_makes_one_job_for_it(sched
 
 
 @pytest.mark.parametrize(("policy", "grace", "jobs"), [("skip", 300, 1), ("run_once", 300, 1), ("skip", 10, 0)])
-def test_b024_a_noon_within_a_deploy_runs_once_within_its_grace_or_is_seen_in_the_history(
-    schedules, policy, grace, jobs
-):
+def test_b024_run_during_a_deploy_happens_within_grace_or_is_recorded_as_missed(schedules, policy, grace, jobs):
     noon = at("2024-09-11T16:00Z")
     schedules.set_clock(noon - SECOND)
     schedule = schedules.add(cron="0 12 * * *", tz="America/New_York", misfire=policy, grace=grace)
@@ -113,7 +111,7 @@ def test_b024_a_noon_within_a_deploy_runs_once_within_its_grace_or_is_seen_in_th
         ),
     ],
 )  # fmt: skip
-def test_b025_b029_a_changed_expression_or_zone_counts_from_the_change(  # noqa: PLR0917
+def test_b025_b029_changed_expression_or_zone_applies_from_the_change(  # noqa: PLR0917
     schedules, before, last, change_at, after, first
 ):
     schedules.set_clock(at(last))
@@ -129,8 +127,8 @@ def test_b025_b029_a_changed_expression_or_zone_counts_from_the_change(  # noqa:
     assert schedules.tick().made == 1
 
 
-def test_b026_two_schedulers_released_at_one_instant_make_one_job_a_week(schedules):
-    """The race itself, with threads, is in store/test_schedule_races.py; here are the weeks, and who comes second."""
+def test_b026_two_ticks_at_the_same_time_create_one_job_a_week(schedules):
+    """The ticks are sequential here. store/test_schedule_races.py tests the race itself with threads."""
     due = at("2026-08-03T04:00Z")
     schedules.set_clock(due)
     schedule = schedules.add(cron="0 6 * * 1", tz="Europe/Prague")
@@ -142,7 +140,7 @@ def test_b026_two_schedulers_released_at_one_instant_make_one_job_a_week(schedul
 
 
 @pytest.mark.extended
-def test_b027_three_schedulers_of_one_host_that_are_killed_and_started_again_make_ten_jobs_in_ten_minutes(schedules):
+def test_b027_restarting_schedulers_on_one_host_create_one_job_a_minute(schedules):
     begin = datetime(2026, 3, 2, 9, tzinfo=UTC)
     schedules.set_clock(begin - MINUTE)
     schedule = schedules.add(cron="* * * * *", job="scenario.quick", since=begin)
@@ -155,7 +153,7 @@ def test_b027_three_schedulers_of_one_host_that_are_killed_and_started_again_mak
     try:
         for minute in range(10):
             schedules.set_clock(begin + minute * MINUTE)
-            # one dies in each minute, in turn, at whatever point it is
+            # Kill one scheduler each minute, in rotation and at an arbitrary point.
             victim = processes.pop(0)
             victim.kill()
             killed.append(victim)
@@ -170,8 +168,8 @@ def test_b027_three_schedulers_of_one_host_that_are_killed_and_started_again_mak
 
 @pytest.mark.extended
 @pytest.mark.parametrize("drift", [-30, 30])
-def test_b028_the_clock_of_a_process_has_no_say_whether_it_is_fast_or_slow(schedules, drift):
-    """The database's clock is moved against that of the process, which is the same thing; it alone counts."""
+def test_b028_process_clock_drift_has_no_effect(schedules, drift):
+    """Shifting the database clock is equivalent to shifting the process clock. Only the database clock counts."""
     begin = datetime.now(UTC).replace(microsecond=0) + drift * SECOND
     schedules.set_clock(begin)
     schedule = schedules.add(cron="* * * * *", grace=30)
@@ -185,7 +183,7 @@ def test_b028_the_clock_of_a_process_has_no_say_whether_it_is_fast_or_slow(sched
     assert all(0 <= created - each.timestamp() < 0.5 for created, each in zip(late, made, strict=True))
 
 
-def test_b032_the_zones_of_the_process_of_django_and_of_the_session_have_no_say(schedules, settings, monkeypatch):
+def test_b032_process_django_and_session_time_zones_have_no_effect(schedules, settings, monkeypatch):
     monkeypatch.setenv("TZ", "Australia/Sydney")
     settings.TIME_ZONE = "Europe/Nicosia"
     schedules.set_clock(at("2025-10-05T02:00Z"))
@@ -204,7 +202,7 @@ def test_b032_the_zones_of_the_process_of_django_and_of_the_session_have_no_say(
     ("repeated", "missed"),
     [("first", "2024-11-03T05:00Z"), ("both", "2024-11-03T05:00Z"), ("second", "2024-11-02T05:00Z")],
 )
-def test_b033_the_missed_slot_that_runs_late_is_none_of_the_future(schedules, repeated, missed):
+def test_b033_misfired_occurrence_is_never_in_the_future(schedules, repeated, missed):
     schedules.set_clock(at("2024-11-03T05:30Z"))
     schedule = schedules.add(
         cron="0 1 * * *", tz="America/New_York", repeated=repeated, since=at("2024-11-01T00:00Z"), grace=60
@@ -213,8 +211,8 @@ def test_b033_the_missed_slot_that_runs_late_is_none_of_the_future(schedules, re
     assert schedules.made(schedule) == [at(missed)]
 
 
-def test_b057_the_duty_of_a_second_alias_leaves_the_transaction_of_the_caller_open(schedules, gateway):
-    """The broker on its own alias, the caller in a transaction on the other one."""
+def test_b057_scheduler_leaves_a_transaction_on_another_alias_open(schedules, gateway):
+    """The scheduler uses its own alias while the caller has a transaction open on another."""
     schedules.set_clock(at("2026-03-02T09:00Z"))
     schedule = schedules.add(cron="* * * * *")
     try:

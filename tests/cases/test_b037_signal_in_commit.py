@@ -1,4 +1,4 @@
-"""B037: SIGTERM while the answer to a claim's COMMIT is still on its way."""
+"""B037: SIGTERM arrives while the response to a claim's COMMIT is in flight."""
 
 import signal
 from pathlib import Path
@@ -15,19 +15,19 @@ from tests.scenarios.processes import SHORT_LEASE
 
 pytestmark = pytest.mark.slow
 
-#: Between two jobs the worker sends nothing: it is woken when there is one.
+#: Poll so rarely that the worker sends nothing between jobs and relies on notifications.
 SELDOM = {"POLL_MIN_SECONDS": 60, "POLL_MAX_SECONDS": 60}
 
 
 def is_pending(pid: int, number: signal.Signals) -> bool:
-    """Whether the kernel still keeps this signal for the process."""
+    """Return whether the kernel has yet to deliver this signal to the process."""
     masks = [line.split()[1] for line in Path(f"/proc/{pid}/status").read_text().splitlines() if "Pnd" in line]
     return any(int(mask, 16) >> (number - 1) & 1 for mask in masks)
 
 
 @pytest.mark.parametrize("rounds", [1, pytest.param(25, marks=pytest.mark.drill)])
 @pytest.mark.parametrize("answer", ["comes late", "never comes"])
-def test_b037_what_was_committed_runs_or_goes_back_and_the_worker_ends_well(story, proxy, rounds, answer):
+def test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly(story, proxy, rounds, answer):
     for _ in range(rounds):
         with start_through(proxy, **SELDOM) as worker:
             first = story.enqueue(jobs.quick)
@@ -54,8 +54,8 @@ def test_b037_what_was_committed_runs_or_goes_back_and_the_worker_ends_well(stor
 
 
 @pytest.mark.extended
-def test_b037_a_worker_that_goes_while_the_database_is_silent_leaves_the_job_to_its_lease(story, proxy, start_process):
-    """Its next connection is silent too, so nobody learns what was committed; another worker takes the job."""
+def test_b037_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable(story, proxy, start_process):
+    """The worker can't reconnect to find out what was committed, so another worker runs the job."""
     with start_through(proxy, **SELDOM, **SHORT_LEASE, DRAIN_SECONDS=0.2) as worker:
         proxy.hold_answers("worker")
         proxy.refuse()

@@ -1,4 +1,4 @@
-"""B038: a dead worker's name lives again. B040: heartbeats as rare as the settings allow."""
+"""B038: a new worker reuses a dead worker's name. B040: heartbeats are as infrequent as the settings allow."""
 
 import pytest
 
@@ -14,8 +14,8 @@ pytestmark = pytest.mark.slow
 
 
 @pytest.mark.extended
-def test_b038_a_job_comes_back_although_its_dead_worker_seems_to_live_under_the_same_name(start_process, story, rows):
-    """The row of the dead one even beats: recovery asks the lease of the job and nobody else."""
+def test_b038_job_is_reclaimed_although_its_dead_worker_appears_alive(start_process, story, rows):
+    """The dead worker's row even has a fresh heartbeat, but recovery depends only on the job's lease."""
     first = start_process("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE)
     handle = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun") == 1, "it runs")
@@ -39,8 +39,8 @@ def test_b038_a_job_comes_back_although_its_dead_worker_seems_to_live_under_the_
     ("lease", "job", "workers"),
     [(5, 11, 2), pytest.param(5, 60, 4, marks=pytest.mark.drill)],
 )
-def test_b040_jobs_that_outlive_their_leases_several_times_run_once_each(start_process, story, lease, job, workers):
-    """The heartbeat is the slowest that the settings take: half a lease."""
+def test_b040_jobs_that_outlast_several_leases_run_once(start_process, story, lease, job, workers):
+    """The heartbeat interval is half a lease, the longest that the settings accept."""
     settings = {"LEASE_SECONDS": lease, "HEARTBEAT_SECONDS": lease / 2}
     with pytest.raises(ConfigurationError, match="HEARTBEAT_SECONDS"):
         read_settings({**settings, "HEARTBEAT_SECONDS": lease / 2 + 0.01}, ["default"])

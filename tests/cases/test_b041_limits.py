@@ -1,6 +1,6 @@
-"""B041: a statement with a limit takes no more than that, whatever the planner does with its subquery.
+"""B041: a statement never takes more rows than its limit, however the planner runs its subquery.
 
-The claim itself is tried by tests/store/test_claim.py; here are its neighbours, which are built in the same way.
+tests/store/test_claim.py covers the claim. This file covers the other statements that are built the same way.
 """
 
 from collections.abc import Callable
@@ -24,7 +24,7 @@ PLANNERS = {
 
 
 def fill(shop: Shop, state: JobState, what: str = "") -> None:
-    shop.rows.run("analyze pgbroker.job")  # of the empty table: stale from the first row on
+    shop.rows.run("analyze pgbroker.job")  # Analyse the empty table, so that the statistics are stale.
     for _ in range(COUNT):
         shop.job(state, lease_in=-1)
     if what:
@@ -83,7 +83,7 @@ def prepare_wake(shop: Shop) -> None:
     ],
     ids=["promote", "expire", "reclaim", "park", "wake"],
 )  # fmt: skip
-def test_b041_a_batch_is_never_larger_than_its_limit_and_takes_nothing_twice(
+def test_b041_batch_never_exceeds_its_limit_or_takes_a_job_twice(
     gateway: Gateway, shop: Shop, planner: str, prepare: Callable[[Shop], None], take: Callable[..., int]
 ) -> None:
     prepare(shop)

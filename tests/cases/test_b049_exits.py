@@ -1,4 +1,4 @@
-"""B049: a handler that raises what ends processes, threads or generators has failed, and nothing more."""
+"""B049: an exception that normally ends a process, thread or generator only fails the job."""
 
 import pytest
 
@@ -11,7 +11,7 @@ from tests.scenarios import jobs as scenario
 pytestmark = pytest.mark.slow
 
 
-def test_b049_whatever_ends_a_process_is_a_failure_with_its_type_and_its_retries(start_process, story, rows):
+def test_b049_base_exceptions_are_recorded_and_retried_as_failures(start_process, story, rows):
     worker = start_process("--concurrency", "2", "--settings", "tests.cases.settings")
     handles = {how: story.enqueue(jobs.leave, how=how) for how in jobs.EXITS}
     wait_until(lambda: all(handle.status().is_finished for handle in handles.values()), "all are dead letters")

@@ -1,4 +1,4 @@
-"""B051 and B060 for as long as they were reported: a minute without a server, a minute without a listener."""
+"""B051 and B060 at their reported durations: a minute without a server, and a minute without a listener."""
 
 import signal
 import time
@@ -14,7 +14,7 @@ pytestmark = pytest.mark.drill
 
 __all__ = ["server"]
 
-#: As they are by default.
+#: The default values.
 CALM = {
     "LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 12, "RECLAIM_INTERVAL_SECONDS": 5, "POLL_MAX_SECONDS": 5,
     "DRAIN_SECONDS": 30,
@@ -24,12 +24,12 @@ MINUTE = 60
 
 
 def pass_a_minute(look=lambda: None):
-    """The time without is the case itself; ``look`` is called many times a second."""
+    """Wait for a minute, calling the given function many times a second."""
     until = time.monotonic() + MINUTE
     wait_until(lambda: look() or time.monotonic() > until, "a minute", 2 * MINUTE)
 
 
-def test_b051_a_minute_without_a_server_costs_little_and_says_little_and_work_goes_on(server):
+def test_b051_minute_long_outage_uses_little_cpu_logs_little_and_recovers(server):
     database = database_of(server)
     migrate = ManageProcess(("migrate", "--verbosity", "0"), {}, database)
     assert migrate.wait(60) == 0, migrate.output
@@ -57,8 +57,8 @@ def test_b051_a_minute_without_a_server_costs_little_and_says_little_and_work_go
             print(f"--- worker {worker.pid}\n{worker.output}")  # noqa: T201 - shown by pytest where a test fails
 
 
-def test_b060_a_minute_without_a_listener_is_a_minute_of_calm_polling(story, rows):
-    """Fewer than sixty statements in all; a turn is one, since its statements travel together."""
+def test_b060_minute_without_a_listener_causes_no_busy_polling(story, rows):
+    """The worker sends fewer than 60 statements. A poll cycle counts as one, because it is pipelined."""
     latest = "select pid, query_start from pg_stat_activity where usename = 'pgbroker_minute'"
     statements = set()
     rows.run("create role pgbroker_minute login in role current_user")

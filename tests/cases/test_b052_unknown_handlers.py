@@ -1,4 +1,4 @@
-"""B052, B058, B084: a stored name that no job type has is never looked up as code; its job waits in plain sight."""
+"""B052, B058, B084: an unregistered job type name is never imported as code, and its job is visibly parked."""
 
 import ast
 import json
@@ -23,7 +23,7 @@ EVALUATORS = {"eval", "exec", "compile", "__import__", "import_module", "import_
 
 
 def store(rows, name, arguments):
-    """A job as somebody with write access to the tables would put it there."""
+    """Insert a job directly, as anyone with write access to the tables could."""
     job_id = rows.job(rows.queue(), job_type_id=rows.job_type(name))
     rows.run("update pgbroker.job_payload set arguments = %s::jsonb where job_id = %s", json.dumps(arguments), job_id)
     return job_id
@@ -31,7 +31,7 @@ def store(rows, name, arguments):
 
 @pytest.fixture
 def hostile(tmp_path):
-    """Names with arguments that would leave a mark if they were run or imported."""
+    """Job type names and arguments that would create a marker file if they were run or imported."""
     mark = tmp_path / "mark"
     (tmp_path / "raises_on_import.py").write_text(f"open({str(mark)!r}, 'w').close()\nraise RuntimeError\n")
     touch = f"touch {mark}"
@@ -47,7 +47,7 @@ def hostile(tmp_path):
     return mark, names
 
 
-def test_b052_b084_such_jobs_stand_aside_with_a_reason_and_the_good_one_behind_them_runs(
+def test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs(
     start_process, story, rows, hostile, monkeypatch
 ):
     mark, names = hostile
@@ -83,7 +83,7 @@ def test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it(start_pr
 
 
 def offences(text):
-    """What in this source could make code or objects of stored text."""
+    """Yield the imports and calls in this source that could turn stored text into code or objects."""
     for node in ast.walk(ast.parse(text)):
         if isinstance(node, ast.Import):
             yield from LOADERS & {alias.name.partition(".")[0] for alias in node.names}
@@ -98,7 +98,7 @@ def offences(text):
                 yield from EVALUATORS & {called.attr}
 
 
-#: What they load is named by the project's settings or by the running program itself, never by a row of the database.
+#: The allowed uses. They load names from the project's settings or from the program, never from the database.
 NAMED_BY_THE_PROJECT = {
     "plugins.py": {"import_string"},  # middleware and functions in PGBROKER
     "runtime/encryption.py": {"import_module"},  # cryptography
@@ -117,7 +117,7 @@ NAMED_BY_THE_PROJECT = {
 }
 
 
-def test_b084_nothing_in_the_package_makes_code_of_text():
+def test_b084_package_never_evaluates_stored_text():
     for path in sorted(PACKAGE.rglob("*.py")):
         allowed = NAMED_BY_THE_PROJECT.get(str(path.relative_to(PACKAGE)), set())
         assert set(offences(path.read_text())) == allowed, path
@@ -130,5 +130,5 @@ def test_b084_nothing_in_the_package_makes_code_of_text():
         "from django.utils.module_loading import import_string",
     ],
 )  # fmt: skip
-def test_b084_the_search_above_finds_what_it_is_for(text):
+def test_b084_source_check_detects_unsafe_code(text):
     assert list(offences(text))

@@ -1,4 +1,4 @@
-"""Public bugs of unique jobs."""
+"""The bug cases about unique and debounced jobs."""
 
 from threading import Barrier
 

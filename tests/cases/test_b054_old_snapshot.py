@@ -1,6 +1,6 @@
-"""B054: somebody's snapshot stays open, dead rows pile up at the head, and claims stay cheap all the same.
+"""B054: claims stay cheap while an old snapshot keeps dead rows at the head of the queue.
 
-Who holds such a snapshot is told by pgbroker_doctor (tests/management/test_doctor.py).
+pgbroker_doctor reports the session that holds such a snapshot (tests/management/test_doctor.py).
 """
 
 from contextlib import contextmanager
@@ -29,7 +29,7 @@ def old_snapshot(rival):
 
 
 class Explainer(Gateway):
-    """Explains what it is sent."""
+    """A gateway that runs each statement with EXPLAIN ANALYZE."""
 
     def send(self, name, params=None):
         text = f"explain (analyze, buffers, timing off, format json) {statement(name).text}"
@@ -37,7 +37,7 @@ class Explainer(Gateway):
 
 
 def count_blocks(gateway, shop, floor):
-    """How many pages a claim of one job that begins there would touch."""
+    """Return the number of pages that a claim of one job touches when it starts at the given lower bound."""
     with gateway.connection.transaction(force_rollback=True):
         sent = send_claim_jobs(
             Explainer(gateway.connection), queue_id=shop.queue, job_type_ids=f"{{{shop.job_type}}}", floor=floor,
@@ -47,8 +47,8 @@ def count_blocks(gateway, shop, floor):
     return plan[0]["Plan"]["Shared Hit Blocks"] + plan[0]["Plan"]["Shared Read Blocks"]
 
 
-def test_b054_a_claim_that_begins_where_the_last_one_ended_touches_no_more_than_the_first(gateway, rival, shop):
-    """As the lanes of a worker do once their claims have become dear (tests/worker/test_poller.py)."""
+def test_b054_claim_with_a_lower_bound_skips_dead_rows(gateway, rival, shop):
+    """A worker's queue pollers use a lower bound once claims become expensive (tests/worker/test_poller.py)."""
     shop.fill(6_000)
     first = count_blocks(gateway, shop, NO_FLOOR)
     with old_snapshot(rival):

@@ -1,4 +1,4 @@
-"""B056: every sequence of the broker has left 32 bits, and whole workers and the admin work as before."""
+"""B056: workers and the admin keep working after every sequence has exceeded 32 bits."""
 
 import signal
 
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 @pytest.fixture
 def wide(rows):
-    """The next number that each sequence gives is the last one of 32 bits."""
+    """Advance every sequence so that its next value is the last one that fits in 32 bits."""
     token = rows.one("select last_value from pgbroker.lease_token_seq")
     for (name,) in rows.gateway.connection.execute(SEQUENCES).fetchall():
         rows.run("select setval(%s::regclass, %s)", name, LAST_NARROW - 1)
@@ -26,7 +26,7 @@ def wide(rows):
 
 
 @pytest.mark.extended
-def test_b056_workers_that_complete_fail_and_die_and_the_pages_about_it(wide, start_process, story, rows, operator):
+def test_b056_workers_and_admin_pages_handle_64_bit_ids(wide, start_process, story, rows, operator):
     workers = [start_process("--concurrency", "1", settings=SHORT_LEASE, wait=False) for _ in range(3)]
     for worker in workers:
         worker.wait_until_ready()

@@ -1,4 +1,4 @@
-"""B064: a connection whose other end is gone without a word is given up, and replaced by a new one."""
+"""B064: a half-open connection, whose peer is gone without closing it, is detected and replaced."""
 
 from queue import SimpleQueue
 
@@ -18,9 +18,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 
 @pytest.mark.extended
-def test_b064_a_listener_that_hears_nothing_any_more_is_found_out_and_listens_anew(
-    proxy, proxied_alias, rows, monkeypatch
-):
+def test_b064_listener_detects_a_half_open_connection_and_reconnects(proxy, proxied_alias, rows, monkeypatch):
     monkeypatch.setattr(listener, "_PROBE_SECONDS", 0.2)
     monkeypatch.setattr(listener, "_PROBE_TIMEOUT", "2s")
     heard = SimpleQueue()
@@ -40,8 +38,8 @@ def test_b064_a_listener_that_hears_nothing_any_more_is_found_out_and_listens_an
     assert not ears.is_alive()
 
 
-def test_b064_no_statement_of_the_broker_waits_for_a_silent_server_for_ever(proxy, proxied_alias):
-    """The whole kind: turns, heartbeats, duties and announcements use the same connections."""
+def test_b064_statement_on_a_half_open_connection_times_out(proxy, proxied_alias):
+    """Poll cycles, heartbeats, maintenance tasks and notifications all use this kind of connection."""
     with open_connection(proxied_alias, "silent", statement_timeout="1s") as connection:
         proxy.hold_answers("silent")
         with pytest.raises(psycopg.OperationalError):
@@ -49,14 +47,14 @@ def test_b064_no_statement_of_the_broker_waits_for_a_silent_server_for_ever(prox
         assert connection.closed
 
 
-def test_b064_a_slow_answer_is_no_silence(proxied_alias):
+def test_b064_slow_response_is_not_treated_as_a_dead_connection(proxied_alias):
     with open_connection(proxied_alias, "slow", statement_timeout="5s") as connection:
         [[found]] = connection.execute("select 1 from pg_sleep(1)").fetchall()
     assert found == 1
 
 
-def test_b064_b062_a_worker_whose_heartbeat_falls_silent_keeps_its_leases_on_a_new_connection(story, proxy):
-    """The statement time-out of the heartbeat is a second here, so that its leases are kept in good time."""
+def test_b064_b062_heartbeat_reconnects_and_keeps_its_leases(story, proxy):
+    """The heartbeat's statement timeout is one second here, so the leases are renewed well before they expire."""
     with start_through(proxy, HEARTBEAT_SECONDS=1, LEASE_SECONDS=30) as worker:
         handle = story.enqueue(jobs.gated, gate="open")
         wait_until(lambda: story.count("begun"), "it runs")
@@ -69,7 +67,7 @@ def test_b064_b062_a_worker_whose_heartbeat_falls_silent_keeps_its_leases_on_a_n
 
 
 @pytest.mark.drill
-def test_b064_with_the_time_outs_as_they_are_one_job_waits_for_the_detection_and_no_other(story, proxy):
+def test_b064_with_default_timeouts_only_one_job_waits_for_the_detection(story, proxy):
     """Each wait ends before the next poll, so only a replaced connection can start these jobs."""
     with start_through(proxy, POLL_MAX_SECONDS=60, POLL_MIN_SECONDS=60) as worker:
         for role in ("listener", "worker"):

@@ -1,4 +1,4 @@
-"""B066 to B069: results that have no JSON form, and arguments that have none, in whole workers and on the way in."""
+"""B066 to B069: arguments and results that can't be stored as JSON."""
 
 import datetime
 import decimal
@@ -13,7 +13,7 @@ from django_pgbroker import InvalidPayload, ResultNotStored, enqueue
 from django_pgbroker.domain.states import JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 
-#: A value, and where in it the trouble lies.
+#: A value, and the path to its invalid part.
 ODD = {
     "B065 NUL": ("x\x00y", ""),
     "B065 NUL in a list": ([1, {"deep": ["x\x00y"]}], "[1].deep[0]"),
@@ -29,9 +29,7 @@ ODD = {
 
 
 @pytest.mark.parametrize("case", ODD)
-def test_b065_b067_b068_b069_an_argument_without_json_form_is_refused_before_any_sql_with_its_path(
-    declare, broker_database, case
-):
+def test_b065_b067_b068_b069_invalid_argument_is_rejected_with_its_path_before_sql(declare, broker_database, case):
     value, path = ODD[case]
     declare("tests.take")(lambda given: None)
     with transaction.atomic():
@@ -43,7 +41,7 @@ def test_b065_b067_b068_b069_an_argument_without_json_form_is_refused_before_any
     assert (Group.objects.count(), Job.objects.count()) == (1, 0)
 
 
-def test_b066_b067_b068_b069_a_result_without_json_form_leaves_the_job_completed_and_says_why(declare, run_until_empty):
+def test_b066_b067_b068_b069_invalid_result_completes_the_job_with_a_reason(declare, run_until_empty):
     values = iter(ODD.values())
     handles = {case: declare(f"tests.answer{n}")(lambda: next(values)[0]).enqueue() for n, case in enumerate(ODD)}
     after = declare("tests.after")(lambda: "fine").enqueue()
@@ -60,7 +58,7 @@ def test_b066_b067_b068_b069_a_result_without_json_form_leaves_the_job_completed
     assert set(Execution.objects.values_list("attempt", "outcome")) == {(1, Outcome.COMPLETED)}
 
 
-def test_b066_nul_in_an_error_is_stored_in_a_form_that_can_be_read(declare, run_until_empty):
+def test_b066_nul_in_an_error_message_is_stored_escaped(declare, run_until_empty):
     def fail():
         raise ValueError("a\x00b")
 

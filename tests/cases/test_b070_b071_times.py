@@ -1,4 +1,4 @@
-"""B070: waits that no date can hold. B071: run times in the zones of the caller, of the process and of Django."""
+"""B070: retry delays that overflow a date. B071: the time zones of the caller, the process and Django."""
 
 import time
 from datetime import UTC, datetime, timedelta
@@ -16,7 +16,7 @@ from tests.maintenance.waiting import wait_until
 
 
 class Endless:
-    """A policy of the host's own, without a bound."""
+    """A custom retry policy without a cap."""
 
     def delay_seconds(self, attempt, random):
         return 5.0 ** min(attempt, 400)
@@ -26,9 +26,7 @@ class Endless:
 @pytest.mark.parametrize(
     "policy", [Exponential(5, factor=5, cap_seconds=LONGEST_DELAY_SECONDS, jitter=False), Endless()]
 )
-def test_b070_after_many_retries_the_wait_is_the_longest_one_and_the_job_is_still_there(
-    declare, start, rows, attempt, policy
-):
+def test_b070_retry_delay_is_capped_after_many_attempts(declare, start, rows, attempt, policy):
     def fail():
         raise ValueError("again")
 
@@ -48,9 +46,7 @@ def test_b070_after_many_retries_the_wait_is_the_longest_one_and_the_job_is_stil
         )
 
 
-def test_b070_a_job_that_died_of_1_000_attempts_is_listed_and_a_redrive_gives_it_all_of_them_again(
-    declare, run_until_empty, rows, capsys
-):
+def test_b070_job_dead_after_1000_attempts_can_be_listed_and_redriven(declare, run_until_empty, rows, capsys):
     runs = []
 
     def fail_once():
@@ -74,7 +70,7 @@ def test_b070_a_job_that_died_of_1_000_attempts_is_listed_and_a_redrive_gives_it
 
 @pytest.fixture
 def elsewhere(settings, monkeypatch):
-    """Django thinks that it is in Los Angeles, the process that it is in Tokyo."""
+    """Set Django's time zone to Los Angeles and the process's to Tokyo."""
     monkeypatch.setenv("TZ", "Asia/Tokyo")
     time.tzset()
     settings.TIME_ZONE = "America/Los_Angeles"
@@ -83,7 +79,7 @@ def elsewhere(settings, monkeypatch):
     time.tzset()
 
 
-def test_b071_one_instant_is_one_run_time_in_whatever_zone_it_is_given(elsewhere, declare, run_until_empty):
+def test_b071_same_time_in_different_zones_gives_the_same_run_time(elsewhere, declare, run_until_empty):
     noop = declare("tests.noop")(lambda: 1)
     at = datetime.now(UTC) + timedelta(seconds=3)
     zones = ["UTC", "Asia/Tokyo", "America/Los_Angeles"]
@@ -102,11 +98,11 @@ def test_b071_one_instant_is_one_run_time_in_whatever_zone_it_is_given(elsewhere
     "naive",
     [
         datetime(2030, 1, 1, 12),
-        datetime(2030, 3, 10, 2, 30),  # does not exist in Los Angeles
-        datetime(2030, 11, 3, 1, 30, fold=1),  # exists twice there
+        datetime(2030, 3, 10, 2, 30),  # Doesn't exist in Los Angeles.
+        datetime(2030, 11, 3, 1, 30, fold=1),  # Ambiguous in Los Angeles.
     ],
 )
-def test_b071_a_time_without_a_zone_is_refused_rather_than_guessed(elsewhere, declare, broker_database, naive):
+def test_b071_naive_datetime_is_rejected(elsewhere, declare, broker_database, naive):
     noop = declare("tests.noop")(lambda: 1)
     for option in ("run_at", "expires", "deadline"):
         with pytest.raises(InvalidOption, match=option):

@@ -1,7 +1,6 @@
-"""B072: a server that speaks another language. Decisions rest on SQLSTATE, texts are only passed on.
+"""B072: a server with localized error messages. Decisions use the SQLSTATE, and messages are only passed on.
 
-The locales of a server cannot be counted on, so a function that the statements call raises the server's errors with
-foreign texts, as its own would be.
+The test server may not have other locales, so a function that the statements call raises errors with foreign text.
 """
 
 import ast
@@ -24,7 +23,7 @@ pytestmark = pytest.mark.slow
 
 PACKAGE = Path(django_pgbroker.__file__).parent
 
-#: What a German, a French and a Japanese server would say, and something that no terminal shows.
+#: German, French and Japanese messages, and one with control characters and format specifiers.
 TEXTS = [
     "Verklemmung: „Prozeß“ wartet",
     "interblocage détecté",
@@ -35,7 +34,7 @@ TEXTS = [
 
 @contextmanager
 def failing_clock(rows, sqlstate, text):
-    """Every statement that asks for the time fails so."""
+    """Make every statement that reads the clock fail with this SQLSTATE and message."""
     original = rows.one("select pg_get_functiondef('pgbroker.clock()'::regprocedure)")
     rows.run(
         "create or replace function pgbroker.clock() returns timestamptz language plpgsql stable as $f$"
@@ -58,7 +57,7 @@ def failing_clock(rows, sqlstate, text):
         ("42P01", BrokerDatabaseError, "manage.py migrate"),
     ],
 )
-def test_b072_an_enqueue_that_fails_is_the_same_error_in_every_language_and_keeps_its_text(  # noqa: PLR0917
+def test_b072_enqueue_error_type_is_independent_of_language_and_keeps_the_message(  # noqa: PLR0917
     declare, rows, sqlstate, error, advice, text
 ):
     noop = declare("tests.noop")(lambda: 1)
@@ -76,7 +75,7 @@ def test_b072_an_enqueue_that_fails_is_the_same_error_in_every_language_and_keep
 
 
 @pytest.mark.parametrize("sqlstate", ["40001", "40P01", "57P01", "55P03"])
-def test_b072_a_worker_whose_turns_fail_in_another_language_tries_again(  # noqa: PLR0917
+def test_b072_worker_retries_after_errors_in_another_language(  # noqa: PLR0917
     declare,
     start,
     gate,
@@ -84,7 +83,7 @@ def test_b072_a_worker_whose_turns_fail_in_another_language_tries_again(  # noqa
     caplog,
     sqlstate,
 ):
-    """Its claims and its acknowledges; what it had to record is recorded once the server is well again."""
+    """Claims and acknowledgements fail. The outcome is recorded once the server recovers."""
 
     @declare()
     def slow():
@@ -110,7 +109,7 @@ def test_b072_a_worker_whose_turns_fail_in_another_language_tries_again(  # noqa
     assert Execution.objects.count() == 2
 
 
-def test_b072_the_text_of_an_error_is_stored_as_it_came(declare, run_until_empty):
+def test_b072_error_message_is_stored_unchanged(declare, run_until_empty):
     def fail():
         raise OperationalError(TEXTS[2])
 
@@ -123,7 +122,7 @@ _READERS = {"startswith", "endswith", "find", "index", "search", "match", "fullm
 
 
 def _is_message(node: ast.AST, errors: set[str]) -> bool:
-    """Whether this is the text of a caught error: str(error), error.args, error.diag.message_primary, …"""
+    """Return whether the node is the text of a caught error, such as ``str(error)`` or ``error.args``."""
     text = ast.unparse(node)
     return any(
         text.startswith((f"str({name})", f"repr({name})", f"{name}.args", f"{name}.diag.message", f"{name}.pgerror"))
@@ -132,7 +131,7 @@ def _is_message(node: ast.AST, errors: set[str]) -> bool:
 
 
 def decisions_on_texts(source: str) -> Iterator[str]:
-    """Comparisons and searches in the texts of errors."""
+    """Yield the comparisons and searches in this source that operate on the text of an error."""
     tree = ast.parse(source)
     errors = {node.name for node in ast.walk(tree) if isinstance(node, ast.ExceptHandler) and node.name}
     errors |= {"error", "exc", "exception"}
@@ -148,7 +147,7 @@ def decisions_on_texts(source: str) -> Iterator[str]:
 
 
 @pytest.mark.extended
-def test_b072_nothing_is_decided_by_the_text_of_an_error():
+def test_b072_no_code_branches_on_the_text_of_an_error():
     # These brokers don't translate their errors, and only the text shows that a message is too large.
     senders = {PACKAGE / "outbox" / "senders" / f"{name}.py" for name in ("rabbitmq", "redis", "sqs")}
     for path in sorted({*PACKAGE.rglob("*.py")} - senders):
@@ -163,5 +162,5 @@ def test_b072_nothing_is_decided_by_the_text_of_an_error():
         "if error.diag.message_primary == 'x': pass", "match str(exc):\n  case 'x': pass",
     ],
 )  # fmt: skip
-def test_b072_the_search_above_finds_what_it_is_for(source):
+def test_b072_source_check_detects_branches_on_error_text(source):
     assert list(decisions_on_texts(source))

@@ -1,4 +1,4 @@
-"""B073: a parent that finishes at the very moment at which its child is enqueued leaves no child waiting for ever."""
+"""B073: a child that is enqueued just as its parent finishes doesn't stay blocked."""
 
 from concurrent.futures import ThreadPoolExecutor
 from threading import Barrier
@@ -14,7 +14,7 @@ from tests.store.jobs import completed
 ROUNDS = 300
 
 
-def test_b073_children_that_are_enqueued_while_their_parents_finish_are_all_released(declare, gateway, shop):
+def test_b073_children_enqueued_while_their_parents_finish_are_released(declare, gateway, shop):
     noop = declare("tests.noop", queue="children")(lambda: None)
     shop.fill(ROUNDS)
     claims = shop.claim(gateway, ROUNDS)

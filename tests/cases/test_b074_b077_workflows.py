@@ -1,4 +1,4 @@
-"""B074 to B077: parents that die, groups that are empty, members that are tried again, redrives in finished groups."""
+"""B074 to B077: dead parents, empty groups, retried members, and redrives in finished groups."""
 
 import pytest
 
@@ -17,7 +17,7 @@ def flow(rows) -> Workflow:
 
 @pytest.fixture
 def ran(declare):
-    """Handlers that note that they ran, one of which fails as often as the test says."""
+    """Two handlers that record their runs. ``shaky`` fails as often as the test asks."""
     noted: list[str] = []
     failures = {"left": 0}
 
@@ -42,7 +42,7 @@ def executions(flow, job_id):
     return len(flow.executions(job_id))
 
 
-def test_b074_a_dead_parent_ends_its_descendants_with_a_reason_and_its_redrive_brings_them_back(start, flow, ran):
+def test_b074_dead_parent_cancels_its_descendants_and_redrive_restores_them(start, flow, ran):
     pause(flow)
     first = enqueue(ran.shaky, {"name": "A", "failing": 0}).id
     second, third = enqueue(ran.note, {"name": "B"}).id, enqueue(ran.note, {"name": "C"}).id
@@ -64,7 +64,7 @@ def test_b074_a_dead_parent_ends_its_descendants_with_a_reason_and_its_redrive_b
     assert ran.names == [*["A"] * 4, "B", "C"]
 
 
-def test_b075_an_empty_group_is_complete_at_once_and_each_of_its_callbacks_runs_once(start, gateway, flow, ran):
+def test_b075_empty_group_completes_immediately_and_runs_its_callbacks_once(start, gateway, flow, ran):
     pause(flow)
     group = flow.group()
     on = {callback: enqueue(ran.note, {"name": callback.name}).id for callback in Callback}
@@ -81,7 +81,7 @@ def test_b075_an_empty_group_is_complete_at_once_and_each_of_its_callbacks_runs_
     assert flow.state(on[Callback.FAILED]) is JobState.CANCELLED
 
 
-def test_b076_the_callback_waits_for_members_that_are_tried_again_and_runs_once(start, flow, ran):
+def test_b076_callback_waits_for_retried_members_and_runs_once(start, flow, ran):
     pause(flow)
     group = flow.group()
     members = [enqueue(ran.shaky, {"name": f"m{number}", "failing": 2 if number < 2 else 0}).id for number in range(5)]
@@ -100,7 +100,7 @@ def test_b076_the_callback_waits_for_members_that_are_tried_again_and_runs_once(
     assert (row["member_count"], row["completed_count"], row["failed_count"]) == (5, 5, 0)
 
 
-def test_b077_a_redrive_in_a_failed_group_opens_it_and_each_callback_runs_once_in_all(start, flow, ran):
+def test_b077_redrive_reopens_a_failed_group_and_each_callback_runs_once(start, flow, ran):
     pause(flow)
     group = flow.group()
     bad = flow.join_group(enqueue(ran.shaky, {"name": "bad"}).id, group)
@@ -118,7 +118,7 @@ def test_b077_a_redrive_in_a_failed_group_opens_it_and_each_callback_runs_once_i
 
     ran.failures["left"] = 0
     assert redrive_jobs([bad], actor="ada").changed == 1
-    # the member's worker folds both, the return and the end; the callback comes back by that
+    # The member's worker aggregates both the redrive and the completion, which restores the callback.
     wait_until(lambda: flow.state(on[Callback.COMPLETED]) is JobState.COMPLETED, "the callback of the success runs")
     worker.drain()
 

@@ -1,4 +1,4 @@
-"""B083: names that mean something to SQL, to a channel or to a shell work exactly as they are, or are refused."""
+"""B083: names with characters that are special in SQL, a channel or a shell either work verbatim or are rejected."""
 
 import pytest
 from django.core.management import CommandError, call_command
@@ -22,14 +22,14 @@ TABLES = "select array_agg(oid::regclass::text order by 1) from pg_class where r
 
 @pytest.fixture
 def unchanged_tables(rows):
-    """No table comes or goes."""
+    """Check that the test creates and drops no table."""
     before = rows.one(TABLES)
     yield
     assert rows.one(TABLES) == before
 
 
 @pytest.mark.parametrize("name", [*HOSTILE, TOO_LONG, "", "a\x00b", "a\nb"])
-def test_b083_a_queue_or_job_type_of_such_a_name_is_refused_everywhere(declare, rows, unchanged_tables, name):
+def test_b083_unsafe_queue_or_job_type_name_is_rejected_everywhere(declare, rows, unchanged_tables, name):
     noop = declare("tests.noop")(lambda: 1)
     with pytest.raises(InvalidName):
         noop.using(queue=name).enqueue()
@@ -48,9 +48,7 @@ def test_b083_a_queue_or_job_type_of_such_a_name_is_refused_everywhere(declare, 
 
 
 @pytest.mark.parametrize("name", [name for name in HOSTILE if name != "a\x00b"])
-def test_b083_a_tenant_of_such_a_name_reaches_its_handler_and_no_other(
-    declare, run_until_empty, unchanged_tables, name
-):
+def test_b083_unsafe_tenant_name_reaches_only_its_own_handler(declare, run_until_empty, unchanged_tables, name):
     who = declare("tests.who")(lambda ctx: ctx.tenant)
     hostile, ordinary = who.using(tenant=name, created_by=name, correlation_id=name).enqueue(), who.enqueue()
     assert run_until_empty() == 0
@@ -61,10 +59,8 @@ def test_b083_a_tenant_of_such_a_name_reaches_its_handler_and_no_other(
 
 @pytest.mark.extended
 @pytest.mark.parametrize("name", HOSTILE)
-def test_b083_a_queue_that_somebody_named_so_by_hand_is_served_paused_and_announced_like_any_other(
-    declare, rows, operator, unchanged_tables, name
-):
-    """No name is ever text of SQL, whatever the checks at the door say."""
+def test_b083_manually_inserted_queue_with_an_unsafe_name_works(declare, rows, operator, unchanged_tables, name):
+    """Names are never interpolated into SQL, even if they bypass validation."""
     noop = declare("tests.noop")(lambda: 1)
     first = noop.enqueue()
     queue_id = rows.queue(name)
@@ -80,7 +76,7 @@ def test_b083_a_queue_that_somebody_named_so_by_hand_is_served_paused_and_announ
     assert rows.one("select name from pgbroker.worker") == name
 
 
-def test_b083_a_notification_for_a_queue_of_another_name_wakes_nobody_and_harms_nobody(declare, start, rows):
+def test_b083_notification_with_an_unsafe_payload_is_harmless(declare, start, rows):
     noop = declare("tests.noop")(lambda: 1)
     worker = start(concurrency=1)
     for name in [*HOSTILE, "", "x" * 7_000]:

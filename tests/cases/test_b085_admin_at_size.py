@@ -1,4 +1,4 @@
-"""B085: the lists of the admin cost the same however long the history is, in queries and in rows that they touch."""
+"""B085: admin lists make the same queries and read the same number of rows however long the history is."""
 
 import re
 
@@ -22,7 +22,7 @@ pytestmark = [pytest.mark.drill, pytest.mark.django_db, pytest.mark.usefixtures(
 PAGE = 100
 FULL_SIZE = 2_000_000
 
-#: What the rows refer to.
+#: The queues and the job type that the rows refer to.
 NAMES = [
     "queue (id, name) overriding system value select n, 'queue' || n from generate_series(1, 3) as n",
     "job_type (id, name) overriding system value values (1, 'shop.send_receipt')",
@@ -30,14 +30,14 @@ NAMES = [
 
 
 class Numbered(Years):
-    """With ids as jobs have them."""
+    """A history with realistic job IDs."""
 
     oldest_id = 1_000
 
 
 @pytest.fixture(scope="module", params=[FULL_SIZE])
 def years(request, django_db_setup, django_db_blocker):
-    """So many jobs in thirteen weekly partitions."""
+    """``request.param`` archived jobs in thirteen weekly partitions."""
     with django_db_blocker.unblock():
         empty_broker_tables()
         rows = Rows(open_gateway("default", "test years", **PATIENT))
@@ -54,9 +54,9 @@ def years(request, django_db_setup, django_db_blocker):
 
 
 def count_rows(query):
-    """How many rows the scans of this query touch."""
+    """Return the number of rows that the query scans."""
     with transaction.atomic(), connection.cursor() as cursor:
-        # a partition of a few pages may be read whole, and none of the full size is
+        # The planner may scan a partition of a few pages sequentially, but never a full-size one.
         cursor.execute("set local enable_seqscan = off")
         cursor.execute(f"explain (analyze, timing off, format json) {query}")
         return sum(_rows_of(cursor.fetchone()[0][0]["Plan"]))
@@ -71,7 +71,7 @@ def _rows_of(node):
 
 
 def look(browser, address):
-    """Open a page; the page and its queries on the broker's tables."""
+    """Request a page, and return the response and its queries on django_pgbroker's tables."""
     with CaptureQueriesContext(connection) as captured:
         page = browser.get(address)
     assert page.status_code == 200
@@ -90,7 +90,7 @@ def rows_of(page):
 
 
 @pytest.mark.parametrize("model", ["archivedjob", "execution"])
-def test_b085_a_list_and_its_second_page_touch_a_page_of_rows(years, operator, model):
+def test_b085_first_and_second_pages_read_one_page_of_rows(years, operator, model):
     first, queries = look(operator, list_url(model))
     assert len(rows_of(first)) == PAGE
     second, more = look(operator, list_url(model) + first.context["cl"].older_query)
@@ -100,7 +100,7 @@ def test_b085_a_list_and_its_second_page_touch_a_page_of_rows(years, operator, m
         assert count_rows(query) <= 4 * PAGE, query
 
 
-def test_b085_the_page_of_a_job_and_the_search_for_it_touch_its_own_rows(years, operator):
+def test_b085_job_page_and_id_search_read_only_that_jobs_rows(years, operator):
     page, queries = look(operator, detail_url("archivedjob", years.oldest_id + 7))
     assert str(years.oldest_id + 7) in page.content.decode()
     found, more = look(operator, f"{list_url('archivedjob')}?q={years.oldest_id + 7}")
@@ -110,8 +110,8 @@ def test_b085_the_page_of_a_job_and_the_search_for_it_touch_its_own_rows(years, 
 
 
 @pytest.mark.parametrize("query", ["state=10", "state=11", "state=12", "state=13", "queue=2", "state=12&queue=2"])
-def test_b085_a_filter_touches_a_bounded_number_of_rows_whatever_it_finds(years, operator, monkeypatch, query):
-    """The window is as large a part of the table as at the full size."""
+def test_b085_filter_reads_a_bounded_number_of_rows(years, operator, monkeypatch, query):
+    """The scan window is scaled to cover the same share of the table as at full size."""
     window = WINDOW_ROWS * years.count // FULL_SIZE
     monkeypatch.setattr(KeysetChangeList, "window_rows", window)
     _, queries = look(operator, f"{list_url('archivedjob')}?{query}")

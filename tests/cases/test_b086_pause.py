@@ -1,4 +1,4 @@
-"""B086: a pause is asked for in the claim itself, so no worker, however new, claims from a paused queue."""
+"""B086: the claim statement checks for a pause, so not even a new worker claims from a paused queue."""
 
 import pytest
 
@@ -11,12 +11,12 @@ pytestmark = pytest.mark.slow
 
 
 def pause(rows):
-    """Pause, and tell the time of the database after the commit."""
+    """Pause the default queue, and return the database time after the commit."""
     pause_queue("default", actor="test")
     return rows.one("select clock_timestamp()")
 
 
-def test_b086_workers_that_come_and_go_run_nothing_of_a_paused_queue_until_it_is_resumed(declare, start, rows):
+def test_b086_new_workers_run_nothing_from_a_paused_queue(declare, start, rows):
     noop = declare("tests.noop")(lambda: 1)
     beside = declare("tests.beside", queue="beside")(lambda: 1)
     noop.enqueue()
@@ -37,12 +37,10 @@ def test_b086_workers_that_come_and_go_run_nothing_of_a_paused_queue_until_it_is
     assert Execution.objects.filter(queue__name="default").count() == 100
 
 
-def test_b086_no_claim_begins_after_the_pause_was_committed_and_what_runs_finishes(
-    declare, start, rows, settings, gate
-):
-    # or the two would have claimed all of them before the pause
+def test_b086_no_claim_starts_after_the_pause_and_running_jobs_finish(declare, start, rows, settings, gate):
+    # Limit prefetching, or the two workers would claim every job before the pause.
     settings.PGBROKER = {"POLL_MAX_SECONDS": 0.1, "PREFETCH_LIMIT": 20}
-    # however late the pause comes, they are no further than half-way
+    # The second half waits at the gate, so jobs remain however late the pause comes.
     work = declare("tests.work")(lambda number: number < 400 or gate.wait())
     for number in range(800):
         work.enqueue(number)
@@ -56,14 +54,14 @@ def test_b086_no_claim_begins_after_the_pause_was_committed_and_what_runs_finish
 
     assert left > 0, "the pause came too late to show anything"
     assert Execution.objects.latest("leased_at").leased_at <= paused_at
-    # the workers are woken, and still find nothing
+    # Wake the workers while the queue is still paused.
     rows.run("select pg_notify('pgbroker_wake', 'default')")
     resume_queue("default", actor="test")
     wait_until(lambda: not Job.objects.exists(), "all run", 30)
     assert Execution.objects.count() == 800
 
 
-def test_b086_a_retry_waits_too(declare, start, gate, rows):
+def test_b086_retry_waits_while_the_queue_is_paused(declare, start, gate, rows):
     attempts = []
 
     @declare()

@@ -1,4 +1,4 @@
-"""B090: a thousand jobs that fail in the same second do not come back in the same second."""
+"""B090: a thousand jobs that fail in the same second are not retried in the same second."""
 
 import pytest
 from django.utils import timezone
@@ -14,7 +14,7 @@ JOBS = 1_000
 
 
 class Throttled(Exception):
-    """As a client of a server raises it that asks to be left alone for 5 minutes."""
+    """An error from a client whose server asked it to wait five minutes."""
 
     retry_after = "300"
 
@@ -22,7 +22,7 @@ class Throttled(Exception):
 def fail_all(declare, start, retry, error):
     @declare(retry=retry)
     def fail():
-        raise error  # a class: an instance would gather the tracebacks of all jobs
+        raise error  # Raise the class, because a shared instance would accumulate every job's traceback.
 
     for _ in range(JOBS):
         fail.enqueue()
@@ -45,7 +45,7 @@ def fail_all(declare, start, retry, error):
     ],
     ids=["constant", "linear at its cap", "delays", "asked by the server"],
 )
-def test_b090_jobs_that_fail_together_come_back_spread_within_documented_bounds(
+def test_b090_simultaneous_failures_are_retried_spread_within_documented_bounds(
     declare, start, *, retry, error, least, most
 ):
     begun_at, ended_at, times = fail_all(declare, start, retry, error)

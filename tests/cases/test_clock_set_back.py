@@ -1,6 +1,6 @@
-"""A database whose clock was ahead and is set right, as in issues 480 of robfig/cron and 283 of sidekiq-scheduler.
+"""Schedules keep running when a database clock that was ahead is corrected.
 
-There nothing ran until the clock was as late again, which after a start with a wrong year is never.
+In robfig/cron and sidekiq-scheduler, nothing ran until the clock reached the wrong time again, which can take years.
 """
 
 from datetime import timedelta
@@ -24,9 +24,7 @@ def run_for(schedules, duty, gateway, first, minutes):
 
 @pytest.mark.parametrize("ahead", [timedelta(hours=2), timedelta(days=3650)])
 @pytest.mark.parametrize("restarts", [False, True])
-def test_schedules_go_on_when_a_clock_that_was_ahead_is_set_back_and_nothing_is_made_twice(
-    schedules, gateway, ahead, restarts
-):
+def test_schedules_continue_without_duplicates_after_the_clock_is_set_back(schedules, gateway, ahead, restarts):
     schedules.set_clock(NOON)
     minutely = create_schedule("minutely", {"job": JOB, "cron": "* * * * *", "tz": "UTC"}, actor="ada")
     create_schedule("hourly", {"job": JOB, "every": 3600, "tz": "UTC"}, actor="ada")
@@ -41,7 +39,7 @@ def test_schedules_go_on_when_a_clock_that_was_ahead_is_set_back_and_nothing_is_
     assert len(schedules.of("job", "id", minutely)) == len(made)
 
 
-def test_what_failed_while_the_clock_was_ahead_is_tried_again_when_it_is_set_back(schedules, gateway):
+def test_schedule_that_failed_in_the_future_is_retried_after_the_clock_is_set_back(schedules, gateway):
     schedules.set_clock(NOON)
     minutely = schedules.add("minutely", cron="* * * * *")
     schedules.insert("broken", '{"job": "of another release", "cron": "* * * * *"}', NOON)
@@ -58,7 +56,7 @@ def test_what_failed_while_the_clock_was_ahead_is_tried_again_when_it_is_set_bac
     )
 
 
-def test_a_clock_that_goes_back_by_seconds_is_waited_for(schedules, gateway):
+def test_small_backward_step_of_the_clock_is_waited_out(schedules, gateway):
     schedules.set_clock(NOON)
     minutely = create_schedule("minutely", {"job": JOB, "cron": "* * * * *", "tz": "UTC"}, actor="ada")
     duty = begin_scheduler(gateway)

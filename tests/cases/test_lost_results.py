@@ -1,7 +1,8 @@
-"""Results that went with the history before somebody read them, as in issue 2452 of rq and issue 722 of oban.
+"""Results that retention deleted before a dependent job read them.
 
-There the job that waited failed for a missing parent, or its workflow never ended. Here retention drops partitions,
-whoever waits, and a list that is silently shorter would have a handler add up half of the figures.
+In rq and Oban, the waiting job failed because of the missing parent, or its workflow never finished. Here, retention
+drops partitions even if jobs wait for them, and a silently shortened list of results would make a handler compute with
+partial data.
 """
 
 import pytest
@@ -38,7 +39,7 @@ def collect(declare):
 
 
 def forget(rows, *job_ids):
-    """Retention has come to the partition of these jobs."""
+    """Delete these archived jobs, as retention would."""
     rows.run("delete from pgbroker.archived_job where id = any (%s)", list(job_ids))
 
 
@@ -47,7 +48,7 @@ def error_of(job):
     return f"{archived.error_class}: {archived.error_message}"
 
 
-def test_a_parent_that_left_the_history_is_named_instead_of_left_out(answer, collect, rows, run_until_empty):
+def test_reading_the_result_of_a_pruned_parent_raises_with_its_id(answer, collect, rows, run_until_empty):
     first, second = answer.enqueue(1), answer.enqueue(2)
     waiting = collect.using(depends_on=[first, second]).enqueue()
     unread = answer.using(depends_on=[first], queue="later").enqueue(3)
@@ -70,7 +71,7 @@ def test_a_parent_that_left_the_history_is_named_instead_of_left_out(answer, col
         lambda answer: group(answer.s(1), answer.s(2), answer.s(3), completion="any"),
     ],
 )
-def test_so_is_a_group_of_which_members_did(answer, collect, rows, run_until_empty, make):
+def test_reading_the_results_of_a_group_with_pruned_members_raises(answer, collect, rows, run_until_empty, make):
     handle = make(answer).enqueue()
     waiting = collect.using(depends_on=[handle]).enqueue()
     run_until_empty()
@@ -86,7 +87,7 @@ def test_so_is_a_group_of_which_members_did(answer, collect, rows, run_until_emp
         handle.results()
 
 
-def test_what_is_not_there_for_another_reason_is_left_out_as_before(declare, answer, collect, gateway, run_until_empty):
+def test_results_that_are_missing_for_other_reasons_are_omitted(declare, answer, collect, gateway, run_until_empty):
     broken = [True]
 
     @declare(max_attempts=1)

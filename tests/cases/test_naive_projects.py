@@ -1,7 +1,8 @@
-"""A project with ``USE_TZ = False``, as in issues 199, 223 and 801 of django-celery-beat and 350 of django-q.
+"""Projects with ``USE_TZ = False``.
 
-There the first comparison of a naive time with an aware one ended the scheduler. All instants of the broker are aware,
-whatever the project says; only what people type in the admin is read in Django's zone.
+In django-celery-beat and django-q, the first comparison of a naive and an aware datetime crashed the scheduler.
+django_pgbroker's datetimes are always aware, whatever the setting. Only times typed in the admin are interpreted in
+Django's time zone.
 """
 
 import re
@@ -35,7 +36,7 @@ def naive(settings):
     settings.TIME_ZONE = NEW_YORK
 
 
-def test_schedules_make_their_occurrences_and_obey_every_verb(naive, schedules):
+def test_schedules_run_and_support_every_action(naive, schedules):
     schedules.set_clock(NOON)
     made = create_schedule("naive", WORDS, actor="ada")
     schedules.set_clock(NOON + HOUR / 2)
@@ -50,7 +51,7 @@ def test_schedules_make_their_occurrences_and_obey_every_verb(naive, schedules):
     assert Schedule.objects.get().next_run_at == NOON + 3 * HOUR / 4
 
 
-def test_what_is_read_of_a_job_is_aware(naive, declare, run_until_empty):
+def test_job_datetimes_are_aware(naive, declare, run_until_empty):
     @declare(max_attempts=1)
     def fail():
         raise ValueError("broken")
@@ -66,7 +67,7 @@ def test_what_is_read_of_a_job_is_aware(naive, declare, run_until_empty):
     assert abs(Execution.objects.get().finished_at - datetime.now(UTC)) < HOUR
 
 
-def test_the_screens_show_and_take_times(naive, operator, schedules, declare, run_until_empty):
+def test_admin_displays_and_accepts_times(naive, operator, schedules, declare, run_until_empty):
     @declare(max_attempts=1)
     def fail():
         raise ValueError("broken")
@@ -88,7 +89,7 @@ def test_the_screens_show_and_take_times(naive, operator, schedules, declare, ru
 
 
 @pytest.mark.parametrize("words", ["pgbroker_schedules list", "pgbroker_audit --since 2h"])
-def test_commands_tell_the_time(naive, schedules, words, capsys):
+def test_commands_print_aware_times(naive, schedules, words, capsys):
     create_schedule("naive", WORDS, actor="ada")
 
     call_command(*words.split(), "--json")

@@ -1,7 +1,7 @@
-"""A handler that returns its decision, or something that has not run, as in issue 218 of celery and 343 of taskiq.
+"""Handlers that return a directive instead of raising it, or return work that has not run.
 
-There the attempt counted as a success although the task had asked to be retried, and a handler below a decorator that
-is not async returned a coroutine. ``completed`` must mean that the work was done.
+In Celery and Taskiq, an attempt counted as a success although the task had asked for a retry, or although a handler
+under a synchronous decorator had returned a coroutine. ``completed`` must mean that the work was done.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ HOUR = 3600
 
 
 class Later:
-    """Something to await that is no coroutine."""
+    """An awaitable that is not a coroutine."""
 
     def __await__(self):
         yield
@@ -27,7 +27,7 @@ class Later:
 
 @pytest.fixture(params=["thread", "event loop", "atomic"])
 def returning(request, declare):
-    """Declares a handler that returns what it is given."""
+    """Return a function that declares a handler which returns the given value."""
 
     def returning(value):
         if request.param == "event loop":
@@ -50,7 +50,7 @@ def returning(request, declare):
 @pytest.mark.parametrize(
     ("directive", "state"), [(Discard("no such order"), JobState.DEAD), (Cancel("not wanted"), JobState.CANCELLED)]
 )
-def test_a_returned_discard_or_cancel_ends_the_job_as_a_raised_one(returning, run_until_empty, directive, state):
+def test_returned_discard_or_cancel_acts_like_a_raised_one(returning, run_until_empty, directive, state):
     handle = returning(directive).enqueue()
 
     run_until_empty()
@@ -60,7 +60,7 @@ def test_a_returned_discard_or_cancel_ends_the_job_as_a_raised_one(returning, ru
 
 
 @pytest.mark.parametrize(("directive", "attempt"), [(Snooze(HOUR), 0), (Retry(HOUR), 1)])
-def test_a_returned_snooze_or_retry_puts_the_job_off(returning, start, directive, attempt):
+def test_returned_snooze_or_retry_reschedules_the_job(returning, start, directive, attempt):
     handle = returning(directive).enqueue()
 
     worker = start()
@@ -72,7 +72,7 @@ def test_a_returned_snooze_or_retry_puts_the_job_off(returning, start, directive
 
 
 @pytest.mark.parametrize("make", [Later, lambda: map(print, [1]), lambda: filter(print, [1]), asyncio.Future])
-def test_what_has_not_run_is_no_success(declare, run_until_empty, make):
+def test_returning_an_awaitable_or_lazy_iterator_fails_the_job(declare, run_until_empty, make):
     returned = []
 
     @declare(max_attempts=1)

@@ -1,4 +1,4 @@
-"""The table of the cases is true: it names every case, and tests that exist; every test here stands in it."""
+"""The table of bug cases lists every case, refers only to existing tests, and covers every ``test_b*`` file here."""
 
 import ast
 import re
@@ -16,7 +16,7 @@ def functions_of(path: Path) -> set[str]:
 
 
 @pytest.mark.parametrize("name", CASES)
-def test_a_case_names_tests_that_exist_or_what_it_waits_for(name):
+def test_each_case_names_existing_tests_or_a_missing_feature(name):
     case = CASES[name]
     assert case.tests or case.waits_for
     for test in case.tests:
@@ -24,12 +24,12 @@ def test_a_case_names_tests_that_exist_or_what_it_waits_for(name):
         assert function in functions_of(TESTS / path), test
 
 
-def test_every_case_of_the_collection_has_a_line():
+def test_table_lists_every_case():
     assert list(CASES) == [f"B{number:03}" for number in range(1, 95)]
 
 
 @pytest.mark.parametrize("path", sorted(Path(__file__).parent.glob("test_b*.py")), ids=lambda path: path.stem)
-def test_every_test_here_names_its_cases_which_know_its_file(path):
+def test_each_test_names_cases_that_refer_to_its_file(path):
     tests = {name for name in functions_of(path) if name.startswith("test_")}
     assert tests
     for test in tests:

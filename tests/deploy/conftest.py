@@ -1,4 +1,4 @@
-"""Fixtures for a project in its own processes."""
+"""Fixtures for a Django project that runs in subprocesses."""
 
 from tests.migrations.conftest import database, newest_database, newest_params, project
 

@@ -1,1 +1,1 @@
-"""Crash drills: many jobs, and processes, connections and servers that end at the worst moment. Also a Django app."""
+"""Crash drills that end processes, connections and servers at the worst time under load. Also a Django app."""

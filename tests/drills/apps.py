@@ -1,4 +1,4 @@
-"""The Django app of the drills; in a process that is to crash it sets the trap."""
+"""The Django app for the drills, which installs the crash points."""
 
 from django.apps import AppConfig
 
@@ -6,11 +6,10 @@ from tests.drills import crash_points
 
 
 class DrillsConfig(AppConfig):
-    """Finds the jobs and commands of the drills."""
+    """Provides the jobs and commands of the drills."""
 
     name = "tests.drills"
     label = "drills"
 
     def ready(self) -> None:
-        """Called by Django in every process of a drill."""
         crash_points.install()

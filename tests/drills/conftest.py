@@ -1,4 +1,4 @@
-"""A crew on the test database, and one on a server of its own that may be stopped."""
+"""Drill harnesses for the test database and for a private server that tests can stop."""
 
 from collections.abc import Iterator
 
@@ -30,7 +30,7 @@ def server(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Clone]:
 
 @pytest.fixture
 def server_crew(server: Clone) -> Iterator[Crew]:
-    """On an empty database of the private server."""
+    """A harness with a freshly migrated database on the private server."""
     database = {
         "ENGINE": "django.db.backends.postgresql", "NAME": "pgbroker", "USER": "postgres",
         "HOST": str(server.place.sockets), "PORT": "5432",

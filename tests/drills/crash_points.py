@@ -1,6 +1,7 @@
-"""Points at which a process kills itself, chosen by the environment: DRILL_CRASH="judged:3" is the third time there.
+"""Points at which a process kills itself, selected by an environment variable.
 
-DRILL_CRASH="acknowledging:3:STOP" freezes it instead.
+DRILL_CRASH="judged:3" kills the process the third time it reaches that point. DRILL_CRASH="acknowledging:3:STOP"
+freezes it instead.
 """
 
 import os
@@ -18,21 +19,21 @@ from django_pgbroker.worker.handlers import atomic
 
 VARIABLE = "DRILL_CRASH"
 
-#: The claim is committed and no handler has begun.
+#: The claim is committed, and no handler has started.
 CLAIMED = "claimed"
 #: In the handler, between its two effects.
 HANDLER = "handler"
-#: The handler has ended and its verdict is not sent.
+#: The handler has finished, and its outcome has not been sent.
 JUDGED = "judged"
-#: The server has acknowledged and the transaction is open.
+#: The server has run the acknowledgement, and the transaction is still open.
 ACKNOWLEDGING = "acknowledging"
-#: The commit is sent and its answer is not read.
+#: The commit has been sent, and its response has not been read.
 COMMITTING = "committing"
-#: A transactional job's closing statement is answered, and its commit not sent.
+#: A transactional job's closing statement has returned, and its commit has not been sent.
 CLOSING = "closing"
-#: The commit of a transactional job is done, and the worker does not know of it.
+#: A transactional job has committed, and the worker doesn't know yet.
 CLOSED = "closed"
-#: The reaper has taken lapsed jobs back and has not committed.
+#: The reaper has reclaimed expired jobs and has not committed.
 SWEEPING = "sweeping"
 
 WORKER_POINTS = (CLAIMED, HANDLER, JUDGED, ACKNOWLEDGING, COMMITTING)
@@ -46,7 +47,7 @@ _lock = threading.Lock()
 
 
 def is_last(point: str) -> bool:
-    """Whether this time the process is to die at this point."""
+    """Count a visit to this point, and return whether the process must die now."""
     if point != _point:
         return False
     with _lock:
@@ -55,18 +56,18 @@ def is_last(point: str) -> bool:
 
 
 def die() -> None:
-    """Nothing is flushed, closed or said."""
+    """Kill or freeze the process, without flushing, closing or logging anything."""
     os.kill(os.getpid(), signal.Signals[f"SIG{_signal or 'KILL'}"])
 
 
 def reach(point: str) -> None:
-    """Go on, or die."""
+    """Die if this is the selected visit to the selected point."""
     if is_last(point):
         die()
 
 
 class TrappedGateway(Gateway):
-    """A gateway that dies at the chosen point between two messages to the server."""
+    """A gateway that kills its process at the selected point between two messages to the server."""
 
     def __init__(self, connection: Any, alias: str) -> None:
         super().__init__(connection, alias)
@@ -114,7 +115,7 @@ class TrappedGateway(Gateway):
 
 
 class TrappedCallerGateway(CallerGateway):
-    """The same on the connection of a handler, for the statement that closes a transactional job."""
+    """Adds crash points to the statement that closes a transactional job on the handler's connection."""
 
     def send_closing(self, name: str, params: Any) -> int:
         rows = super().send_closing(name, params)
@@ -124,7 +125,7 @@ class TrappedCallerGateway(CallerGateway):
 
 
 def install() -> None:
-    """Have the broker's own connections use the trapped gateways, in a process that is to crash."""
+    """Replace the gateways with the crashing ones if a crash point is selected."""
     if _point:
         assert _point in POINTS, f"{VARIABLE} names no point: {_point}"
         connections.Gateway = TrappedGateway  # type: ignore[misc]

@@ -1,4 +1,4 @@
-"""The processes of a drill and the database they work on; checks the history of all jobs at the end."""
+"""The harness that runs a drill's processes on one database and checks the history of all jobs at the end."""
 
 import signal
 from typing import Any
@@ -28,8 +28,8 @@ class Crew:
     """Workers, producers and reapers on one database.
 
     Args:
-        database: its entry of ``DATABASES``; it is migrated.
-        settings: changes to the broker's settings in every process.
+        database: The ``DATABASES`` entry of a migrated database.
+        settings: Overrides for the ``PGBROKER`` setting in every process.
     """
 
     def __init__(self, database: dict[str, Any], settings: dict[str, Any] | None = None) -> None:
@@ -40,15 +40,15 @@ class Crew:
         self._reader = self.connect()
         self.run(TABLES)
 
-    # ------------------------------------------------------------------------------------------------ processes
+    # Processes
 
     def start(self, *arguments: str, crash: str = "", database: dict[str, Any] | None = None) -> ManageProcess:
-        """Start a command of ``manage.py`` and do not wait for it.
+        """Start a ``manage.py`` command without waiting for it.
 
         Args:
-            arguments: the command and its options.
-            crash: a point of ``crash_points`` and how often it is passed, as in ``judged:3``.
-            database: another way to the same database.
+            arguments: The command and its options.
+            crash: A point from ``crash_points`` and the visit at which to crash, such as ``judged:3``.
+            database: Another route to the same database, such as a proxy.
         """
         more = {**_SETTINGS, crash_points.VARIABLE: crash}
         process = ManageProcess(arguments, SHORT_LEASE | self.settings, database or self.database, more)
@@ -59,12 +59,12 @@ class Crew:
         return self.start("pgbroker_worker", *arguments, crash=crash, **options)
 
     def end(self) -> None:
-        """Kill what is left."""
+        """Kill any remaining processes."""
         for process in self.processes:
             process.kill()
         self._reader.close()
 
-    # ------------------------------------------------------------------------------------------------ database
+    # Database
 
     def connect(self) -> psycopg.Connection[Any]:
         names = {"HOST": "host", "PORT": "port", "USER": "user", "PASSWORD": "password", "NAME": "dbname"}
@@ -76,23 +76,23 @@ class Crew:
             connection.execute(text, params or None)
 
     def one(self, text: str, *params: Any) -> Any:
-        """The first column of the first row, or None."""
+        """Return the first column of the first row, or None."""
         try:
             row = self._reader.execute(text, params or None).fetchone()
         except psycopg.OperationalError:
-            # the server was stopped on purpose
+            # A drill stopped the server on purpose.
             self._reader = self.connect()
             row = self._reader.execute(text, params or None).fetchone()
         return row[0] if row else None
 
     def count(self, what: str) -> int:
-        """How often handlers have told this."""
+        """Return how many times handlers recorded this effect."""
         return int(self.one("select count(*) from effect where what = %s", what))
 
-    # ------------------------------------------------------------------------------------------------ the end
+    # Final checks
 
     def finish(self, seconds: float = 60) -> None:
-        """Wait until no job is left, and stop the workers that live by a signal."""
+        """Wait until no job is left, then stop the remaining workers with SIGTERM."""
         wait_until(lambda: not self.one(_UNFINISHED), "every job is finished", seconds)
         workers = [process for process in self.processes if process.lives]
         for worker in workers:
@@ -101,14 +101,14 @@ class Crew:
             assert worker.wait(30) == 0, worker.output
 
     def check(self) -> None:
-        """Fail if the tables or the logs tell of anything that must not happen."""
+        """Fail if the tables or the logs show a violated invariant."""
         survivors = [process for process in self.processes if process.process.poll() == 0]
         with self.connect() as connection:
             faults = find_faults(connection, self.job_ids) + find_silent_refusals(connection, survivors)
         assert not faults, "\n".join(faults)
 
     def show(self) -> None:
-        """Print what the processes said; pytest shows it where a test fails."""
+        """Print the output of all processes, which pytest shows if the test fails."""
         for process in self.processes:
             if process.output:
                 print(f"--- {process.pid}: {process.process.poll()}\n{process.output[-6000:]}")  # noqa: T201

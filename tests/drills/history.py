@@ -1,4 +1,4 @@
-"""Reads, from the tables and the logs alone, what a history of many jobs must not contain. Called after every drill."""
+"""Find violated invariants after a drill, using only the tables and the logs."""
 
 import re
 from collections.abc import Collection, Iterable
@@ -9,8 +9,8 @@ import psycopg
 from django_pgbroker.domain.verdicts import LOST_IN_OUTAGE, LOST_WAITING, LOST_WITH_OTHERS
 from tests.scenarios.processes import ManageProcess
 
-#: What is wrong, by the statement that finds it; each answers the ids of jobs. Numbers are the states and outcomes of
-#: django_pgbroker.domain.states, written out: this file is a second opinion.
+#: For each fault, a query that returns the affected job IDs. States and outcomes are literal numbers rather than
+#: imports from django_pgbroker.domain.states, to keep the check independent.
 FAULTS = {
     "is not in exactly one place": """
         select id from unnest(%(confirmed)s::bigint[]) as id
@@ -82,12 +82,12 @@ where what = 'done' and outcome = 6 and process_id = %s
 def find_faults(
     connection: psycopg.Connection[Any], confirmed: Collection[int], *, lease_seconds: float = 2
 ) -> list[str]:
-    """What is wrong with the jobs of a database, one sentence a kind of fault; empty when all is well.
+    """Return one message for each kind of fault that is found.
 
     Args:
-        connection: to the database of the drill, which holds the table ``effect``.
-        confirmed: the ids of all jobs whose enqueue was confirmed.
-        lease_seconds: the shortest lease of the drill.
+        connection: A connection to the drill's database, which has the table ``effect``.
+        confirmed: The IDs of all jobs whose enqueue was confirmed.
+        lease_seconds: The shortest lease in the drill.
     """
     spared = [LOST_WAITING, LOST_WITH_OTHERS, LOST_IN_OUTAGE]
     params = {"confirmed": list(confirmed), "lease_seconds": lease_seconds, "spared": spared}
@@ -96,11 +96,11 @@ def find_faults(
 
 
 def find_silent_refusals(connection: psycopg.Connection[Any], survivors: Iterable[ManageProcess]) -> list[str]:
-    """Verdicts that were refused, because the job had been taken back, and that their worker did not log.
+    """Return a message for each outcome that was rejected after a reclaim but that its worker did not log.
 
     Args:
-        connection: to the database of the drill.
-        survivors: the workers that had time to see their handlers end; a killed one says nothing.
+        connection: A connection to the drill's database.
+        survivors: The workers that ran until their handlers finished. A killed worker logs nothing.
     """
     faults = []
     for worker in survivors:

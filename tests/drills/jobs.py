@@ -1,4 +1,4 @@
-"""Handlers of the drills. Each tells when it begins and, as its very last act, that it is done."""
+"""Handlers for the drills. They record an effect when they start, and another as their last step."""
 
 import os
 import signal
@@ -26,7 +26,7 @@ def work(milliseconds=0, gate=None):
 
 @job("drill.pay", retry=Constant(0), max_attempts=PLENTY, atomic=True)
 def pay():
-    """Its entries must appear exactly once, whatever happens: those it writes, and the job it enqueues."""
+    """Write effects and enqueue a job. Both must happen exactly once, whatever crashes."""
     tell("paid")
     crash_points.reach(crash_points.HANDLER)
     notify.enqueue()
@@ -40,7 +40,7 @@ def notify():
 
 @job("drill.lose_a_child", retry=Constant(0), max_attempts=PLENTY)
 def lose_a_child():
-    """The first attempt's child process is killed, as by the kernel when memory runs out."""
+    """On the first attempt, kill the handler's child process, as the OOM killer would."""
     tell("begun")
     with subprocess.Popen([sys.executable, "-S", "-c", "import time; time.sleep(60)"]) as child:
         if current_job().attempt == 1:
@@ -52,7 +52,7 @@ def lose_a_child():
 
 @job("drill.leave_a_child", retry=Constant(0), max_attempts=PLENTY)
 def leave_a_child():
-    """The first run leaves a forked child that holds copies of all open sockets, and then dies."""
+    """On the first run, fork a child that inherits all open sockets, then kill the worker."""
     tell("begun")
     if not execute("select 1 from effect where what like 'child %%'"):
         child = os.fork()

@@ -1,4 +1,4 @@
-"""A TCP proxy on the loopback before the server, whose traffic can be held without a word to either side."""
+"""A loopback TCP proxy for PostgreSQL that can stall traffic without either side noticing."""
 
 import asyncio
 import contextlib
@@ -7,10 +7,10 @@ from typing import Any
 
 
 class Proxy:
-    """Forwards connections to the server; the loop runs in a thread of its own.
+    """Forwards connections to the server, using an event loop in its own thread.
 
     Args:
-        database: the entry of ``DATABASES`` of the server; its HOST may be the folder of a Unix socket.
+        database: The server's ``DATABASES`` entry. Its HOST may be a Unix socket directory.
     """
 
     def __init__(self, database: dict[str, Any]) -> None:
@@ -26,23 +26,23 @@ class Proxy:
 
     @property
     def database(self) -> dict[str, Any]:
-        """The same database, by way of this proxy."""
+        """A ``DATABASES`` entry that connects through this proxy."""
         return {**self._database, "HOST": "127.0.0.1", "PORT": str(self.port)}
 
     def stall(self) -> None:
-        """Hold every byte in both directions; the kernel goes on acknowledging them, so no keepalive notices."""
+        """Stall traffic in both directions. The kernel still acknowledges packets, so keepalives don't notice."""
         self._loop.call_soon_threadsafe(self._flowing.clear)
 
     def flow(self) -> None:
-        """Let everything that was held go on."""
+        """Resume stalled traffic."""
         self._loop.call_soon_threadsafe(self._flowing.set)
 
     def cut(self) -> None:
-        """End all connections, held or not; new ones are welcome."""
+        """Close all connections, stalled or not. New connections are still accepted."""
         asyncio.run_coroutine_threadsafe(self._cut(), self._loop).result(60)
 
     def close(self) -> None:
-        """End everything."""
+        """Close all connections and stop the proxy."""
         self._loop.call_soon_threadsafe(self._server.close)
         self.cut()
         self._loop.call_soon_threadsafe(self._loop.stop)

@@ -1,4 +1,4 @@
-"""Settings of the processes of a drill: those of a scenario, and an app that can end its process at a chosen point."""
+"""Settings for drill processes: the scenario settings plus the app with the crash points."""
 
 from tests.scenarios.settings import *  # noqa: F403
 from tests.scenarios.settings import INSTALLED_APPS as _INSTALLED_APPS

@@ -1,4 +1,4 @@
-"""Transactional jobs happen exactly once: workers killed at each step, and a commit whose answer nobody hears."""
+"""Transactional jobs take effect exactly once, despite kills at each step and lost responses to commits."""
 
 import signal
 
@@ -31,7 +31,7 @@ where datname = current_database() and query ilike 'commit%%' and state = 'activ
 
 
 def check_each_once(crew, handles):
-    """Each payment and each job it enqueued exactly once, and nothing left."""
+    """Check that each payment, and each job that it enqueued, happened exactly once."""
     ids = [handle.id for handle in handles]
     paid = "select count(*), count(distinct job_id) from effect where what = %s"
     with crew.connect() as connection:
@@ -78,15 +78,15 @@ def test_a_worker_killed_while_the_server_commits_pays_exactly_once(crew):
 
 @pytest.fixture
 def proxy(crew):
-    """A way to the database that can be cut."""
+    """A proxy whose connections the test can cut."""
     made = Proxy(crew.database)
     yield made
     made.close()
 
 
 @pytest.mark.extended
-def test_connections_cut_while_the_server_commits_leave_the_outcome_unknown_and_pay_exactly_once(crew, proxy):
-    """The commit goes on in the server; the worker hears nothing, judges it failed, and the fence refuses that."""
+def test_connection_cut_during_commit_pays_exactly_once(crew, proxy):
+    """The server still commits. The worker gets no response and reports a failure, which the fencing token rejects."""
     crew.run(IN_COMMIT)
     crew.run("insert into gate values ('slow commits')")
     worker = crew.start_worker("--concurrency", "4", database=proxy.database)

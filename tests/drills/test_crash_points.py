@@ -14,7 +14,7 @@ from tests.maintenance.waiting import wait_until
 
 pytestmark = pytest.mark.slow
 
-#: How a claim ended and what its handler had told before, for the lost claims of one process.
+#: For each lost claim of one process, whether its handler had started and whether it had finished.
 LOST = """
 select bool_or(what = 'begun') is true, bool_or(what = 'done') is true
 from pgbroker.execution as run
@@ -31,7 +31,7 @@ def produce_until(crew: Crew, is_reached: Callable[[], object], what: str, most:
 
 
 def lost_claims(crew: Crew, pid: int) -> set[tuple[bool, bool]]:
-    """Whether the handler had begun, and whether it was done, of each claim that a dead process left behind."""
+    """Return the distinct (started, finished) pairs of the claims that a dead process left behind."""
     with crew.connect() as connection:
         return set(connection.execute(LOST, [pid]).fetchall())
 
@@ -60,7 +60,7 @@ def test_workers_killed_at_each_step_lose_nothing_and_complete_nothing_twice(cre
 
 
 @pytest.mark.extended
-def test_a_reaper_killed_in_mid_sweep_has_taken_nothing_back(crew):
+def test_reaper_killed_before_its_commit_reclaims_nothing(crew):
     doomed = crew.start_worker("--concurrency", "4", "--no-maintenance", crash=f"{crash_points.HANDLER}:1")
     wait_until(lambda: doomed.says("worker.started"), "it is ready", 30)
     produce_until(crew, lambda: not doomed.lives, "it has died")
@@ -78,7 +78,7 @@ def test_a_reaper_killed_in_mid_sweep_has_taken_nothing_back(crew):
 
 
 @pytest.mark.extended
-def test_a_killed_child_fails_its_job_and_a_child_left_behind_holds_nothing_up(crew):
+def test_killed_child_fails_its_job_and_an_orphaned_child_blocks_nothing(crew):
     handles = [job.enqueue() for job in (jobs.lose_a_child, jobs.leave_a_child)]
     crew.job_ids += [handle.id for handle in handles]
     workers = [crew.start_worker("--concurrency", "1") for _ in range(2)]
@@ -94,20 +94,20 @@ def test_a_killed_child_fails_its_job_and_a_child_left_behind_holds_nothing_up(c
     crew.check()
     outcomes = "select array_agg(outcome order by lease_token) from pgbroker.execution where job_id = %s"
     bereft, orphaned = (crew.one(outcomes, handle.id) for handle in handles)
-    # its second claim may have waited in the worker that died of the other job
+    # Its second claim may have been prefetched by the worker that the other job killed.
     assert bereft in ([2, 1], [2, 6, 1])
     assert orphaned == [6, 1]
 
 
 @pytest.mark.drill
 @pytest.mark.parametrize("point", crash_points.WORKER_POINTS)
-def test_processes_of_one_supervisor_that_die_again_and_again_at_one_step_lose_nothing(crew, point):
-    """Each of them dies at its sixth time there and is started again, ever later."""
+def test_supervised_processes_that_crash_repeatedly_lose_nothing(crew, point):
+    """Each process dies on its sixth visit to the crash point, and is restarted with a growing delay."""
     crew.job_ids += [jobs.work.enqueue(milliseconds=20).id for _ in range(60)]
     supervisor = crew.start_worker("--concurrency", "2", "--processes", "3", crash=f"{point}:6")
     wait_until(lambda: not crew.one("select count(*) from pgbroker.job"), "every job is finished", 150)
     supervisor.send(signal.SIGTERM)
-    # one that was just about to be started again ended by its signal
+    # A process that was waiting to be restarted counts as killed by its signal.
     assert supervisor.wait(30) in {0, 128 + signal.SIGKILL}, supervisor.output
     assert supervisor.output.count("supervisor.worker_restarted") >= 3
     crew.check()

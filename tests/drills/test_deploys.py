@@ -1,4 +1,4 @@
-"""Rolling deploys under load: old workers are told to stop while new ones begin, again and again."""
+"""Repeated rolling deploys under load, in which old workers stop while new ones start."""
 
 import signal
 from itertools import cycle
@@ -13,13 +13,13 @@ from tests.scenarios.processes import ManageProcess
 
 pytestmark = pytest.mark.slow
 
-#: Longer than the drain, so that many of them are interrupted.
+#: Longer than the drain, so that many of these jobs are interrupted.
 LONG_MILLISECONDS = 700
 
 
 @pytest.fixture
 def crew(crew: Crew) -> Crew:
-    """Leases as they are by default: on a busy machine none may lapse by chance."""
+    """Use the default lease, so that none expires by accident on a busy machine."""
     crew.settings = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 12, "DRAIN_SECONDS": 0.3}
     return crew
 
@@ -47,7 +47,7 @@ def test_rolling_restarts_under_load_cost_no_attempt_and_lose_nothing(crew, rest
     wait_until(lambda: crew.one(begun, crew.job_ids[-1]), "a job runs that is certain to be interrupted")
     for number in range(restarts):
         workers = [workers[1], restart(crew, workers[0], lengths)]
-        if number == 1:  # both original workers have stopped
+        if number == 1:  # Both original workers have stopped.
             crew.run("insert into gate values ('deployed')")
     crew.finish(120)
     crew.check()

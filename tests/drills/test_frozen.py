@@ -1,4 +1,4 @@
-"""Workers that stop without dying: frozen past their leases, cut off by a network that swallows everything."""
+"""Workers that stall without dying: frozen until their leases expire, or cut off by a network partition."""
 
 import signal
 from collections.abc import Callable
@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 
 _HELD = "select count(*) from pgbroker.job where state = 1 and worker_id = %s"
 
-#: Those of them whose handler runs, or has ended a moment ago.
+#: Counts the worker's jobs whose handler is running or has just finished.
 _BEGUN = """
     select count(distinct job.id) from effect join pgbroker.job using (lease_token)
     where what = 'begun' and state = 1 and worker_id = %s
@@ -29,7 +29,7 @@ _WORKER = "select id from pgbroker.worker where process_id = %s"
 
 _BEATS = "select heartbeat_at > clock_timestamp() - interval '1 second' from pgbroker.worker where process_id = %s"
 
-#: Held by each worker that is stopped: its four slots, and what it has claimed beyond them.
+#: The concurrency of each worker that is stalled. It may also hold prefetched jobs.
 _SLOTS = 4
 
 
@@ -41,13 +41,13 @@ def crew(crew: Crew) -> Crew:
 
 
 def produce(crew: Crew, count: int, gate: str | None = None) -> None:
-    """Jobs that can all be claimed at once."""
+    """Enqueue jobs in one transaction, so that they all become available together."""
     with transaction.atomic():
         crew.job_ids += [jobs.work.enqueue(milliseconds=20, gate=gate).id for _ in range(count)]
 
 
 def stop_at_work(crew: Crew, worker: ManageProcess, count: int, stop: Callable[[], None]) -> int:
-    """Produce, and stop the worker while all its slots are busy and there is more to do; answers its id."""
+    """Enqueue jobs, and stall the worker while all its slots are busy and more jobs are pending. Return its ID."""
     worker_id = crew.one(_WORKER, worker.pid)
     wait_until(lambda: not crew.one("select count(*) from pgbroker.job"), "the previous round has finished")
     crew.run("delete from gate")
@@ -65,7 +65,7 @@ def wait_until_taken_over(crew: Crew, worker_id: int) -> None:
 
 
 def freeze_and_thaw(crew: Crew, zombie: ManageProcess, count: int) -> None:
-    """Stop a worker while it works, let the others take its jobs over, and wake it."""
+    """Freeze a busy worker, let the others take over its jobs, then resume it."""
     worker_id = stop_at_work(crew, zombie, count, zombie.freeze)
     try:
         wait_until_taken_over(crew, worker_id)
@@ -73,7 +73,7 @@ def freeze_and_thaw(crew: Crew, zombie: ManageProcess, count: int) -> None:
         zombie.send(signal.SIGCONT)
 
 
-def test_a_worker_frozen_past_its_leases_is_refused_what_others_have_taken_over(crew):
+def test_outcomes_from_a_worker_frozen_past_its_leases_are_rejected(crew):
     zombie = crew.start_worker("--concurrency", "4", "--no-maintenance")
     crew.start_worker("--concurrency", "4")
     for worker in crew.processes:
@@ -87,7 +87,7 @@ def test_a_worker_frozen_past_its_leases_is_refused_what_others_have_taken_over(
 
 
 def cut_off_and_reconnect(crew: Crew, proxy: Proxy, far: ManageProcess, count: int, *, with_a_cut: bool) -> None:
-    """Swallow all traffic of a worker while it works, until the others have taken its jobs over."""
+    """Stall a busy worker's traffic until the others have taken over its jobs."""
     worker_id = stop_at_work(crew, far, count, proxy.stall)
     try:
         wait_until_taken_over(crew, worker_id)
@@ -110,12 +110,12 @@ def start_far(crew: Crew, proxy: Proxy) -> ManageProcess:
 
 
 def has_given_up(far: ManageProcess) -> bool:
-    """By itself, or ended by its watchdog while it waited for the network."""
+    """Return whether the worker exited by itself, or was ended by its watchdog while it waited for the network."""
     return far.says("worker.gave_up") or far.says("worker.cut_off")
 
 
 def start_again_where_it_gave_up(crew: Crew, proxy: Proxy, far: ManageProcess) -> ManageProcess:
-    """A worker that could not renew its leases while it worked ends itself, unless the network was back in time."""
+    """Replace the worker if it exited. It does so when it can't renew its leases before the network recovers."""
     wait_until(lambda: has_given_up(far) or crew.one(_BEATS, far.pid), "it beats again or has given up", 30)
     if not has_given_up(far):
         return far
@@ -124,7 +124,7 @@ def start_again_where_it_gave_up(crew: Crew, proxy: Proxy, far: ManageProcess) -
 
 
 @pytest.mark.extended
-def test_a_worker_behind_a_network_that_swallows_everything_loses_its_jobs_and_gives_up_or_works_on(crew, proxy):
+def test_partitioned_worker_loses_its_jobs_and_then_exits_or_continues(crew, proxy):
     far = start_far(crew, proxy)
     near = crew.start_worker("--concurrency", "4").wait_until_ready()
 
@@ -143,7 +143,7 @@ def test_a_worker_behind_a_network_that_swallows_everything_loses_its_jobs_and_g
 
 
 @pytest.mark.drill
-def test_workers_are_frozen_and_cut_off_again_and_again_under_thousands_of_jobs(crew, proxy):
+def test_repeated_freezes_and_partitions_under_load_lose_nothing(crew, proxy):
     zombies = [crew.start_worker("--concurrency", "4", "--no-maintenance") for _ in range(2)]
     crew.start_worker("--concurrency", "4")
     for worker in crew.processes:
@@ -158,8 +158,8 @@ def test_workers_are_frozen_and_cut_off_again_and_again_under_thousands_of_jobs(
 
 
 @pytest.mark.drill
-def test_the_jobs_of_a_worker_frozen_in_the_middle_of_a_turn_are_taken_over_within_a_minute(crew):
-    """To the server a pipeline without its end is active: of all time-outs only transaction_timeout ends it."""
+def test_jobs_of_a_worker_frozen_mid_transaction_are_taken_over_within_a_minute(crew):
+    """The server treats an unfinished pipeline as active, so only transaction_timeout ends it."""
     if connection.pg_version < 170_000:
         pytest.skip("transaction_timeout came with PostgreSQL 17; before, the rows stay locked until it goes on")
     zombie = crew.start_worker("--concurrency", "4", "--no-maintenance", crash=f"{crash_points.ACKNOWLEDGING}:1:STOP")

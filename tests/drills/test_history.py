@@ -1,4 +1,4 @@
-"""The checker of the drills finds every kind of fault where there is one, and nothing where there is none."""
+"""The history check that runs after each drill detects every kind of fault, and passes a clean history."""
 
 from types import SimpleNamespace
 
@@ -28,7 +28,7 @@ insert into pgbroker.job (id, tenant_id, queue_id, job_type_id, created_at, avai
 overriding system value values ({id}, 1, 1, 1, now(), now(), now(), 0)
 """
 
-#: How to spoil the history of a completed job, for each fault that must then be found.
+#: For each fault, a statement that introduces it into the history of a completed job.
 SPOILS = {
     "is not in exactly one place": "delete from pgbroker.archived_job",
     "is archived twice": ARCHIVED.replace("{changes}", '{{"finished_at": "2020-01-01"}}'),
@@ -59,7 +59,7 @@ SPOILS = {
 
 @pytest.fixture
 def done(gateway, rows):
-    """A job that was claimed, told its effects and was completed."""
+    """A job that was claimed, recorded its effects, and completed."""
     with connection.cursor() as cursor:
         cursor.execute(TABLES)
     shop = Shop(rows)
@@ -89,7 +89,7 @@ def test_every_fault_is_found(done, rows, fault):
 
 
 @pytest.mark.parametrize("logged", [True, False])
-def test_a_refused_verdict_must_stand_in_the_log_of_its_worker(done, rows, logged):
+def test_rejected_outcome_must_be_in_its_workers_log(done, rows, logged):
     rows.run("update pgbroker.execution set outcome = 6")
     line = f"WARNING lease.lost: the verdict completed was refused (job={done.id} token={done.lease_token})"
     worker = SimpleNamespace(pid=1, output=line if logged else "")

@@ -1,4 +1,4 @@
-"""The server stops, fast and at once, and comes back under producers and workers; its backends are terminated."""
+"""PostgreSQL restarts, crashes, or has its backends terminated while producers and workers run."""
 
 import os
 import random
@@ -31,7 +31,7 @@ limit %s
 
 
 def stop(server: Clone, number: signal.Signals) -> None:
-    """SIGINT: a fast shutdown, SIGQUIT: an immediate one, after which the server recovers from its log."""
+    """Stop the server. SIGINT is a fast shutdown. SIGQUIT is an immediate one, followed by crash recovery."""
     postmaster = server.server
     assert postmaster is not None
     os.kill(postmaster, number)
@@ -39,7 +39,7 @@ def stop(server: Clone, number: signal.Signals) -> None:
 
 
 def start_at_work(crew: Crew, count: int, workers: int) -> list:
-    """Producers and workers in the middle of their work."""
+    """Start producers and workers, and return the producers once jobs are completing."""
     for worker in [crew.start_worker("--concurrency", "4") for _ in range(workers)]:
         worker.wait_until_ready()
     producers = [crew.start("drill_produce", "--count", str(count), "--milliseconds", "2") for _ in range(2)]
@@ -57,8 +57,8 @@ def finish(crew: Crew, producers: list, seconds: float = 60) -> None:
 
 
 @pytest.mark.extended
-def test_a_server_that_stops_fast_and_then_at_once_and_comes_back_loses_no_confirmed_job(server_crew, server):
-    server_crew.settings = LONG_LEASE  # a worker exits if an outage outlasts its leases
+def test_fast_and_immediate_shutdowns_lose_no_confirmed_job(server_crew, server):
+    server_crew.settings = LONG_LEASE  # A worker exits if an outage outlasts its leases.
     producers = start_at_work(server_crew, 200, workers=2)
     workers = [process for process in server_crew.processes if process not in producers]
 
@@ -76,7 +76,7 @@ def test_a_server_that_stops_fast_and_then_at_once_and_comes_back_loses_no_confi
 
 
 def test_backends_that_are_terminated_under_load_lose_nothing(crew):
-    crew.settings = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 5}  # no lease may lapse by chance
+    crew.settings = {"LEASE_SECONDS": 60, "HEARTBEAT_SECONDS": 5}  # No lease may expire by accident.
     worker = crew.start_worker("--concurrency", "4")
     worker.wait_until_ready()
     cuts = 0
@@ -84,7 +84,7 @@ def test_backends_that_are_terminated_under_load_lose_nothing(crew):
         crew.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
         crew.one(_BACKENDS, str(cuts), 1 + cuts % 4)
         cuts += 1
-    # the lots may have spared the connection of the turns every time
+    # The random choice may have missed the polling connection every time.
     wait_until(lambda: crew.one(_TURNS), "the connection of the turns is cut")
     crew.job_ids += [jobs.work.enqueue(milliseconds=2).id for _ in range(40)]
     crew.finish()
@@ -94,13 +94,13 @@ def test_backends_that_are_terminated_under_load_lose_nothing(crew):
 
 
 @pytest.mark.drill
-def test_a_server_that_stops_again_and_again_under_load(server_crew, server):
+def test_repeated_server_restarts_under_load_lose_nothing(server_crew, server):
     draw = random.Random(1)
     producers = start_at_work(server_crew, 3000, workers=3)
     for turn in range(8):
         stop(server, signal.SIGQUIT if turn % 2 else signal.SIGINT)
         if turn % 3 == 2:
-            time.sleep(SHORT_LEASE["LEASE_SECONDS"] + 1)  # an outage that outlasts the leases
+            time.sleep(SHORT_LEASE["LEASE_SECONDS"] + 1)  # This outage outlasts the leases.
         server.attach()
         done = server_crew.one("select count(*) from pgbroker.archived_job")
         target = done + draw.randint(20, 400)

@@ -20,7 +20,7 @@ SOURCES = {
     "unended.py": b"answer = 42",
     "package/module.py": "def größe():\n    return '€'\n".encode(),
 }
-#: More than the shipped ones: a file of the folder itself may be broken too.
+#: A broken file in the folder itself, in addition to the ones that ship with the example.
 BROKEN = {"torn.py": b"call(1,\n"}
 
 
@@ -37,7 +37,7 @@ def folder(tmp_path: Path) -> Path:
 
 @pytest.fixture
 def environment(transactional_db: None) -> dict[str, str]:
-    """Environment of a process that works on this test's database."""
+    """The environment for a process that uses this test's database."""
     connection.ensure_connection()
     info = connection.connection.info
     user = quote(info.user) + (f":{quote(info.password)}" if info.password else "")
@@ -50,7 +50,7 @@ def environment(transactional_db: None) -> dict[str, str]:
 
 @pytest.fixture
 def demo(environment: dict[str, str], tmp_path: Path) -> Iterator[Callable[..., Demo]]:
-    """Start the demo with arguments; whatever still runs is killed after the test."""
+    """Return a function that starts the demo. Processes that still run after the test are killed."""
     started: list[Demo] = []
 
     def start(*arguments: str, command: tuple[str, ...] | None = None, **variables: str) -> Demo:

@@ -1,4 +1,4 @@
-"""The demo as a process beside the tests, and waiting for what it does."""
+"""Run the demo in a subprocess and wait for its output."""
 
 import re
 import signal
@@ -15,7 +15,7 @@ MANAGE = settings.BASE_DIR / "manage.py"
 
 
 def eventually(condition: Callable[[], bool], what: str, seconds: float = 60) -> None:
-    """Return as soon as ``condition()`` holds; fail after ``seconds``."""
+    """Wait until ``condition()`` is true, or fail after ``seconds``."""
     deadline = time.monotonic() + seconds
     while not condition():
         assert time.monotonic() < deadline, f"in {seconds} s it never happened: {what}"
@@ -23,7 +23,7 @@ def eventually(condition: Callable[[], bool], what: str, seconds: float = 60) ->
 
 
 class Demo:
-    """``manage.py demo`` as a process of its own, or below a ``command`` such as make."""
+    """``manage.py demo`` in a subprocess, run directly or through a ``command`` such as make."""
 
     def __init__(
         self, output: Path, environment: dict[str, str], *arguments: str, command: tuple[str, ...] | None = None
@@ -44,7 +44,7 @@ class Demo:
         return self.output.read_text().splitlines()
 
     def wait_for(self, words: str) -> None:
-        """Return when the demo has printed ``words``."""
+        """Wait until the demo has printed the text."""
 
         def is_there() -> bool:
             text = self.output.read_text()
@@ -54,13 +54,13 @@ class Demo:
         eventually(is_there, f"the demo prints {words!r}")
 
     def family(self) -> list[psutil.Process]:
-        """The demo and everything that it started."""
+        """Return the demo's process and all of its descendants."""
         own = psutil.Process(self.process.pid)
         self.seen = [own, *own.children(recursive=True)]
         return self.seen
 
     def kill(self) -> None:
-        """End all that is left after a test, whatever the demo does about it."""
+        """Kill any remaining processes, without relying on the demo's own cleanup."""
         if self.process.poll() is None:
             self.family()
             self.process.kill()
@@ -81,12 +81,12 @@ class Demo:
 
 
 def all_gone(family: list[psutil.Process]) -> None:
-    """Fail unless all of ``family`` end soon. One that only waits to be reaped by its new parent has ended."""
+    """Fail unless all the processes exit soon. A zombie counts as exited."""
     eventually(lambda: not any(is_alive(process) for process in family), "the last process ends", seconds=20)
 
 
 def is_alive(process: psutil.Process) -> bool:
-    """Whether a process still does anything."""
+    """Return whether the process is running and is not a zombie."""
     try:
         return bool(process.is_running() and process.status() != psutil.STATUS_ZOMBIE)
     except psutil.NoSuchProcess:

@@ -20,7 +20,7 @@ def test_every_run_has_a_new_password_for_the_same_account() -> None:
     assert get_user_model().objects.count() == 1
 
 
-def test_the_account_of_a_person_with_that_name_is_left_alone() -> None:
+def test_existing_user_with_the_same_name_is_not_changed() -> None:
     get_user_model().objects.create_superuser(USERNAME, "somebody@example.org", "secret of somebody")
 
     assert open_account() is None

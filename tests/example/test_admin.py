@@ -1,4 +1,4 @@
-"""The example's own screens in the admin."""
+"""The example app's own admin pages."""
 
 from pathlib import Path
 
@@ -12,7 +12,7 @@ from example_project.documents.summary import open_folders
 
 @pytest.mark.extended(except_ids=["document"])
 @pytest.mark.parametrize("model", ["batch", "document", "catalogueentry"])
-def test_a_screen_lists_and_shows_what_the_jobs_wrote_and_changes_nothing(admin_client: Client, model: str) -> None:
+def test_admin_pages_are_read_only_and_escaped(admin_client: Client, model: str) -> None:
     batch, paths = Batch.objects.create(folder="/somewhere"), (Path("/somewhere/<b>one</b>.py"),)
     ingest_hundred(batch, paths, open_folders(batch, paths))
     place = f"/admin/documents/{model}/"

@@ -1,4 +1,4 @@
-"""Reading one source file."""
+"""Analysis of a single source file."""
 
 import hashlib
 from pathlib import Path
@@ -30,10 +30,10 @@ def test_the_declared_encoding_is_found_and_lines_are_counted(
     assert (analysis.encoding, analysis.line_count) == (encoding, lines)
 
 
-def test_tokens_are_counted_and_the_bytes_hashed_as_they_are(folder: Path) -> None:
+def test_tokens_are_counted_and_raw_bytes_are_hashed(folder: Path) -> None:
     analysis = analyse_file(folder / "plain.py")
 
-    # the name, the sign, the number, the end of the line, the end of the file
+    # The name, the operator, the number, the newline and the end marker.
     assert analysis.token_count == 5
     assert analysis.sha256 == hashlib.sha256(b"answer = 42\n").hexdigest()
 

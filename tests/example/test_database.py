@@ -1,4 +1,4 @@
-"""A database that the demo cannot use, or that is stopped under it: one line, and the end."""
+"""The demo exits with a one-line error if its database or port is unusable, or if the database stops."""
 
 import signal
 import time
@@ -28,9 +28,7 @@ def own_server(tmp_path: Path) -> Iterator[Clone]:
     clone.remove()
 
 
-def test_a_database_that_is_stopped_ends_the_demo_with_one_line(
-    demo: StartDemo, folder: Path, own_server: Clone
-) -> None:
+def test_stopped_database_ends_the_demo_with_one_line(demo: StartDemo, folder: Path, own_server: Clone) -> None:
     running = demo(str(folder), DATABASE_URL=own_server.url)
     running.wait_for(RUNS_ON)
     before = len(running.lines())
@@ -42,9 +40,7 @@ def test_a_database_that_is_stopped_ends_the_demo_with_one_line(
     assert "database" in line
 
 
-def test_a_database_that_is_stopped_while_files_are_fed_ends_the_demo_with_the_same_line(
-    demo: StartDemo, own_server: Clone
-) -> None:
+def test_database_stopped_during_ingest_ends_the_demo_without_a_traceback(demo: StartDemo, own_server: Clone) -> None:
     running = demo("--once", DATABASE_URL=own_server.url)
     running.wait_for(" jobs: ")
 
@@ -67,7 +63,7 @@ def test_a_database_that_is_stopped_while_files_are_fed_ends_the_demo_with_the_s
         ("postgres://user@host", "/database"),
     ],
 )
-def test_a_wrong_database_url_is_one_line_that_names_it(
+def test_invalid_database_url_gives_a_one_line_error(
     demo: StartDemo, environment: dict[str, str], url: str, reason: str
 ) -> None:
     place = environment["DATABASE_URL"].partition("@")[2]
@@ -83,7 +79,7 @@ def test_a_wrong_database_url_is_one_line_that_names_it(
 
 
 @pytest.mark.parametrize("port", ["80000", "8_000", "²"])
-def test_a_port_that_is_none_is_one_line_that_names_it(demo: StartDemo, port: str) -> None:
+def test_invalid_port_gives_a_one_line_error(demo: StartDemo, port: str) -> None:
     refused = demo("--once", PORT=port)
 
     assert refused.process.wait(60) == 1
@@ -92,7 +88,7 @@ def test_a_port_that_is_none_is_one_line_that_names_it(demo: StartDemo, port: st
 
 
 def test_ctrl_c_while_the_demo_is_still_importing_shows_no_traceback(demo: StartDemo, tmp_path: Path) -> None:
-    # Python takes modules of this folder first: the import of Django's settings stops here and says so
+    # This folder comes first on the path, so importing the settings creates the marker and then blocks.
     marker = tmp_path / "importing"
     (tmp_path / "environ.py").write_text(f"open({str(marker)!r}, 'w').close()\nimport time\ntime.sleep(60)\n")
     running = demo("--once", PYTHONPATH=str(tmp_path))

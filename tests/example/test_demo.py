@@ -1,4 +1,4 @@
-"""The demo as a whole, as a process beside this one."""
+"""End-to-end tests of the demo in a subprocess."""
 
 import re
 import signal
@@ -31,15 +31,16 @@ type StartDemo = Callable[..., Demo]
 
 
 def live_jobs_of_the_batch() -> bool:
-    """A schedule may be due at any moment, the last one too."""
+    """Return whether any jobs are live, ignoring scheduled ones, which can become due at any time."""
     return Job.objects.exclude(job_type__name__in=BY_SCHEDULE).exists()
 
 
 @pytest.mark.extended
-def test_once_ends_well_and_says_so_in_its_last_line_and_so_does_a_second_run(demo: StartDemo, folder: Path) -> None:
+def test_once_succeeds_and_prints_a_summary_on_repeated_runs(demo: StartDemo, folder: Path) -> None:
     done = demo("--once", str(folder))
     assert done.process.wait(120) == 0, done.lines()
-    # nine files and five shipped broken ones, two catalogue entries; six of the files are broken, two by their encoding
+    # Nine files, five shipped broken files and two catalogue entries. Six files are broken, two of them by their
+    # encoding.
     assert Mentions("redriven", "2 completed") in done.lines()
     assert re.fullmatch(r"demo: 12 completed, 4 dead, 0 lost in \d+\.\d s", done.lines()[-1])
     assert any(re.search(r"all folders: 8 files, .*, 3 folders", line) for line in done.lines())
@@ -47,7 +48,7 @@ def test_once_ends_well_and_says_so_in_its_last_line_and_so_does_a_second_run(de
     assert not live_jobs_of_the_batch()
     check_comparison_finds_every_falsified_row(folder)
 
-    # the standard library, when no folder is named
+    # Without a folder, the demo reads the standard library.
     again = demo("--once", "--limit", "30")
     assert again.process.wait(120) == 0, again.lines()
     assert re.fullmatch(r"demo: 36 completed, 3 dead, 0 lost in \d+\.\d s", again.lines()[-1])
@@ -90,7 +91,7 @@ def check_comparison_finds_every_falsified_row(folder: Path) -> None:
 
 
 @pytest.mark.extended
-def test_the_admin_opens_with_the_printed_password_until_ctrl_c_ends_everything(demo: StartDemo, folder: Path) -> None:
+def test_admin_accepts_the_printed_password_and_ctrl_c_stops_everything(demo: StartDemo, folder: Path) -> None:
     running = demo(str(folder))
     running.wait_for(RUNS_ON)
     with urllib.request.urlopen(running.address()) as response:
@@ -104,7 +105,7 @@ def test_the_admin_opens_with_the_printed_password_until_ctrl_c_ends_everything(
 
     assert running.end(signal.SIGINT) == 0
 
-    # nothing is left to wait for: the demo ended after its children
+    # No need to wait, because the demo exits after its children.
     assert not [process for process in family if process.is_running()]
 
 
@@ -114,7 +115,7 @@ def check_schedules_run() -> None:
     looks = ArchivedJob.objects.filter(pk=look.id, state=JobState.COMPLETED)
     eventually(looks.exists, "a look at the files")
 
-    # of the fourteen files four can never be read
+    # Four of the fourteen files can never be read.
     assert looks.get().result == {"unchanged": 10, "changed": 0, "gone": 0}
 
 
@@ -143,7 +144,7 @@ def test_the_demo_ends_when_its_worker_does_and_shows_why(demo: StartDemo, folde
 
 
 @pytest.mark.drill
-def test_a_killed_make_takes_the_demo_with_it(demo: StartDemo, folder: Path, tmp_path: Path) -> None:
+def test_killing_make_stops_the_demo(demo: StartDemo, folder: Path, tmp_path: Path) -> None:
     makefile = tmp_path / "Makefile"
     makefile.write_text(f"demo:\n\t@'{sys.executable}' '{MANAGE}' demo '{folder}'\n")
     running = demo(command=("make", "-f", str(makefile), "demo"))

@@ -1,4 +1,4 @@
-"""Documents and their jobs are one transaction."""
+"""Documents and their jobs are created in one transaction."""
 
 import os
 from collections.abc import Iterator
@@ -70,7 +70,7 @@ def test_a_rolled_back_ingest_leaves_neither_documents_nor_jobs(batch: Batch) ->
 
 def test_an_ingest_that_fails_half_way_leaves_neither_documents_nor_jobs(batch: Batch) -> None:
     with connection.cursor() as cursor:
-        # the entries come last: by then the documents and their jobs are written
+        # Catalogue entries are written last, after the documents and their jobs.
         cursor.execute("alter table documents_catalogueentry add constraint full_catalogue check (contact_count > 0)")
 
     with pytest.raises(IntegrityError, match="full_catalogue"):
@@ -80,7 +80,7 @@ def test_an_ingest_that_fails_half_way_leaves_neither_documents_nor_jobs(batch: 
     assert not Job.objects.exists()
 
 
-def test_a_hundred_that_fails_leaves_the_hundred_before_it_whole(batch: Batch) -> None:
+def test_failed_chunk_keeps_the_previous_chunk(batch: Batch) -> None:
     paths = [*numbered(150), Path("/somewhere/149.py")]
 
     with pytest.raises(IntegrityError):
@@ -110,7 +110,7 @@ def test_a_missing_folder_is_named(tmp_path: Path) -> None:
         find_sources(tmp_path / "nowhere")
 
 
-def test_a_folder_whose_name_is_no_text_is_refused(tmp_path: Path) -> None:
+def test_folder_name_that_is_not_utf8_is_rejected(tmp_path: Path) -> None:
     odd = Path(os.fsdecode(os.fsencode(tmp_path) + b"/odd\xe9"))
     odd.mkdir()
 
@@ -118,7 +118,7 @@ def test_a_folder_whose_name_is_no_text_is_refused(tmp_path: Path) -> None:
         find_sources(odd)
 
 
-def test_each_folder_has_a_run_group_and_each_group_a_summary_that_waits_for_it(batch: Batch) -> None:
+def test_each_folder_has_a_run_group_and_a_summary_job_that_waits_for_it(batch: Batch) -> None:
     paths = [Path("/somewhere/top.py"), Path("/somewhere/a/one.py"), Path("/somewhere/a/b/two.py"), Path("/else/x.py")]
     groups = open_folders(batch, paths)
     list(steps.ingest(batch, paths, groups))

@@ -1,4 +1,4 @@
-"""What ends the demo."""
+"""The demo's signal handling."""
 
 import signal
 
@@ -12,8 +12,8 @@ NUMBERS = [signal.SIGINT, signal.SIGTERM, signal.SIGHUP]
 
 
 @pytest.mark.parametrize("number", NUMBERS)
-def test_the_first_signal_stops_and_a_second_one_does_not_disturb_the_end(number: signal.Signals) -> None:
-    # whatever started these tests may have had them ignore it
+def test_first_signal_stops_the_demo_and_a_second_is_ignored(number: signal.Signals) -> None:
+    # The process that started the tests may have set this signal to be ignored.
     before = signal.signal(number, signal.default_int_handler)
     try:
         with stop_on_signals():
@@ -24,11 +24,11 @@ def test_the_first_signal_stops_and_a_second_one_does_not_disturb_the_end(number
         signal.signal(number, before)
 
 
-def test_a_failure_is_no_excuse_for_swallowing_a_stop() -> None:
+def test_stop_is_not_caught_by_except_exception() -> None:
     assert not issubclass(StopAsked, Exception)
 
 
-def test_afterwards_signals_mean_what_they_meant_before() -> None:
+def test_signal_handlers_are_restored_afterwards() -> None:
     before = [signal.getsignal(number) for number in NUMBERS]
 
     with stop_on_signals():
@@ -37,7 +37,7 @@ def test_afterwards_signals_mean_what_they_meant_before() -> None:
     assert [signal.getsignal(number) for number in NUMBERS] == before
 
 
-def test_a_hang_up_is_ignored_under_nohup() -> None:
+def test_sighup_is_ignored_under_nohup() -> None:
     before = signal.signal(signal.SIGHUP, signal.SIG_IGN)
     try:
         with stop_on_signals():

@@ -1,4 +1,4 @@
-"""Where the web server of the demo listens."""
+"""How the demo's web server chooses its port."""
 
 import socket
 import time
@@ -26,12 +26,12 @@ def free() -> Iterator[int]:
         yield port
 
 
-def test_a_free_port_is_taken_as_it_is(free: int) -> None:
+def test_free_port_is_used(free: int) -> None:
     assert is_free(free)
     assert choose_port(free) == free
 
 
-def test_any_other_port_will_do_when_one_is_in_use(taken: int, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_port_in_use_falls_back_to_any_port(taken: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("PORT", raising=False)
 
     assert not is_free(taken)

@@ -1,1 +1,1 @@
-"""Whole processes: killed, frozen, cut off and stopped. Also the Django app whose jobs they run."""
+"""Tests that kill, freeze, disconnect and stop real processes. Also the Django app whose jobs they run."""

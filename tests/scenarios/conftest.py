@@ -1,4 +1,4 @@
-"""Worker processes, the tables that their handlers write to, and what is checked after every scenario."""
+"""Fixtures for worker processes and the tables that their handlers use, with a history check after each test."""
 
 from collections.abc import Callable, Iterator
 from typing import Any
@@ -26,7 +26,7 @@ create table gate (name text primary key);
 
 
 class Story:
-    """What the handlers of a scenario did, and the gates that they wait at."""
+    """Tracks a scenario's jobs and their recorded effects, and opens the gates that handlers wait at."""
 
     def __init__(self, rows: Rows) -> None:
         self._rows = rows
@@ -41,7 +41,7 @@ class Story:
         self._rows.run("insert into gate values (%s) on conflict do nothing", gate)
 
     def count(self, what: str, job_id: int | None = None) -> int:
-        """How often handlers have told this."""
+        """Return how many times handlers recorded this effect."""
         return int(
             self._rows.one(
                 "select count(*) from effect where what = %s and job_id = coalesce(%s::bigint, job_id)", what, job_id
@@ -60,7 +60,7 @@ def story(broker_database: None, rows: Rows) -> Iterator[Story]:
 
 @pytest.fixture
 def start(story: Story) -> Iterator[Callable[..., ManageProcess]]:
-    """Starts workers; they are killed at the end, and then the history of every job must make sense."""
+    """Return a function that starts workers. After the test, kill them and check every job's history."""
     started: list[ManageProcess] = []
 
     def start(*arguments: str, settings: dict[str, Any] | None = None, wait: bool = True) -> ManageProcess:

@@ -1,4 +1,4 @@
-"""The handlers of ``tests.scenarios.executors`` for one test: elsewhere workers would start an event loop for them."""
+"""Register ``tests.scenarios.executors`` for one test only, or other tests' workers would start an event loop."""
 
 from collections.abc import Iterator
 from importlib import import_module

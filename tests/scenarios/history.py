@@ -1,4 +1,4 @@
-"""Checks what must be true of every job after any scenario, from the archive, the executions and the effects."""
+"""Check the invariants of every job after a scenario, using the archive, the executions and the recorded effects."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable
@@ -8,15 +8,15 @@ from django.db import connection
 from django_pgbroker.domain.states import FINISHED_STATES, JobState, Outcome
 from django_pgbroker.models import ArchivedJob, Execution, Job
 
-#: Outcomes after which a job may run once more.
+#: Outcomes after which a job may run again.
 EXPLAINS_ANOTHER_RUN = {Outcome.LOST, Outcome.INTERRUPTED, Outcome.FAILED, Outcome.SNOOZED}
 
 
 def check_history(job_ids: Iterable[int]) -> None:
-    """Fail if one of these jobs is lost, was completed twice, or ran once more than its executions explain.
+    """Fail if any of these jobs is lost, completed twice, or ran more often than its executions explain.
 
     Args:
-        job_ids: every job that was enqueued.
+        job_ids: The IDs of all enqueued jobs.
     """
     job_ids = set(job_ids)
     faults = [
@@ -62,7 +62,7 @@ def _find_repeated_ends(job_ids: set[int]) -> list[str]:
 
 
 def _find_unexplained_runs(job_ids: set[int]) -> list[str]:
-    """Every claim whose handler began has an execution, unless its job is running now."""
+    """Check that every claim whose handler started has an execution, unless the job is still running."""
     with connection.cursor() as cursor:
         cursor.execute("select distinct job_id, lease_token from effect")
         runs = defaultdict(set)

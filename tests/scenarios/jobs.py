@@ -1,4 +1,4 @@
-"""Handlers of the scenarios. Each tells the table ``effect`` that it ran; gates are rows of the table ``gate``."""
+"""Handlers for the scenarios. They record their runs in the table ``effect``, and wait for rows in ``gate``."""
 
 import asyncio
 import logging
@@ -23,7 +23,7 @@ def execute(text, *params):
 
 
 def tell(what):
-    """One row of what happened, committed at once."""
+    """Record an effect of the current job. It is committed immediately, unless a transaction is open."""
     ctx = current_job()
     execute(
         "insert into effect (job_id, lease_token, process_id, what) values (%s, %s, %s, %s)",
@@ -32,7 +32,7 @@ def tell(what):
 
 
 def wait_for_gate(name):
-    """Return when the test has opened the gate."""
+    """Wait until the test opens the gate."""
     deadline = time.monotonic() + LIMIT_SECONDS
     while not execute("select 1 from gate where name = %s", name):
         if time.monotonic() > deadline:
@@ -54,7 +54,7 @@ def gated(gate):
 
 @job("scenario.sleepy", retry=Constant(0))
 def sleepy(seconds):
-    """Needs no database while it works, as a handler that computes."""
+    """Sleep without using the database, like a CPU-bound handler."""
     tell("begun")
     time.sleep(seconds)
     tell("done")
@@ -88,7 +88,7 @@ def suicide():
 
 @job("scenario.crash_in_company", retry=Constant(0), max_attempts=1)
 def crash_in_company(jobs):
-    """Wait until so many jobs have begun, then kill the process."""
+    """Wait until ``jobs`` jobs have started, then kill the process."""
     tell("begun")
     while execute("select count(distinct job_id) from effect")[0][0] < jobs:
         time.sleep(0.02)
@@ -97,7 +97,7 @@ def crash_in_company(jobs):
 
 @job("scenario.wait_for_file", max_attempts=1)
 def wait_for_file(path):
-    """Needs no database after it has begun."""
+    """Wait for a file, without using the database after the start."""
     tell("begun")
     while not Path(path).exists():
         time.sleep(0.02)
@@ -114,7 +114,7 @@ def kill_the_first_time():
 
 @job("scenario.stepwise", retry=Constant(0))
 def stepwise(ctx, steps):
-    """Each step waits at its gate; the first attempt dies in the step whose gate is called so."""
+    """Run steps that each wait at a gate. If the gate ``die in N`` is open, kill the process once in step N."""
     results = []
     for number in range(steps):
         ctx.progress(number, steps, f"step {number}")
@@ -132,7 +132,7 @@ def stepwise(ctx, steps):
 
 @job("scenario.import_rows", retry=Constant(0))
 def import_rows(ctx, rows, dies_at):
-    """Writes each row together with the cursor; the first attempt dies in the middle of a transaction."""
+    """Write each row in one transaction with the cursor. The first attempt is killed inside a transaction."""
     for number in range(ctx.cursor or 0, rows):
         with transaction.atomic():
             tell(f"row {number}")
@@ -156,7 +156,7 @@ def hopeless(left):
 
 @job("scenario.mended")
 def mended(left):
-    """What failed before and works now."""
+    """A handler that has been fixed, for redriven jobs."""
 
 
 @job("scenario.disconnect_worker", max_attempts=1)

@@ -1,4 +1,4 @@
-"""A forked process that ticks once and kills itself after its n-th word to the server."""
+"""Run one scheduler tick in a forked process that kills itself after its nth statement."""
 
 import os
 import signal
@@ -16,11 +16,11 @@ _PATIENCE_SECONDS = 60
 
 
 class Doomed:
-    """Counts what is sent to the server, statements and commits, and ends the process at a chosen one.
+    """Counts the statements and commits sent to the server, and injects a fault after a chosen one.
 
     Args:
-        last: the number of the last word that is sent; the process dies once it is answered.
-        end: how the end comes.
+        last: The number of the statement or commit after whose response the fault happens.
+        end: The function that causes the fault.
     """
 
     def __init__(self, last: int, end: Callable[[], None]) -> None:
@@ -43,7 +43,7 @@ def kill_self() -> None:
 
 
 def tick_with(doomed: Doomed, batch: int = 1000) -> None:
-    """One tick on a connection of its own, each word counted."""
+    """Run one tick, counting each statement and commit."""
     connection = connections["default"]
     commit = connection._commit
 
@@ -60,14 +60,14 @@ def tick_with(doomed: Doomed, batch: int = 1000) -> None:
 
 
 def tick_and_die(last: int) -> bool:
-    """Whether a process that was to die after its ``last``-th word came to its end before that."""
+    """Run a tick in a process that dies after statement number ``last``. Return whether the tick finished first."""
     process = os.fork()
     if process == 0:  # pragma: no cover
         status = _FAILED
-        # a thread of the parent may have held a lock that nobody here lets go of
+        # A thread of the parent may have held a lock at the fork, which nothing here would release.
         signal.alarm(_PATIENCE_SECONDS)
         try:
-            # the parent's connections stay the parent's: they are kept, neither used nor closed
+            # The connection belongs to the parent. Keep a reference so that it is neither used nor closed.
             kept = [connections["default"].connection]
             connections["default"].connection = None
             connections["default"].in_atomic_block = False
@@ -84,6 +84,6 @@ def tick_and_die(last: int) -> bool:
 
 
 def wait_until_buried(rows: Rows) -> None:
-    """The server notices a death a moment later; until then the dead hold their locks."""
+    """Wait until the server has noticed the dead process and released its advisory locks."""
     held = "select 1 from pg_locks where locktype = 'advisory' and pid <> pg_backend_pid()"
     wait_until(lambda: not rows.one(held), "the server has noticed the death")

@@ -1,4 +1,4 @@
-"""Worker processes of a scenario, on the test database or on a server of their own."""
+"""Run ``manage.py`` processes for a scenario, on the test database or on a separate server."""
 
 import json
 import os
@@ -29,7 +29,7 @@ SHORT_LEASE = {"LEASE_SECONDS": 6}
 
 
 def database_of_this_run() -> dict[str, Any]:
-    """The database of this test run, as settings for another process."""
+    """Return the test database as a ``DATABASES`` entry for another process."""
     params = connections["default"].get_connection_params()
     return {
         "ENGINE": "django.db.backends.postgresql",
@@ -42,18 +42,18 @@ def database_of_this_run() -> dict[str, Any]:
 
 
 def _state_of(process_id: int) -> str:
-    """The letter of its state in /proc; it stands behind the name, which may hold anything."""
+    """Return the process's state letter from /proc. It follows the name, which can contain any character."""
     return Path(f"/proc/{process_id}/stat").read_text(encoding="utf-8").rpartition(")")[2].split()[0]
 
 
 class ManageProcess:
-    """A running ``manage.py``; what it prints is collected line by line.
+    """A running ``manage.py`` process whose output is collected line by line.
 
     Args:
-        arguments: of ``manage.py``.
-        settings: changes to the broker's settings.
-        database: its entry of ``DATABASES``.
-        more: further environment variables, such as another settings module.
+        arguments: The arguments of ``manage.py``.
+        settings: Overrides for the ``PGBROKER`` setting.
+        database: The ``DATABASES`` entry to use.
+        more: Additional environment variables, such as another settings module.
     """
 
     def __init__(
@@ -106,7 +106,7 @@ class ManageProcess:
         return text in self.output
 
     def wait_until_ready(self, workers: int = 1) -> "ManageProcess":
-        """Return when the worker, or so many under a supervisor, have registered themselves."""
+        """Wait until the worker, or this many workers under a supervisor, have registered."""
         wait_until(
             lambda: self.output.count("worker.started") >= workers or not self.lives, "the workers start", seconds=60
         )
@@ -117,7 +117,7 @@ class ManageProcess:
         self.process.send_signal(number)
 
     def freeze(self) -> None:
-        """Stop the process, between two turns: what it had sent is done, so it claims nothing from now on."""
+        """Stop the process between two poll cycles, so that no statement is in flight and it claims nothing more."""
         wait_until(self._is_frozen_at_rest, "it stops while its turns rest")
 
     def _is_frozen_at_rest(self) -> bool:
@@ -137,11 +137,11 @@ class ManageProcess:
 
     @property
     def has_closed_output(self) -> bool:
-        """Whether it and all processes that it started have ended."""
+        """Whether the process and all of its descendants have exited."""
         return not self._reader.is_alive()
 
     def wait(self, seconds: float = 60) -> int:
-        """Wait for the end and return the exit status."""
+        """Wait for the process to exit, and return its exit status."""
         status = self.process.wait(seconds)
         self._reader.join(5)
         return status

@@ -1,4 +1,4 @@
-"""Settings of the processes that a scenario starts: its database and the broker's settings come by the environment."""
+"""Settings for scenario processes. The database and the ``PGBROKER`` setting come from environment variables."""
 
 import json
 import os

@@ -1,4 +1,4 @@
-"""Worker processes around one breaker: a worker that dies with the job on trial leaves nothing stuck."""
+"""A circuit breaker doesn't get stuck when a worker dies while running its probe job."""
 
 import pytest
 
@@ -16,9 +16,7 @@ def count_moves(origin, target):
     return BreakerChange.objects.filter(from_state=origin, to_state=target).count()
 
 
-def test_a_worker_that_is_killed_with_the_job_on_trial_opens_the_breaker_again_and_the_next_trial_closes_it(
-    start, story, executor_jobs
-):
+def test_breaker_reopens_when_its_probe_is_killed_and_the_next_probe_closes_it(start, story, executor_jobs):
     options = ("--concurrency", "2", "--settings", "tests.scenarios.executor_settings")
     workers = [start(*options, settings=SHORT_LEASE) for _ in range(2)]
     handles = [story.enqueue(executor_jobs.guarded) for _ in range(6)]

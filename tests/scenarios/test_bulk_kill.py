@@ -1,4 +1,4 @@
-"""A bulk verb whose worker is killed again and again is carried out once on each job, audited once."""
+"""A bulk action whose worker is killed repeatedly is applied and audited once per job."""
 
 from collections import Counter
 
@@ -18,10 +18,10 @@ COUNT = 4_000
 KILLS = 3
 
 
-def test_each_dead_letter_is_redriven_once_although_it_dies_again_and_the_worker_is_killed(start, rows):
+def test_each_dead_letter_is_redriven_once_despite_worker_kills(start, rows):
     add_dead_letters(rows, COUNT, queue="mail", job_type="scenario.hopeless")
     rows.run("update pgbroker.archived_job set max_attempts = 1, attempt = 1")
-    # those that are redriven die again at once, beside the verb that goes on
+    # This worker makes the redriven jobs fail again while the bulk action is still running.
     start("--queues", "mail", "--concurrency", "2", wait=False)
     report = redrive_jobs(JobFilter(queue="mail"), per_second=400, actor="ada")
     bulk = JobHandle(report.background_job_id)

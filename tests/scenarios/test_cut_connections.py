@@ -1,4 +1,4 @@
-"""Connections of a worker that are cut while it works (B043, B046, B050, B060)."""
+"""A worker's connections are terminated while it runs (B043, B046, B050, B060)."""
 
 import os
 import signal
@@ -31,7 +31,7 @@ def cut(rows, role):
     assert rows.one("select pg_terminate_backend(%s::int, 30000)", backend(rows, role))
 
 
-def test_each_of_its_connections_is_cut_in_turn_and_nothing_is_lost_or_done_twice(start, story, rows):
+def test_cutting_each_connection_in_turn_loses_and_repeats_no_job(start, story, rows):
     worker = start("--concurrency", "2", settings={"POLL_MAX_SECONDS": 3600})
     long = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun"), "a long job runs")
@@ -56,7 +56,7 @@ def test_each_of_its_connections_is_cut_in_turn_and_nothing_is_lost_or_done_twic
 
 
 @pytest.mark.extended
-def test_all_connections_are_cut_at_once_and_the_idle_worker_takes_the_next_job(start, story, rows):
+def test_idle_worker_recovers_after_all_connections_are_cut(start, story, rows):
     worker = start("--concurrency", "1")
     first = story.enqueue(jobs.quick)
     wait_until(lambda: first.status() is JobState.COMPLETED, "it works")
@@ -78,7 +78,7 @@ def cpu_seconds(pid):
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
 
 
-def test_where_nobody_can_listen_polling_goes_on_without_a_busy_loop_until_it_can_again(story, rows):
+def test_worker_polls_without_a_busy_loop_until_it_can_listen_again(story, rows):
     rows.run("create role pgbroker_scenario login in role current_user")
     worker = ManageProcess(
         ("pgbroker_worker", "--concurrency", "1", "--no-maintenance"),

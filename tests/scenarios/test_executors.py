@@ -1,4 +1,4 @@
-"""Whole workers with threads, an event loop and child processes: deaths, time-outs, cancels and the drain."""
+"""Real workers with thread, async and process executors: crashes, timeouts, cancellation and draining."""
 
 import os
 import signal
@@ -13,7 +13,7 @@ from tests.scenarios import jobs
 
 pytestmark = pytest.mark.slow
 
-#: A queue for each kind; what is async runs on the loop in the first.
+#: One queue per executor. Async handlers run on the event loop in the queue that sets no executor.
 QUEUES = {"threads": {"executor": "thread"}, "loop": {}, "children": {"executor": "process"}}
 SETTINGS = {"QUEUES": QUEUES, "DEFAULT_QUEUE": "loop", "STOP_GRACE_SECONDS": 2}
 
@@ -32,7 +32,7 @@ def start_worker(start, settings):
 
 
 def children_of(worker):
-    """The process ids of its child processes."""
+    """Return the IDs of the worker's child processes."""
     tasks = Path(f"/proc/{worker.pid}/task").iterdir()
     return sorted({int(pid) for task in tasks for pid in (task / "children").read_text().split()})
 
@@ -50,9 +50,7 @@ def outcomes(handle):
 
 
 @pytest.mark.extended
-def test_a_child_that_is_killed_costs_the_job_in_it_an_attempt_and_a_hundred_others_nothing(
-    start_worker, story, executor_jobs
-):
+def test_killed_child_costs_only_its_own_job_an_attempt(start_worker, story, executor_jobs):
     worker = start_worker("children", "--child-processes", "2")
     on_children = {"queue": "children"}
     before = [story.enqueue(jobs.quick.using(**on_children)) for _ in range(50)]
@@ -74,7 +72,7 @@ def test_a_child_that_is_killed_costs_the_job_in_it_an_attempt_and_a_hundred_oth
 
 
 @pytest.mark.extended
-def test_a_child_that_is_killed_from_outside_is_replaced_while_the_job_runs_again(start_worker, story):
+def test_externally_killed_child_is_replaced_and_its_job_runs_again(start_worker, story):
     worker = start_worker("children", "--child-processes", "1")
     handle = story.enqueue(jobs.gated.using(queue="children"), gate="open")
     wait_until(lambda: story.count("begun") == 1, "it runs")
@@ -88,7 +86,7 @@ def test_a_child_that_is_killed_from_outside_is_replaced_while_the_job_runs_agai
     assert children_of(worker) != [child]
 
 
-def test_a_worker_that_is_killed_leaves_no_child_behind_not_even_a_busy_one(start_worker, story, executor_jobs):
+def test_killed_worker_leaves_no_child_processes(start_worker, story, executor_jobs):
     worker = start_worker("children", "--child-processes", "2")
     story.enqueue(executor_jobs.busy.using(queue="children"), how="python")
     wait_until(lambda: story.count("begun") == 1, "it runs")
@@ -119,7 +117,7 @@ def test_a_drain_reaches_the_handlers_of_every_executor(start_worker, story, que
 
 @pytest.mark.extended
 @pytest.mark.parametrize("queue", ["children", "loop"])
-def test_a_drain_that_is_over_hands_back_what_still_runs(start_worker, story, queue, executor_jobs):
+def test_drain_timeout_releases_running_jobs(start_worker, story, queue, executor_jobs):
     worker = start_worker(queue, DRAIN_SECONDS=0.5)
     job = executor_jobs.busy if queue == "children" else executor_jobs.busy_async
     handle = story.enqueue(job.using(queue=queue), how="sleep" if queue == "children" else "await")
@@ -133,7 +131,7 @@ def test_a_drain_that_is_over_hands_back_what_still_runs(start_worker, story, qu
     wait_until(lambda: not any(map(lives, children)), "no child is left")
 
 
-#: The one that holds up the loop comes last.
+#: The case that blocks the event loop comes last.
 WAYS = [
     ("threads", "busy", "sql"), ("threads", "busy", "python"),
     ("children", "busy", "sleep"), ("children", "busy", "python"), ("children", "busy", "sql"),
@@ -145,7 +143,7 @@ WAYS = [
 
 @pytest.mark.extended
 @pytest.mark.parametrize("stop", ["timed out", "cancelled"])
-def test_whatever_a_handler_is_busy_with_it_ends_within_the_grace_and_the_worker_goes_on(
+def test_busy_handlers_stop_on_timeout_or_cancel_and_the_worker_continues(
     start_worker, story, rows, stop, executor_jobs
 ):
     worker = start_worker("threads,loop,children", "--child-processes", "4", "--concurrency", "24")
@@ -178,7 +176,7 @@ def test_whatever_a_handler_is_busy_with_it_ends_within_the_grace_and_the_worker
 
 @pytest.mark.extended
 @pytest.mark.parametrize("ends", ["returns", "raises"])
-def test_a_fork_that_comes_back_from_its_handler_ends_and_records_nothing(start_worker, story, ends, executor_jobs):
+def test_fork_that_returns_from_the_handler_exits_and_records_nothing(start_worker, story, ends, executor_jobs):
     worker = start_worker("loop,threads,children", "--concurrency", "1", "--child-processes", "1")
     forking = [
         story.enqueue(executor_jobs.come_back.using(queue="threads"), ends=ends),

@@ -1,4 +1,4 @@
-"""Probes over HTTP while a worker starts, works and drains; with several processes, and with a port that is taken."""
+"""HTTP health probes during startup, work and drain, with several processes, and with a port that is in use."""
 
 import json
 import os
@@ -18,7 +18,7 @@ pytestmark = pytest.mark.slow
 
 
 def ask(port, path):
-    """The status and the body."""
+    """Return the status and the JSON body of a GET request."""
     connection = HTTPConnection("127.0.0.1", port, timeout=60)
     try:
         connection.request("GET", path)
@@ -33,7 +33,7 @@ def ports_of(worker):
 
 
 def free_pair_of_ports():
-    """The first of two in a row, below those that the kernel gives to whoever connects or asks for any port."""
+    """Return the first of two consecutive free ports below the kernel's ephemeral range."""
     for port in range(20_000 + 2 * (os.getpid() % 5_000), 32_000, 2):
         with (
             suppress(OSError),
@@ -44,7 +44,7 @@ def free_pair_of_ports():
     raise AssertionError("no two ports in a row are free")
 
 
-def test_probes_are_answered_from_the_start_to_the_end_of_the_drain(start, story):
+def test_probes_respond_from_startup_until_the_drain_ends(start, story):
     handle = story.enqueue(jobs.gated, gate="open")
     worker = start("--concurrency", "1", "--health-port", "0")
     wait_until(lambda: ports_of(worker), "it prints its port")
@@ -67,7 +67,7 @@ def test_probes_are_answered_from_the_start_to_the_end_of_the_drain(start, story
 
 @pytest.mark.extended(except_ids=["1"])
 @pytest.mark.parametrize("processes", [1, 2])
-def test_a_port_that_is_taken_is_told_at_the_start(start, processes):
+def test_port_in_use_is_an_error_at_startup(start, processes):
     with socket.create_server(("127.0.0.1", 0)) as server:
         port = server.getsockname()[1]
         arguments = [] if processes == 1 else ["--processes", "2"]
@@ -80,7 +80,7 @@ def test_a_port_that_is_taken_is_told_at_the_start(start, processes):
 
 
 @pytest.mark.extended
-def test_each_of_several_processes_has_a_port_of_its_own(start):
+def test_each_process_has_its_own_port(start):
     first = free_pair_of_ports()
     supervisor = start("--processes", "2", "--health-port", str(first), wait=False).wait_until_ready(2)
     wait_until(lambda: sorted(ports_of(supervisor)) == [first, first + 1], "both say where")

@@ -22,9 +22,9 @@ def outcomes(handle):
 
 @pytest.fixture(params=["processes", "supervisor"])
 def start_three(start, request):
-    """Starts three workers with one slot each, by three commands or by one.
+    """Return a function that starts three workers with one slot each, separately or under one supervisor.
 
-    Returns a function that counts the commands still running.
+    That function returns another, which counts the commands that are still running.
     """
 
     def start_three():
@@ -42,8 +42,8 @@ def start_three(start, request):
 
 
 @pytest.mark.extended(except_ids=["processes"])
-def test_the_jobs_of_killed_workers_complete_elsewhere_within_lease_and_sweep(start_three, story, rows):
-    """One of them leaves its presence row behind, of the other even that is gone."""
+def test_jobs_of_killed_workers_complete_elsewhere_after_their_leases_expire(start_three, story, rows):
+    """One killed worker leaves its row behind, and the other's row is deleted."""
     count_living = start_three()
     handles = [story.enqueue(jobs.kill_the_first_time) for _ in range(2)]
     wait_until(lambda: story.count("begun") >= 2, "two workers run them and die")
@@ -62,7 +62,7 @@ def test_the_jobs_of_killed_workers_complete_elsewhere_within_lease_and_sweep(st
 
 
 @pytest.mark.extended
-def test_the_verdict_of_a_zombie_is_refused_and_the_zombie_lives_on(start, story, rows):
+def test_outcome_from_a_frozen_worker_is_rejected_and_the_worker_continues(start, story, rows):
     zombie = start("--concurrency", "1", "--no-maintenance", settings=SHORT_LEASE, wait=False)
     other = start("--concurrency", "1", wait=False)
     zombie.wait_until_ready()
@@ -89,7 +89,7 @@ def test_the_verdict_of_a_zombie_is_refused_and_the_zombie_lives_on(start, story
 
 
 @pytest.mark.extended
-def test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead(start, story, rows, gateway):
+def test_job_that_kills_its_worker_is_dead_after_max_attempts(start, story, rows, gateway):
     handle = story.enqueue(jobs.suicide)
     for attempt in (1, 2, 3):
         worker = start("--concurrency", "1", wait=False)
@@ -106,7 +106,7 @@ def test_a_job_that_kills_its_process_runs_max_attempts_times_and_is_then_dead(s
     assert beside.status() is JobState.COMPLETED, "other jobs keep flowing"
 
 
-def test_jobs_that_crash_their_worker_become_dead_letters_and_their_neighbours_do_not(start, story, rows, gateway):
+def test_only_the_jobs_that_crash_their_worker_become_dead_letters(start, story, rows, gateway):
     crashing = [story.enqueue(jobs.crash_in_company, jobs=3) for _ in range(2)]
     healthy = story.enqueue(jobs.gated.using(max_attempts=1), gate="open")
     statuses = []
@@ -123,9 +123,7 @@ def test_jobs_that_crash_their_worker_become_dead_letters_and_their_neighbours_d
 
 
 @pytest.mark.drill
-def test_under_a_supervisor_such_a_job_is_dead_after_max_attempts_and_the_processes_are_as_many_as_before(
-    start, story, rows
-):
+def test_supervisor_replaces_each_killed_process_until_the_job_is_dead(start, story, rows):
     supervisor = start("--concurrency", "1", "--processes", "3", settings=SHORT_LEASE, wait=False).wait_until_ready(3)
     handle = story.enqueue(jobs.suicide)
 

@@ -1,4 +1,4 @@
-"""A scheduler that dies between any two words to the server: the next one makes each occurrence once."""
+"""If a scheduler dies between any two statements, the next one creates each occurrence exactly once."""
 
 from datetime import timedelta
 from itertools import count
@@ -27,7 +27,7 @@ MICROSECOND = timedelta(microseconds=1)
 
 @pytest.fixture
 def due(schedules):
-    """Five plain ones, one that missed something and one of a new queue; two run groups; one that waits in line."""
+    """Eight due schedules: five plain ones (one missed runs, one has a new queue), two run groups, one queue_behind."""
     schedules.set_clock(NOON)
     words = [
         {"cron": "* * * * *"},
@@ -43,7 +43,7 @@ def due(schedules):
 
 
 def check(schedules, due, *, occurrences=(NOON,)):
-    """Everything once, with all that belongs to it, and each schedule at its next instant."""
+    """Check that each occurrence was created once and completely, and that each schedule has advanced."""
     rows = schedules.rows
     for schedule in due:
         made = schedules.made(schedule)
@@ -53,7 +53,7 @@ def check(schedules, due, *, occurrences=(NOON,)):
     assert all((run.job_id is None) != (run.run_group_id is None) for run in made)
     jobs = {run.job_id for run in made if run.job_id}
     groups = {run.run_group_id for run in made if run.run_group_id}
-    # no job and no group that belongs to no occurrence, and none that lacks a part
+    # Every job and group belongs to an occurrence and is complete.
     assert rows.one("select count(*) from pgbroker.run_group") == len(groups)
     assert rows.one("select count(*) from pgbroker.job") == len(jobs) + 3 * len(groups)
     assert rows.one("select count(*) from pgbroker.job_payload") == len(jobs) + 3 * len(groups)
@@ -68,7 +68,7 @@ def check(schedules, due, *, occurrences=(NOON,)):
 
 
 def forget(schedules, due):
-    """As it was before anything was made."""
+    """Reset the database to its state before the first tick."""
     for table in (
         "schedule_run", "job_dependency", "job_name", "group_delta", "group_member", "job_payload", "job", "run_group",
     ):  # fmt: skip
@@ -88,7 +88,7 @@ def forget(schedules, due):
 
 
 @pytest.mark.extended
-def test_killed_after_any_word_to_the_server_a_scheduler_leaves_each_occurrence_to_be_made_once(schedules, due):
+def test_kill_after_any_statement_creates_each_occurrence_once(schedules, due):
     lasts = []
     for last in count(1):
         forget(schedules, due)
@@ -100,13 +100,13 @@ def test_killed_after_any_word_to_the_server_a_scheduler_leaves_each_occurrence_
         if is_complete:
             break
         assert last < EVERY_WORD
-    # it did die before anything, after the plain ones, the one with a new queue, between the groups, and after all
+    # It died before anything, after the plain schedules, after the new queue, between the groups, and at the end.
     assert sorted(set(lasts)) == [0, 6, 7, 8, 9, 10], lasts
     assert last > 25
 
 
 @pytest.mark.extended
-def test_a_connection_that_is_cut_after_any_word_loses_and_doubles_nothing(schedules, due):
+def test_connection_cut_after_any_statement_loses_and_duplicates_nothing(schedules, due):
     for last in count(1):
         forget(schedules, due)
         schedules.rows.run("update pgbroker.schedule set failures = 0, failed_count = 0, failure = null")
@@ -122,7 +122,7 @@ def test_a_connection_that_is_cut_after_any_word_loses_and_doubles_nothing(sched
         except (DatabaseError, psycopg.Error) as error:
             assert is_cut, error  # noqa: PT017 - only what was cut may fail
         connection.close()
-        # what was cut may have been noted as a failure, and is looked at again in five seconds
+        # The cut may have been recorded as a failure, which is retried after five seconds.
         schedules.set_clock(NOON + timedelta(seconds=6))
         schedules.tick_until_done()
         schedules.rows.run("update pgbroker.schedule set failed_count = 0")
@@ -134,8 +134,8 @@ def test_a_connection_that_is_cut_after_any_word_loses_and_doubles_nothing(sched
     assert last > 25
 
 
-def test_three_schedulers_that_are_killed_at_random_make_every_minute_once(schedules, due):
-    """B027, with run groups: the words after which they die come round in another rhythm than the minutes."""
+def test_repeatedly_killed_schedulers_create_each_minute_once(schedules, due):
+    """B027 with run groups. The schedulers die at different statements each minute."""
     for minute in range(12):
         schedules.set_clock(NOON + minute * MINUTE)
         for number in range(3):

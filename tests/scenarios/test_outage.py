@@ -1,4 +1,4 @@
-"""The server goes away and comes back under two workers (B051). It is a server of their own."""
+"""A private PostgreSQL server stops and restarts while workers are connected (B051)."""
 
 import signal
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from tests.shell.clones import Clone
 
 pytestmark = pytest.mark.slow
 
-#: Enqueues one job and tells its id.
+#: Enqueues one job and prints its ID.
 ENQUEUE = "from django_pgbroker import enqueue; print('job', enqueue('scenario.hopeless', {'left': 0}).id)"
 
 
@@ -43,7 +43,7 @@ def ask(server, text):
 
 
 @pytest.mark.extended
-def test_workers_outlive_an_outage_answer_signals_in_it_and_then_take_the_next_job(server):
+def test_workers_survive_an_outage_and_handle_signals_during_it(server):
     database = database_of(server)
     leaver, stayer = (ManageProcess(("pgbroker_worker", "--concurrency", "2"), {}, database) for _ in range(2))
     try:
@@ -75,7 +75,7 @@ def test_workers_outlive_an_outage_answer_signals_in_it_and_then_take_the_next_j
 
 
 @pytest.mark.extended
-def test_a_database_that_is_not_migrated_is_an_error_that_says_so(server):
+def test_unmigrated_database_is_an_error_that_suggests_migrate(server):
     ask(server, "create database unmigrated")
     database = {**database_of(server), "NAME": "unmigrated"}
     worker = ManageProcess(("pgbroker_worker",), {}, database)

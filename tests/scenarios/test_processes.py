@@ -1,4 +1,4 @@
-"""Several worker processes under one command: killed ones, a killed supervisor, signals, orders."""
+"""Worker processes under a supervisor: killed workers, a killed supervisor, signals and control commands."""
 
 import os
 import re
@@ -19,7 +19,7 @@ SECONDS = 60
 
 @pytest.fixture
 def supervise(start):
-    """Starts a supervisor and waits until all its workers are ready."""
+    """Return a function that starts a supervisor and waits until all its workers are ready."""
 
     def supervise(processes, *arguments, settings=None):
         process = start("--processes", str(processes), *arguments, settings=settings, wait=False)
@@ -29,7 +29,7 @@ def supervise(start):
 
 
 def workers():
-    """The worker processes that have not ended, the oldest first."""
+    """Return the workers that have not stopped, oldest first."""
     return list(Worker.objects.filter(stopped_at=None).order_by("id"))
 
 
@@ -38,12 +38,12 @@ def stop_reasons():
 
 
 @pytest.mark.extended
-def test_a_killed_process_is_started_again_and_every_job_is_done(supervise, story):
+def test_killed_process_is_restarted_and_every_job_completes(supervise, story):
     supervisor = supervise(3, "--concurrency", "2", settings=SHORT_LEASE)
     handles = [story.enqueue(jobs.sleepy, seconds=0.05) for _ in range(100)]
     victim = workers()[-1]
     wait_until(lambda: story.count("done") > 20, "they work", seconds=SECONDS)
-    # as many as there are slots: the victim holds one when it dies, however soon the others are done
+    # One job per slot, so that the victim holds one when it dies, however fast the others are.
     gated = [story.enqueue(jobs.gated, gate="open") for _ in range(6)]
     handles += gated
     held = Job.objects.filter(worker_id=victim.pk, pk__in=[handle.id for handle in gated])
@@ -79,7 +79,7 @@ def test_sigterm_drains_all_processes_under_load(supervise, story):
 
 
 @pytest.mark.extended
-def test_a_service_manager_that_signals_all_processes_at_once_aborts_nothing(supervise, story):
+def test_sigterm_to_all_processes_at_once_drains_without_aborting(supervise, story):
     supervisor = supervise(2, "--concurrency", "1")
     handles = [story.enqueue(jobs.gated, gate="open") for _ in range(2)]
     wait_until(lambda: story.count("begun") == 2, "both run", seconds=SECONDS)
@@ -97,7 +97,7 @@ def test_a_service_manager_that_signals_all_processes_at_once_aborts_nothing(sup
 
 
 @pytest.mark.extended
-def test_ctrl_c_twice_hands_everything_back_at_once(supervise, story):
+def test_second_ctrl_c_releases_all_jobs_immediately(supervise, story):
     supervisor = supervise(2, "--concurrency", "1")
     handles = [story.enqueue(jobs.stubborn) for _ in range(2)]
     wait_until(lambda: story.count("begun") == 2, "both run", seconds=SECONDS)
@@ -112,7 +112,7 @@ def test_ctrl_c_twice_hands_everything_back_at_once(supervise, story):
 
 
 @pytest.mark.extended
-def test_processes_whose_supervisor_was_killed_drain_and_are_gone(supervise, story):
+def test_workers_drain_and_exit_when_their_supervisor_is_killed(supervise, story):
     supervisor = supervise(2, "--concurrency", "1")
     handle = story.enqueue(jobs.gated, gate="open")
     wait_until(lambda: story.count("begun") == 1, "it runs", seconds=SECONDS)
@@ -129,7 +129,7 @@ def test_processes_whose_supervisor_was_killed_drain_and_are_gone(supervise, sto
 
 
 @pytest.mark.extended
-def test_a_process_that_is_ordered_away_stays_away_and_without_any_the_supervisor_ends(supervise, story, rows):
+def test_worker_stopped_by_a_control_command_is_not_restarted(supervise, story, rows):
     supervisor = supervise(2)
     first, second = workers()
     rows.run("update pgbroker.worker set drain_requested_at = now() where id = %s", first.pk)
@@ -146,7 +146,7 @@ def test_a_process_that_is_ordered_away_stays_away_and_without_any_the_superviso
 
 
 @pytest.mark.extended
-def test_a_process_that_somebody_drains_by_a_signal_is_followed_by_another(supervise, story):
+def test_worker_drained_by_a_signal_is_restarted(supervise, story):
     supervisor = supervise(1)
     os.kill(workers()[0].process_id, signal.SIGTERM)
     supervisor.wait_until_ready(2)
@@ -166,13 +166,13 @@ def test_until_empty_ends_when_every_process_has_nothing_left(start, story):
 
 
 @pytest.mark.extended
-def test_only_the_first_two_processes_run_the_duties(supervise, rows):
-    """A standby, should the first be killed, and no more connections than that."""
+def test_only_the_first_two_processes_run_maintenance(supervise, rows):
+    """The second is a standby in case the first is killed. More would only use up connections."""
     supervise(3)
     connections = """
         select count(*) from pg_stat_activity where datname = current_database() and application_name like %s
     """
-    # each process starts its duties before it listens
+    # Each process starts maintenance before it starts listening.
     wait_until(lambda: rows.one(connections, "pgbroker listener%") == 3, "all of them are there")
     wait_until(lambda: rows.one(connections, "pgbroker maintenance%") >= 2, "the duties are there")
     assert rows.one(connections, "pgbroker maintenance%") == 2

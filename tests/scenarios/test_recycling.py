@@ -1,4 +1,4 @@
-"""Workers that make room for a fresh process: after so many jobs, for their memory, for handlers that hang."""
+"""Workers exit to be replaced after a number of jobs, at a memory limit, or when too many handlers hang."""
 
 import re
 import signal
@@ -16,7 +16,7 @@ pytestmark = pytest.mark.slow
 SECONDS = 60
 
 
-def test_a_worker_ends_after_its_jobs_and_says_so_by_its_status(start, story):
+def test_worker_exits_with_the_recycled_status_after_max_jobs(start, story):
     handles = [story.enqueue(jobs.quick) for _ in range(8)]
     worker = start("--concurrency", "2", "--max-jobs", "3", wait=False)
     assert worker.wait() == RECYCLED
@@ -28,7 +28,7 @@ def test_a_worker_ends_after_its_jobs_and_says_so_by_its_status(start, story):
 
 
 @pytest.mark.extended
-def test_what_still_runs_beside_the_last_job_is_waited_for(start, story):
+def test_recycling_waits_for_running_jobs(start, story):
     first = story.enqueue(jobs.gated, gate="open")
     worker = start("--concurrency", "2", "--max-jobs", "2", settings={"DRAIN_SECONDS": 0.2})
     wait_until(lambda: story.count("begun"), "it runs")
@@ -64,7 +64,7 @@ def test_until_empty_ends_although_processes_are_recycled(start, story):
 
 
 @pytest.mark.extended
-def test_too_much_memory_is_looked_at_after_a_job(start, story):
+def test_memory_limit_is_checked_after_a_job(start, story):
     worker = start("--max-memory", "1")
     assert worker.lives
     handle = story.enqueue(jobs.quick)

@@ -1,4 +1,4 @@
-"""Very many dead letters are redriven at a pace while workers run them, in memory that does not grow with them."""
+"""A rate-limited redrive of very many dead letters uses constant memory while workers run them."""
 
 from pathlib import Path
 
@@ -12,12 +12,12 @@ from django_pgbroker.operations.job_verbs import redrive_jobs
 from tests.maintenance.waiting import wait_until
 from tests.operations.verbs.crowd import add_dead_letters
 
-#: What the memory of a worker may grow by between a tenth of the work and its end.
+#: How much a worker's memory may grow between 10% and 100% of the work.
 MOST_GROWTH_MB = 24
 
 
 def resident_mb(pid):
-    """The memory of a process."""
+    """Return the resident memory of a process in megabytes."""
     status = Path(f"/proc/{pid}/status").read_text()
     return int(status.split("VmRSS:")[1].split()[0]) / 1024
 
@@ -26,7 +26,7 @@ def resident_mb(pid):
     ("count", "per_second"),
     [pytest.param(20_000, 5_000, marks=pytest.mark.extended), pytest.param(1_000_000, 10_000, marks=pytest.mark.drill)],
 )
-def test_many_dead_letters_are_redriven_at_a_pace_with_flat_memory(start, rows, count, per_second):
+def test_large_redrive_keeps_its_rate_limit_with_flat_memory(start, rows, count, per_second):
     for _ in range(count // 10_000):  # One large insert can exceed the statement timeout.
         add_dead_letters(rows, 10_000, queue="mail", job_type="scenario.mended")
     report = redrive_jobs(JobFilter(queue="mail"), per_second=per_second, actor="ada", reason="mended")

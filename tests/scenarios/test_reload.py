@@ -43,7 +43,7 @@ class Project:
         path.parent.mkdir(exist_ok=True)
         before = path.stat().st_mtime if path.exists() else 0
         path.write_text(textwrap.dedent(text))
-        # the reloader goes by the time of the last change, which two edits must not share
+        # The reloader compares modification times, so two edits must not share one.
         os.utime(path, (before + 5, before + 5) if before else None)
 
     def write_jobs(self, body):
@@ -71,7 +71,7 @@ class Project:
         return self.worker
 
     def wait_for_worker(self, number):
-        """Until so many workers have been started, one after the other."""
+        """Wait until this many workers have been started in total."""
         wait_until(
             lambda: self.worker.output.count("worker.started") >= number or not self.worker.lives, "it starts", SECONDS
         )
@@ -90,11 +90,11 @@ def project(tmp_path, story):
 
 @pytest.fixture
 def run_word(declare):
-    """Enqueues the job of the project and returns what its handler says."""
+    """Return a function that enqueues the project's job and returns its result."""
 
     @declare("reloaded.word")
     def word():
-        """The handler is in the folder."""
+        """A stub. The real handler is in the project folder."""
 
     def run_word():
         handle = word.enqueue()
@@ -105,7 +105,7 @@ def run_word(declare):
 
 
 @pytest.mark.extended
-def test_edited_code_runs_after_a_moment_and_broken_code_is_waited_out(project, run_word):
+def test_edits_restart_the_worker_and_a_syntax_error_keeps_the_old_one(project, run_word):
     worker = project.start()
     project.wait_for_worker(1)
     assert run_word() == "first"
@@ -129,7 +129,7 @@ def test_edited_code_runs_after_a_moment_and_broken_code_is_waited_out(project, 
 
 
 @pytest.mark.extended
-def test_what_runs_may_finish_before_the_restart(project, story):
+def test_running_job_finishes_before_the_restart(project, story):
     worker = project.start()
     project.wait_for_worker(1)
     handle = story.enqueue(jobs.gated, gate="open")
@@ -142,7 +142,7 @@ def test_what_runs_may_finish_before_the_restart(project, story):
     assert story.count("begun") == 1
 
 
-def test_it_watches_one_worker_only(project):
+def test_reload_cannot_be_combined_with_processes(project):
     worker = project.start("--processes", "2")
     assert worker.wait(SECONDS) == 1
     assert "--processes" in worker.output

@@ -18,7 +18,7 @@ STEPS = 2 * DEPLOYS
 
 @pytest.mark.extended
 def test_a_job_of_many_steps_survives_deploys_and_runs_each_step_once(start, story):
-    """Rolling: the next worker is there before the old one is told to go, always in the middle of a step."""
+    """In each rolling deploy, the new worker starts before the old one receives SIGTERM in the middle of a step."""
     handle = story.enqueue(jobs.stepwise, steps=STEPS)
     worker, pids = start("--concurrency", "1"), []
     for deploy in range(DEPLOYS):
@@ -46,7 +46,7 @@ def test_a_job_of_many_steps_survives_deploys_and_runs_each_step_once(start, sto
 
 
 @pytest.mark.extended
-def test_a_worker_that_is_killed_in_a_step_has_only_this_step_done_again(start, story):
+def test_kill_during_a_step_repeats_only_that_step(start, story):
     for number in range(4):
         story.open(f"step {number}")
     story.open("die in 2")
@@ -62,7 +62,7 @@ def test_a_worker_that_is_killed_in_a_step_has_only_this_step_done_again(start, 
 
 
 @pytest.mark.extended
-def test_rows_that_are_written_with_the_cursor_are_there_exactly_once(start, story):
+def test_rows_written_with_the_cursor_are_stored_exactly_once(start, story):
     handle = story.enqueue(jobs.import_rows, rows=12, dies_at=7)
     first = start("--concurrency", "1", settings=SHORT_LEASE, wait=False)
     wait_until(lambda: not first.lives, "it dies in the middle of a row", seconds=60)
@@ -72,8 +72,8 @@ def test_rows_that_are_written_with_the_cursor_are_there_exactly_once(start, sto
     assert [story.count(f"row {number}") for number in range(12)] == [1] * 12
 
 
-def test_a_frozen_worker_that_comes_back_stores_nothing_of_what_others_have_taken_over(start, story):
-    """Its step ends after another worker has begun the same one."""
+def test_resumed_frozen_worker_cannot_overwrite_steps_or_progress(start, story):
+    """The frozen worker's step finishes after another worker has started the same step."""
     handle = story.enqueue(jobs.stepwise, steps=2)
     frozen = start("--concurrency", "1", settings=SHORT_LEASE)
     wait_until(lambda: story.count("begun 0"), "it is in the first step")

@@ -1,4 +1,4 @@
-"""``pgbroker_run`` as a person at a terminal uses it: with a debugger."""
+"""``pgbroker_run`` with an interactive debugger."""
 
 import json
 import os
@@ -17,7 +17,7 @@ SECONDS = 60
 
 
 def run(job_id, keys):
-    """Run the command with these lines typed, and return its exit status and what it printed."""
+    """Run the command with this text on stdin, and return its exit status and output."""
     environment = {key: value for key, value in os.environ.items() if key not in ("DATABASE_URL", "PYTHONBREAKPOINT")}
     done = subprocess.run(
         [sys.executable, "manage.py", "pgbroker_run", str(job_id)],
@@ -39,7 +39,7 @@ def run(job_id, keys):
 
 
 @pytest.mark.extended
-def test_a_breakpoint_stops_in_the_handler_and_goes_on_for_longer_than_the_lease_and_the_time_out(story):
+def test_debugger_can_pause_for_longer_than_the_lease_and_the_timeout(story):
     handle = story.enqueue(jobs.debugged)
     pause = SHORT_LEASE["LEASE_SECONDS"] + 1
     status, said = run(handle.id, f"import time; time.sleep({pause})\nprint('word is', word)\ncontinue\n")

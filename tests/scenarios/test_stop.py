@@ -1,4 +1,4 @@
-"""Workers that are asked to stop: what runs, what has not begun, and what does not end (drain on deploy)."""
+"""Graceful shutdown: running jobs, prefetched jobs, and handlers that outlast the drain."""
 
 import signal
 
@@ -15,7 +15,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.oldest]
 
 @pytest.mark.extended(except_ids=["15"])
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_the_first_signal_lets_what_runs_finish_and_hands_back_what_has_not_begun(start, story, rows, number):
+def test_first_signal_finishes_running_jobs_and_releases_prefetched_ones(start, story, rows, number):
     with transaction.atomic():
         for _ in range(150):
             story.enqueue(jobs.quick)
@@ -40,7 +40,7 @@ def test_the_first_signal_lets_what_runs_finish_and_hands_back_what_has_not_begu
 
 @pytest.mark.extended(except_ids=["sync"])
 @pytest.mark.parametrize("handler", [jobs.stubborn, jobs.stubborn_async], ids=["sync", "async"])
-def test_handlers_that_do_not_end_in_time_are_interrupted_uncounted_and_hold_nothing_up(start, story, handler):
+def test_handlers_that_outlast_the_drain_are_interrupted_without_using_an_attempt(start, story, handler):
     handles = [story.enqueue(handler) for _ in range(4)]
     worker = start("--concurrency", "4", settings={"DRAIN_SECONDS": 0.3})
     wait_until(lambda: story.count("begun") == 4, "all run")
@@ -53,7 +53,7 @@ def test_handlers_that_do_not_end_in_time_are_interrupted_uncounted_and_hold_not
     assert set(Execution.objects.values_list("outcome", flat=True)) == {Outcome.INTERRUPTED}
 
 
-def test_a_second_signal_hands_everything_back_at_once_and_says_so_by_its_status(start, story):
+def test_second_signal_releases_all_jobs_and_exits_with_status_1(start, story):
     handles = [story.enqueue(jobs.stubborn) for _ in range(2)]
     worker = start("--concurrency", "2", settings={"DRAIN_SECONDS": 3600})
     wait_until(lambda: story.count("begun") == 2, "both run")

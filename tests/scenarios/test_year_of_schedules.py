@@ -1,6 +1,6 @@
-"""A year of twelve zones through the scheduler itself, under a clock that jumps: every occurrence, each once.
+"""Run the scheduler for a year in twelve time zones with a jumping clock. Each occurrence is created once.
 
-What is owed is counted by the walker of the tests, which has no line of the package.
+The expected times come from the tests' cron walker, which shares no code with the package.
 """
 
 from collections import Counter
@@ -22,7 +22,7 @@ MICROSECOND = timedelta(microseconds=1)
 MADE, MISSED, SKIPPED = range(3)
 DUE, MISFIRE = range(2)
 
-#: Somebody looks at least so often, so that a schedule with the longest grace misses nothing.
+#: The longest gap between ticks. A schedule with the maximum grace period misses nothing in this time.
 LONGEST_OUTAGE = 20 * DAY
 
 #: Expression, missing, repeated.
@@ -40,12 +40,12 @@ EXPRESSIONS = [
     ("5 */6 * * L5", "next_valid", "first"),
 ]
 
-#: Those that count what an outage costs; the others have so long a grace that all are on time.
+#: These are also tested with each misfire policy. The other schedules have enough grace never to misfire.
 COSTLY = ("15 0-3 * * *", "0 * * * *")
 
 
 def find_odd_nights(zone, year):
-    """The days in which the clock of a zone is changed; a day in spring where none is."""
+    """Return the times at which the zone's UTC offset changes, or a day in spring if it never does."""
     tz = ZoneInfo(zone)
     hours = [datetime(year, 1, 1, tzinfo=UTC) + number * HOUR for number in range(366 * 24)]
     found = [
@@ -57,7 +57,7 @@ def find_odd_nights(zone, year):
 
 
 def steps(draw, first, last, longest):
-    """Irregular looks at the clock: mostly soon, sometimes after hours, now and then after an outage."""
+    """Yield irregular tick times: mostly close together, sometimes hours apart, and occasionally after an outage."""
     now = first
     while now < last - MICROSECOND:
         kind = draw.random()
@@ -104,7 +104,7 @@ def simulate(schedules, zone, first, last, longest):
 
 
 def check_accounts(schedules, schedule, policy, owed):
-    """Nothing runs that is not owed, and what did not run is told, neither more nor less of it."""
+    """Check that only due occurrences ran, and that exactly the others were recorded as missed."""
     runs = schedules.runs(schedule)
     made = [run.scheduled_for for run in runs if run.state == MADE]
     assert set(made) <= set(owed)
@@ -112,7 +112,7 @@ def check_accounts(schedules, schedule, policy, owed):
     kinds = Counter((run.state, run.cause) for run in runs)
     missed = schedules.state(schedule, "missed_count")
     if policy == "run_once":
-        # a run that is made late is one of those that it tells of
+        # A misfire run is included in the missed count that it records.
         assert kinds[MADE, DUE] + missed == len(owed)
         assert kinds[MISSED, MISFIRE] == 0
     else:
@@ -127,7 +127,7 @@ def check_accounts(schedules, schedule, policy, owed):
 
 @pytest.mark.extended
 @pytest.mark.parametrize("zone", ["America/New_York", "Australia/Lord_Howe", "Pacific/Apia"])
-def test_around_its_odd_nights_every_occurrence_of_a_zone_is_made_once(schedules, zone):
+def test_every_occurrence_is_created_once_around_offset_changes(schedules, zone):
     for night in find_odd_nights(zone, YEARS[zone]):
         schedules.rows.run("delete from pgbroker.schedule")
         schedules.rows.run("delete from pgbroker.schedule_run")
@@ -137,6 +137,6 @@ def test_around_its_odd_nights_every_occurrence_of_a_zone_is_made_once(schedules
 
 @pytest.mark.drill
 @pytest.mark.parametrize("zone", YEARS)
-def test_in_a_year_every_occurrence_of_a_zone_is_made_once(schedules, zone):
+def test_every_occurrence_is_created_once_over_a_year(schedules, zone):
     first = datetime(YEARS[zone], 1, 1, tzinfo=UTC)
     simulate(schedules, zone, first, first + 365 * DAY, longest=LONGEST_OUTAGE)

@@ -1,4 +1,4 @@
-"""Producers, run with ``manage.py shell``."""
+"""Producers that the tests run with ``manage.py shell``."""
 
 import os
 import signal

@@ -1,1 +1,1 @@
-"""An app with handlers for all three executors, known to workers with ``tests.scenarios.executor_settings`` alone."""
+"""An app with handlers for all three executors. Only ``tests.scenarios.executor_settings`` installs it."""

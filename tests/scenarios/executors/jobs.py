@@ -1,4 +1,4 @@
-"""Handlers that are busy in ways that end differently, sync ones for threads and children, async ones for the loop."""
+"""Handlers that block in different ways: sync ones for threads and child processes, async ones for the loop."""
 
 import asyncio
 import hashlib
@@ -47,7 +47,7 @@ async def busy_async(how):
 
 @job("executors.wait_for_word", retry=Constant(0))
 def wait_for_word():
-    """Ends when it is told to stop."""
+    """Run until a stop is requested."""
     tell("begun")
     while not current_job().should_stop():
         time.sleep(0.01)
@@ -86,7 +86,7 @@ def count_effects(job_id):
 
 @job("executors.fork", retry=Constant(0), max_attempts=1)
 def fork():
-    """As a handler does that spreads its work over forked processes, each of which asks the database."""
+    """Spread work over forked processes that each query the database."""
     tell("begun")
     forks = [get_context("fork").Process(target=count_effects, args=(current_job().id,)) for _ in range(2)]
     for process in forks:
@@ -99,13 +99,13 @@ def fork():
 
 
 def fork_and_come_back(ends):
-    """Both processes leave the handler; the parent when the fork has ended."""
+    """Fork, and let both processes leave the handler. The parent waits for the child first."""
     tell("begun")
     if pid := os.fork():
         os.waitpid(pid, 0)
         tell("done")
         return
-    execute("select 1")  # so that it has a connection that could record something
+    execute("select 1")  # Open a connection with which the child could record an outcome.
     if ends == "raises":
         raise RuntimeError("in the fork")
 
@@ -136,7 +136,7 @@ async def come_back_loop(ends):
 
 @job("scenario.guarded", retry=Constant(0), max_attempts=20, breaker=CircuitBreaker(failures=2, open_for=1))
 def guarded():
-    """Fails until the gate ``healthy`` is open; with ``deadly`` open it kills the first process that runs it."""
+    """Fail until the gate ``healthy`` is open. If ``deadly`` is open, kill the first process that runs the job."""
     tell("begun")
     is_deadly = execute("select 1 from gate where name = 'deadly'")
     if is_deadly and not execute("select 1 from effect where what = 'killed'"):

@@ -1,4 +1,4 @@
-"""Enqueues jobs through whatever happens to the server, and prints the ids that were confirmed."""
+"""Enqueue jobs despite server outages, and print the IDs of the confirmed ones."""
 
 import time
 
@@ -36,5 +36,5 @@ class Command(BaseCommand):
 
 
 def is_closed(gate):
-    """Whether there is such a gate and the test has not opened it yet."""
+    """Return whether a gate was named and the test has not opened it yet."""
     return gate is not None and not execute("select 1 from gate where name = %s", gate)
