@@ -1,4 +1,4 @@
-# Two commands for a newcomer: `make demo` and `make test`. Relative paths only: the clone may lie under a space.
+# Start with `make demo` or `make test`. Use only relative paths here, because the clone's path may contain spaces.
 
 PYTHON ?=
 ARGS ?=
@@ -7,7 +7,7 @@ MARKERS := not slow and not drill
 BOOT := python3 tools/bootstrap.py
 RUN := .venv/bin/python
 export PYTHON
-# a process that may not keep what it has compiled takes three times as long to start, and the tests start hundreds
+# Without cached bytecode, a process takes three times as long to start, and the tests start hundreds of them.
 unexport PYTHONDONTWRITEBYTECODE
 export PYTHONPYCACHEPREFIX := $(CURDIR)/.tools/pycache
 

@@ -1,1 +1,1 @@
-"""A small Django project that runs the broker: the demo, the development server and the tests use it."""
+"""A small Django project that uses django_pgbroker, for the demo, the development server and the tests."""

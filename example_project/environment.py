@@ -1,4 +1,4 @@
-"""Read the two values of the environment that people mistype, and say what is wrong with them. Used by settings.py."""
+"""Read and validate the DATABASE_URL and PORT environment variables for settings.py."""
 
 from typing import Any
 
@@ -11,10 +11,10 @@ HIGHEST_PORT = 65_535
 
 
 def read_database(env: environ.Env) -> dict[str, Any]:
-    """Return the entry of ``DATABASES`` that DATABASE_URL names. The URL is never shown: it may hold a password.
+    """Return the ``DATABASES`` entry for DATABASE_URL. Errors omit the URL, because it may contain a password.
 
     Raises:
-        ImproperlyConfigured: it is no URL of a PostgreSQL database.
+        ImproperlyConfigured: The value is not the URL of a PostgreSQL database.
     """
     scheme, found, _ = env("DATABASE_URL").partition("://")
     if not found:
@@ -37,13 +37,13 @@ def _bad_url(reason: str) -> ImproperlyConfigured:
 
 
 def read_port(env: environ.Env, default: int) -> int:
-    """Return PORT, where the demo's web server listens; 0 is any free port.
+    """Return the port for the demo's web server from PORT. 0 means any free port.
 
     Raises:
-        ImproperlyConfigured: it is no port.
+        ImproperlyConfigured: The value is not a valid port.
     """
     given: str = env("PORT", default=str(default)).strip() or str(default)
-    # int() takes more than digits, such as 8_000
+    # int() alone would also accept values such as 8_000.
     if not (given.isascii() and given.isdigit()) or int(given[:10]) > HIGHEST_PORT:
         raise ImproperlyConfigured(
             f"PORT must be an integer between 0 (any free port) and {HIGHEST_PORT}, got {given[:40]!r}. "

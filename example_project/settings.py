@@ -1,6 +1,7 @@
-"""Settings of the example project. DATABASE_URL, DEBUG, SECRET_KEY and PORT may come from the environment or `.env`.
+"""Settings for the example project.
 
-A name with `_FILE` behind it (DATABASE_URL_FILE, SECRET_KEY_FILE) gives the path of a file with the value instead.
+You can set DATABASE_URL, DEBUG, SECRET_KEY and PORT in the environment or in `.env`. To read a value from a file, add
+`_FILE` to the name (DATABASE_URL_FILE, SECRET_KEY_FILE) and set it to the file's path.
 """
 
 from pathlib import Path
@@ -16,7 +17,7 @@ if (BASE_DIR / ".env").is_file():
     env.read_env(BASE_DIR / ".env")
 
 DEBUG = env.bool("DEBUG", default=True)
-# For development on this machine only; without DEBUG the environment must name a real one.
+# The default is for local development only. Without DEBUG, you must set SECRET_KEY.
 SECRET_KEY = env("SECRET_KEY", default="django-insecure-for-development-only") if DEBUG else env("SECRET_KEY").strip()
 ALLOWED_HOSTS = env.list("ALLOWED_HOSTS", default=["127.0.0.1", "localhost", "[::1]"])
 PORT = read_port(env, default=8000)
@@ -64,7 +65,7 @@ TEMPLATES = [
 DATABASES = {
     "default": read_database(env)
     if env("DATABASE_URL", default="")
-    # No HOST: the backend starts the embedded server of this clone, or attaches to it, on the first connection.
+    # No HOST is needed. The backend starts or attaches to this clone's embedded server on the first connection.
     else {"ENGINE": "example_project.backend", "NAME": "pgbroker"},
 }
 DEFAULT_AUTO_FIELD = "django.db.models.BigAutoField"

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def broker_clock(db: None) -> Iterator["FrozenClock"]:
-    """Freeze the broker's clock for this test. See `django_pgbroker.testing.freeze_clock()`."""
+    """Freeze django_pgbroker's clock for this test. See `django_pgbroker.testing.freeze_clock()`."""
     from django_pgbroker.testing import freeze_clock
 
     with freeze_clock() as clock:

@@ -1,7 +1,7 @@
-"""Build the project's environment. Called by the Makefile and .ci/run before anything else.
+"""Build the project's virtual environment. The Makefile and .ci/run call this first.
 
-Standard library only, and plain enough for Python 3.8: this file runs under whatever python3 the machine has,
-finds a Python 3.12 or newer, and installs the compiled requirements with uv.
+It finds Python 3.12 or newer and installs the compiled requirements with uv. It runs under the system's python3, so it
+uses only the standard library and stays compatible with Python 3.8.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ PROBE = "import sys; print(*sys.version_info[:3]); print(sys.executable)"
 
 
 class Interpreter(NamedTuple):
-    """A Python that answered: its version and the path it calls itself."""
+    """A working Python interpreter, with the version and path that it reports."""
 
     version: tuple[int, int, int]
     path: str
 
 
 class BootstrapError(Exception):
-    """The environment cannot be built; the message says why and what to do next."""
+    """The environment cannot be built. The message explains why and what to do."""
 
 
 def main(arguments: Optional[list[str]] = None) -> int:
-    """Make the environment current; return 0, or 1 after printing what is missing."""
+    """Bring the environment up to date. Return 0, or print an error and return 1."""
     options = parse(arguments)
     venv = ROOT / options.venv
     requirements = ROOT / options.requirements
@@ -71,7 +71,7 @@ def parse(arguments: Optional[list[str]]) -> argparse.Namespace:
 
 
 def is_current(venv: Path, requirements: Path, named: str) -> bool:
-    """Tell whether ``venv`` was built from these requirements, here, and with the interpreter ``named``, if any."""
+    """Return whether ``venv`` was built at this path from these requirements, and with ``named`` if it is given."""
     try:
         stamp = json.loads((venv / "bootstrap.json").read_text())
     except (OSError, ValueError):
@@ -86,7 +86,7 @@ def is_current(venv: Path, requirements: Path, named: str) -> bool:
 
 
 def key_of(requirements: Path) -> str:
-    # The place counts too: the scripts of an environment name its full path, so a moved clone is stale.
+    # Include the path, because an environment's scripts contain it and break when the clone is moved.
     return hashlib.sha256(requirements.read_bytes() + os.fsencode(ROOT)).hexdigest()
 
 
@@ -106,11 +106,11 @@ def build(venv: Path, requirements: Path, named: str) -> None:
     (venv / "bootstrap.json").write_text(json.dumps(stamp))
 
 
-# uv: the one on the machine, else one of our own
+# Finding or installing uv
 
 
 def find_uv() -> Optional[str]:
-    """Return a uv that runs and is new enough: from ``UV``, from PATH, or the one an earlier call installed."""
+    """Return a working, recent uv from ``UV``, from PATH, or from an earlier call of ``install_uv()``."""
     own = [str(TOOLS / folder / "bin" / "uv") for folder in ("uv", "uv-target")]
     for candidate in (os.environ.get("UV"), shutil.which("uv"), *own):
         if candidate and uv_version(candidate) >= OLDEST_UV:
@@ -124,10 +124,10 @@ def uv_version(uv: str) -> tuple[int, ...]:
 
 
 def install_uv() -> str:
-    """Install uv into ``.tools/``, with venv where the system has it, else with pip alone.
+    """Install uv into ``.tools/``, using venv if it is available and plain pip otherwise.
 
     Raises:
-        BootstrapError: neither venv nor pip is there, or the package registry cannot be reached.
+        BootstrapError: Neither venv nor pip is available, or the package index is unreachable.
     """
     say("installing uv into .tools/")
     folder = TOOLS / "uv"
@@ -135,7 +135,7 @@ def install_uv() -> str:
     if made.returncode == 0:
         command = [str(folder / "bin" / "python"), "-m", "pip", "install"]
     elif run([sys.executable, "-m", "pip", "--version"]).returncode == 0:
-        # Debian without python3-venv: a target folder needs no environment and is allowed on a managed Python.
+        # For Debian without python3-venv. --target needs no environment and works on an externally managed Python.
         shutil.rmtree(folder, ignore_errors=True)
         command = [sys.executable, "-m", "pip", "install", "--target", str(TOOLS / "uv-target"), "--upgrade"]
     else:
@@ -162,9 +162,9 @@ def run_uv(uv: str, *arguments: str) -> None:
 
 
 def uv_environment() -> dict[str, str]:
-    """Return the environment for uv, which should reach the package registry wherever pip does."""
+    """Return the environment variables that let uv reach the same package index as pip."""
     environment = {
-        # Without it uv trusts only the roots it brings, and fails behind a proxy of the company.
+        # Otherwise uv trusts only its bundled root certificates, and fails behind a corporate proxy.
         "UV_SYSTEM_CERTS": "1",
         "UV_NATIVE_TLS": "1",
         **os.environ,
@@ -175,14 +175,14 @@ def uv_environment() -> dict[str, str]:
     return environment
 
 
-# Python 3.12 or newer
+# Finding Python 3.12 or newer
 
 
 def named_interpreter(named: str) -> Interpreter:
-    """Return the interpreter that the caller named.
+    """Return the interpreter that the caller requested.
 
     Raises:
-        BootstrapError: it does not run (with its own words), or it is too old.
+        BootstrapError: The interpreter doesn't run or is too old.
     """
     found, complaint = probe(named)
     if found is None:
@@ -198,10 +198,10 @@ def named_interpreter(named: str) -> Interpreter:
 
 
 def find_interpreter(uv: str) -> Interpreter:
-    """Return the first Python 3.12 or newer that really runs.
+    """Return the first working Python 3.12 or newer.
 
     Raises:
-        BootstrapError: there is none, and uv could not fetch one.
+        BootstrapError: None was found, and uv could not download one.
     """
     seen = []
     for candidate in candidates():
@@ -215,7 +215,7 @@ def find_interpreter(uv: str) -> Interpreter:
 
 
 def candidates() -> Iterator[str]:
-    """Yield interpreters from the likeliest on; those of pyenv and uv are often not on PATH."""
+    """Yield candidate interpreters, most likely first. Those installed by pyenv and uv are often not on PATH."""
     yield sys.executable
     for name in ("python3.13", "python3.12", "python3.14"):
         found = shutil.which(name)
@@ -243,7 +243,10 @@ def downloaded_interpreter(uv: str, seen: list[str]) -> Interpreter:
 
 
 def probe(python: str) -> tuple[Optional[Interpreter], str]:
-    """Run ``python``; return what it is, or None and its complaint. Existing is not enough: pyenv's shims exit 127."""
+    """Run ``python``, and return the interpreter, or None and the error output.
+
+    Checking that the file exists is not enough, because pyenv's shims can exit with status 127.
+    """
     done = run([python, "-I", "-S", "-c", PROBE])
     lines = done.stdout.splitlines()
     if done.returncode or len(lines) != 2:
@@ -252,11 +255,11 @@ def probe(python: str) -> tuple[Optional[Interpreter], str]:
     return Interpreter((int(major), int(minor), int(micro)), lines[1]), ""
 
 
-# Small pieces
+# Utilities
 
 
 def run(command: list[str], seconds: float = 900) -> subprocess.CompletedProcess[str]:
-    """Run ``command`` quietly; one that is not there, or takes too long, answers like one that fails."""
+    """Run ``command`` and capture its output. A missing program or a timeout is returned as a failure."""
     try:
         return subprocess.run(
             command,
@@ -273,13 +276,13 @@ def run(command: list[str], seconds: float = 900) -> subprocess.CompletedProcess
 
 
 def last_lines(text: str, count: int = 12) -> str:
-    """Return the end of what a program printed, without pip's remarks on folders that a machine's settings name."""
+    """Return the last lines of a program's output, without pip's warnings about missing configured directories."""
     lines = [line for line in text.strip().splitlines() if "it is neither a file nor a directory" not in line]
     return "\n".join("  " + line for line in lines[-count:])
 
 
 def explain(error: Exception) -> str:
-    """Say who owns the path in the way: the usual cause is an environment that root built."""
+    """Format an error. For a permission error, name the path's owner, which is usually root."""
     path = getattr(error, "filename", None)
     if not isinstance(error, PermissionError) or path is None:
         return str(error)

@@ -18,7 +18,7 @@ from example_project import embedded
 
 
 def main() -> None:
-    """Do it all; stop with a traceback or a message at the first thing that is not right."""
+    """Run all checks, and stop at the first failure."""
     with tempfile.TemporaryDirectory(prefix="pgbroker wheel ") as folder:
         workshop = Path(folder)
         wheel = build_wheel(workshop)
@@ -36,7 +36,7 @@ def build_wheel(workshop: Path) -> Path:
 
 
 def check_contents(wheel: Path) -> None:
-    """Compare the wheel with the files of the package: templates and statements too, and nothing else."""
+    """Check that the wheel contains exactly the packages' files, including templates and SQL statements."""
     packages = ("django_pgbroker", "pytest_pgbroker")
     files = [path for package in packages for path in (bootstrap.ROOT / package).rglob("*") if path.is_file()]
     source = {str(path.relative_to(bootstrap.ROOT)) for path in files if path.parent.name != "__pycache__"}
@@ -57,7 +57,7 @@ def install(wheel: Path, workshop: Path) -> Path:
 
 
 def try_outbox_extras(wheel: Path, python: Path) -> None:
-    """The test environment has packages that the extras may forget to require."""
+    """Import each extra's dependencies. The test environment could hide a missing requirement."""
     uv = bootstrap.find_uv() or bootstrap.install_uv()
     for extra, modules in {
         "outbox": "kombu.transport.pyamqp, kombu.transport.redis, kombu.transport.SQS",

@@ -1,1 +1,1 @@
-"""PostgreSQL backend that starts this clone's embedded server on the first connection, never at settings import."""
+"""A PostgreSQL backend that starts the embedded server on the first connection, not when settings are imported."""

@@ -1,4 +1,4 @@
-"""The backend itself. Named by the settings when no DATABASE_URL is given."""
+"""The database backend that the settings use when DATABASE_URL is not set."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Where the embedded server is, and the psql that ``manage.py dbshell`` runs on it."""
+"""Connection settings for the embedded server, and the psql client for ``manage.py dbshell``."""
 
 from typing import Any
 
@@ -9,10 +9,12 @@ from example_project import embedded
 
 
 def fill_in_address(settings_dict: dict[str, Any]) -> None:
-    """Attach to the embedded server and put its address into ``settings_dict``, in place: its copies share the dict.
+    """Attach to the embedded server and add its address to ``settings_dict``.
+
+    The dictionary is changed in place, because other connections share it.
 
     Raises:
-        django.db.OperationalError: the server does not start.
+        django.db.OperationalError: The server did not start.
     """
     if settings_dict["HOST"]:
         return
@@ -20,7 +22,7 @@ def fill_in_address(settings_dict: dict[str, Any]) -> None:
         address = embedded.attach()
     except embedded.EmbeddedServerError as error:
         raise OperationalError(f"embedded PostgreSQL: {error}") from error
-    # The port too: PGPORT in somebody's environment would name another socket.
+    # Set the port too, or a PGPORT in the environment would select another socket.
     settings_dict.update(HOST=address.host, PORT=address.port, USER=address.user)
 
 

@@ -1,1 +1,1 @@
-"""Real work for the broker: read a folder of source files into documents, and analyse each in a job."""
+"""The example app. It reads a folder of source files into documents and analyses each in a job."""

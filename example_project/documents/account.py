@@ -1,16 +1,16 @@
-"""The demo's own account for the admin."""
+"""The demo's admin account."""
 
 import secrets
 
 from django.contrib.auth import get_user_model
 
 USERNAME = "admin"
-#: Tells the demo's account from a person's of the same name, whose password is nobody's business.
+#: Distinguishes the demo's account from a real user of the same name, whose password must not be changed.
 _MARK = "admin@demo.invalid"
 
 
 def open_account() -> str | None:
-    """Give the account ``admin`` a new random password and return it; None if somebody else owns that name."""
+    """Give the ``admin`` account a new random password and return it. Return None if a real user has that name."""
     users = get_user_model().objects
     user = users.filter(username=USERNAME).first() or users.create_superuser(USERNAME, _MARK)
     if user.email != _MARK:

@@ -1,4 +1,4 @@
-"""Admin of the example: what the jobs found, to look at."""
+"""Read-only admin pages for the results of the example's jobs."""
 
 from typing import Any
 

@@ -1,4 +1,4 @@
-"""Read one source file. Used by the job, and by the plain loop that the demo compares the jobs with."""
+"""Analyse one source file. Used by the job and by the plain loop that the demo compares the jobs with."""
 
 import hashlib
 import io
@@ -6,12 +6,12 @@ import tokenize
 from pathlib import Path
 from typing import NamedTuple
 
-#: What an operator gives to a file whose own declaration is wrong: every byte is a character of it.
+#: The encoding that an operator sets for a file whose declared one is wrong. It can decode any byte.
 GIVEN_ENCODING = "latin-1"
 
 
 class Analysis(NamedTuple):
-    """What a source file holds."""
+    """The result of analysing a source file."""
 
     encoding: str
     line_count: int
@@ -20,17 +20,17 @@ class Analysis(NamedTuple):
 
 
 def analyse_file(path: Path, encoding: str = "") -> Analysis:
-    """Detect the declared encoding of a Python source, count its lines and tokens, and hash it.
+    """Detect the declared encoding of a Python source file, count its lines and tokens, and hash it.
 
     Args:
-        path: of the file.
-        encoding: to read it in, whatever it declares; by default what it declares.
+        path: The path of the file.
+        encoding: The encoding to use instead of the declared one.
 
     Raises:
-        SyntaxError: the encoding is unknown or wrong, or the text is no Python.
-        tokenize.TokenError: the text ends inside a string or a bracket.
-        UnicodeDecodeError: the bytes do not fit the encoding.
-        OSError: the file cannot be read.
+        SyntaxError: The encoding is unknown or wrong, or the text is not Python.
+        tokenize.TokenError: The text ends inside a string or a bracket.
+        UnicodeDecodeError: The bytes are invalid in the encoding.
+        OSError: The file cannot be read.
     """
     content = path.read_bytes()
     if not encoding:

@@ -1,4 +1,4 @@
-"""The unreliable outside service of the example: it refuses everybody's first contact. Called by a job."""
+"""A simulated unreliable external service, which rejects the first request for each document."""
 
 from django.db.models import F
 
@@ -9,17 +9,17 @@ MOST_CALLERS = 2
 
 
 class CatalogueBusy(Exception):
-    """The catalogue has no time now. Ask again later."""
+    """The catalogue is busy. Try again later."""
 
 
 def ask_catalogue(document_id: int) -> int:
-    """Ask the catalogue to list a document, and return how often it was asked.
+    """Ask the catalogue to list a document, and return the number of requests for that document so far.
 
-    The count is committed before the refusal, as a real service would remember its callers.
+    The count is committed before the request is rejected, as a real service would remember its callers.
 
     Raises:
-        CatalogueBusy: this was the first contact.
-        CatalogueEntry.DoesNotExist: nobody made an entry for this document.
+        CatalogueBusy: This was the first request.
+        CatalogueEntry.DoesNotExist: The document has no catalogue entry.
     """
     CatalogueEntry.objects.filter(document_id=document_id).update(contact_count=F("contact_count") + 1)
     contacts = CatalogueEntry.objects.get(document_id=document_id).contact_count

@@ -1,4 +1,4 @@
-"""The worker and the web server of the demo, as processes that never outlive it."""
+"""Run the demo's worker and web server as child processes that never outlive it."""
 
 import os
 import signal
@@ -16,15 +16,15 @@ _TAIL_BYTES = 4000
 
 
 class ChildEnded(Exception):
-    """A child stopped although nobody asked it to; the end of what it wrote is in the text."""
+    """A child process exited unexpectedly. The message includes its last output."""
 
 
 class Child:
-    """A ``manage.py`` command on a leash: it stops when asked, and when this process dies in whatever way."""
+    """A ``manage.py`` command that stops on request, or when this process dies for any reason."""
 
     def __init__(self, name: str, *arguments: str) -> None:
         self.name = name
-        # Nameless: nothing is left to delete when this process is killed.
+        # An anonymous file leaves nothing to delete if this process is killed.
         self._output = tempfile.TemporaryFile()  # noqa: SIM115
         self._process = subprocess.Popen(
             [sys.executable, "-m", "example_project.documents.leash", *arguments],
@@ -33,23 +33,24 @@ class Child:
             stdin=subprocess.PIPE,
             stdout=self._output,
             stderr=subprocess.STDOUT,
-            # Ctrl-C reaches the whole foreground group; a worker that saw it and our order would count two signals.
+            # Ctrl-C reaches the whole foreground process group. Together with the demo's own stop request, the worker
+            # would receive two signals.
             start_new_session=True,
         )
 
     def has_ended(self) -> bool:
-        """Whether the process is gone."""
+        """Return whether the process has exited."""
         return self._process.poll() is not None
 
     def check_alive(self) -> None:
-        """Raise ChildEnded when the process has ended."""
+        """Raise ChildEnded if the process has exited."""
         if self.has_ended():
             status = self._process.returncode
             raise ChildEnded(f"The {self.name} exited unexpectedly with status {status}. Last output:\n{self.tail()}")
 
     def tail(self) -> str:
-        """Return the end of what the process wrote."""
-        # pread: the child shares this file's position.
+        """Return the end of the process's output."""
+        # Use pread(), because the child shares this file's position.
         size = os.fstat(self._output.fileno()).st_size
         written = os.pread(self._output.fileno(), _TAIL_BYTES, max(0, size - _TAIL_BYTES))
         return written.decode(errors="replace").strip() or "(no output)"
@@ -60,7 +61,7 @@ class Child:
             self._process.stdin.close()
 
     def wait(self, seconds: float) -> None:
-        """Wait up to ``seconds`` for the process to end, then kill it and whatever it started."""
+        """Wait up to ``seconds`` for the process to exit, then kill its process group."""
         try:
             self._process.wait(max(0, seconds))
         except subprocess.TimeoutExpired:
@@ -69,28 +70,28 @@ class Child:
 
 
 class Children:
-    """Context manager around the children: on the way out all are stopped, together."""
+    """A context manager that stops all child processes together on exit."""
 
     def __init__(self) -> None:
         self._started: list[Child] = []
         self._stop_seconds = STOP_SECONDS
 
     def start(self, name: str, *arguments: str) -> Child:
-        """Start ``manage.py arguments`` as a child; ``name`` is how messages call it."""
+        """Start a ``manage.py`` command as a child process. ``name`` is used in error messages."""
         child = Child(name, *arguments)
         self._started.append(child)
         return child
 
     def forget(self, child: Child) -> None:
-        """Drop a child that has ended."""
+        """Stop tracking a child that has exited."""
         self._started.remove(child)
 
     def hurry(self) -> None:
-        """Do not let the children finish what they do: without a database they cannot."""
+        """Shorten the shutdown timeout, because the children can't finish their work without a database."""
         self._stop_seconds = HURRIED_SECONDS
 
     def check_alive(self) -> None:
-        """Raise ChildEnded when one of the processes has ended."""
+        """Raise ChildEnded if any of the processes has exited."""
         for child in self._started:
             child.check_alive()
 
@@ -98,7 +99,7 @@ class Children:
         return self
 
     def __exit__(self, *error: object) -> None:
-        # A Ctrl-C now would leave the rest running; it is handled once all are gone.
+        # Defer signals until all children have stopped, or a Ctrl-C would leave some of them running.
         before = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT, signal.SIGTERM, signal.SIGHUP})
         try:
             self._stop()

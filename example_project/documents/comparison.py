@@ -1,4 +1,4 @@
-"""Compare what the jobs of a batch left in the database with a plain loop over the same files. Used by the demo."""
+"""Compare the results of a batch's jobs with a plain loop over the same files."""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from itertools import batched
@@ -14,7 +14,7 @@ _IDS_PER_QUERY = 1000
 
 
 class Totals(NamedTuple):
-    """Sums over all files that can be read."""
+    """Totals over all readable files."""
 
     files: int
     lines: int
@@ -22,7 +22,7 @@ class Totals(NamedTuple):
 
 
 class Report(NamedTuple):
-    """What became of a batch. ``complaints`` is empty only if everything is as the plain loop says."""
+    """The outcome of a batch. ``complaints`` lists each mismatch with the plain loop."""
 
     completed: int
     dead: int
@@ -35,16 +35,16 @@ class Report(NamedTuple):
 
 
 class Plain(NamedTuple):
-    """What the plain loop found in the readable files, and the name of the error of each other one."""
+    """The plain loop's analysis of each readable file, and the exception name for each other file."""
 
     analyses: dict[str, Analysis]
     errors: dict[str, str]
 
 
 def compare(batch: Batch, paths: Sequence[Path]) -> Report:
-    """Read every file of ``paths`` again, without any job, and compare it with its document and the end of its job.
+    """Analyse ``paths`` again without jobs, and compare each file with its document and its job's final state.
 
-    Files that were repaired since are read as their repair says.
+    Repaired files are read in their corrected encoding.
     """
     documents = list(Document.objects.filter(batch=batch))
     plain = run_plain_loop(paths, {document.path for document in documents if document.encoding == GIVEN_ENCODING})
@@ -82,7 +82,7 @@ def compare(batch: Batch, paths: Sequence[Path]) -> Report:
 
 
 def run_plain_loop(paths: Iterable[Path], repaired: Collection[str] = ()) -> Plain:
-    """Analyse ``paths`` one after the other in this process, those that are ``repaired`` in the given encoding."""
+    """Analyse ``paths`` sequentially in this process. Files in ``repaired`` are read with the fallback encoding."""
     plain = Plain({}, {})
     for path in paths:
         try:
@@ -93,20 +93,20 @@ def run_plain_loop(paths: Iterable[Path], repaired: Collection[str] = ()) -> Pla
 
 
 def archived_jobs(job_ids: Iterable[int]) -> Iterator[ArchivedJob]:
-    """Yield the finished ones among ``job_ids``."""
+    """Yield the finished jobs among ``job_ids``."""
     for some in batched(job_ids, _IDS_PER_QUERY):
         yield from ArchivedJob.objects.filter(id__in=some).only("id", "state", "attempt")
 
 
 def complain_about_files(documents: Iterable[Document], paths: Iterable[Path]) -> Iterator[str]:
-    """Every file has a document, and every document is one of the files."""
+    """Check that files and documents match one to one."""
     known, given = {document.path for document in documents}, {str(path) for path in paths}
     yield from (f"{path}: the file has no document" for path in sorted(given - known))
     yield from (f"{path}: unexpected document" for path in sorted(known - given))
 
 
 def complain_about_results(documents: Iterable[Document], plain: Plain) -> Iterator[str]:
-    """What a job saved is what the plain loop finds; where that fails, nothing was saved."""
+    """Check that each job saved the plain loop's result, and saved nothing for an unreadable file."""
     for document in documents:
         saved = Analysis(document.encoding, document.line_count or 0, document.token_count or 0, document.sha256)
         expected = plain.analyses.get(document.path)
@@ -117,7 +117,7 @@ def complain_about_results(documents: Iterable[Document], plain: Plain) -> Itera
 
 
 def complain_about_ends(documents: Iterable[Document], plain: Plain, archived: dict[int, ArchivedJob]) -> Iterator[str]:
-    """The jobs of readable files are completed, those of the others are dead letters."""
+    """Check that the jobs of readable files completed, and that the others are dead letters."""
     for document in documents:
         expected = JobState.DEAD if document.path in plain.errors else JobState.COMPLETED
         job = archived.get(document.job_id or 0)
@@ -128,7 +128,7 @@ def complain_about_ends(documents: Iterable[Document], plain: Plain, archived: d
 
 
 def complain_about_tracebacks(documents: Iterable[Document], plain: Plain) -> Iterator[str]:
-    """Every attempt on a broken file left the traceback of the very error that the plain loop meets."""
+    """Check that every attempt on a broken file recorded the same exception as the plain loop."""
     for document in documents:
         if document.path not in plain.errors:
             continue
@@ -139,7 +139,7 @@ def complain_about_tracebacks(documents: Iterable[Document], plain: Plain) -> It
 
 
 def complain_about_entries(entries: Iterable[CatalogueEntry], archived: dict[int, ArchivedJob]) -> Iterator[str]:
-    """Every entry was refused once, and listed by a later attempt of the same job."""
+    """Check that every entry was rejected once, and then listed by a retry of the same job."""
     for entry in entries:
         job = archived.get(entry.job_id or 0)
         if job is None:

@@ -1,4 +1,4 @@
-"""Whether the demo's database can be used, in one line for people. Used by the demo."""
+"""Check and migrate the demo's database, with one-line error messages."""
 
 import os
 
@@ -7,11 +7,11 @@ from django.db import Error, connection
 
 
 class DatabaseUnusable(Exception):
-    """The database cannot be used; the text says what is wrong and what to do next."""
+    """The database cannot be used. The message explains why and what to do."""
 
 
 class DatabaseStopped(DatabaseUnusable):
-    """The database was there and is gone."""
+    """The database stopped while the demo was running."""
 
     def __init__(self) -> None:
         super().__init__("The database was stopped. Start the demo again.")
@@ -21,7 +21,7 @@ def migrate() -> None:
     """Connect and run the migrations.
 
     Raises:
-        DatabaseUnusable: the server does not answer, refuses us, or refuses the migrations.
+        DatabaseUnusable: The connection or a migration failed.
     """
     try:
         connection.ensure_connection()
@@ -34,7 +34,7 @@ def migrate() -> None:
 
 
 def database_answers() -> bool:
-    """Whether the database answers; a connection that was cut is made anew."""
+    """Return whether the database is reachable, reconnecting if the connection was lost."""
     try:
         if not connection.is_usable():
             connection.close()

@@ -1,4 +1,4 @@
-"""The course of the demo: children, feeding, waiting, comparing. Driven by the command ``demo``."""
+"""The steps of the ``demo`` command: start the processes, enqueue the jobs, wait, and compare the results."""
 
 import time
 from collections.abc import Callable
@@ -23,12 +23,12 @@ from example_project.documents.summary import check_summary, open_folders, seal_
 from example_project.documents.web import choose_port, start_web_server
 
 TICK_SECONDS = 0.25
-#: Longer than a lease and the sweep after it: a killed worker's jobs come back before we give up.
+#: Longer than a lease plus the reclaim interval, so that a killed worker's jobs run again before the demo gives up.
 STALL_SECONDS = 120
 
 
 class Result(NamedTuple):
-    """What the demo found, how long the jobs took from the first enqueue to the end of the last one, and the repair."""
+    """The comparison, the time from the first enqueue until the last job finished, and the result of the repair."""
 
     report: Report
     seconds: float
@@ -39,16 +39,16 @@ class Demonstration:
     """One run of the demo. Use :meth:`run` inside ``stop_on_signals()``."""
 
     def __init__(self, folder: Path, limit: int | None, concurrency: int, write: Callable[[str], object]) -> None:
-        """Find the files.
+        """Find the files to analyse.
 
         Args:
-            folder: where the Python files are.
-            limit: take this many of them at most.
-            concurrency: threads of the worker.
-            write: prints a line.
+            folder: The folder that contains the Python files.
+            limit: The maximum number of files.
+            concurrency: The number of worker threads.
+            write: A function that prints a line.
 
         Raises:
-            UnusableFolder: there is no such folder.
+            UnusableFolder: The folder does not exist.
         """
         self.folder = folder
         self.paths = [*find_sources(folder, limit), *broken_sources()]
@@ -57,15 +57,15 @@ class Demonstration:
         self.starter = Starter()
 
     def run(self, after: Callable[[Result], None]) -> Result:
-        """Do everything, and call ``after`` with the result while the web server and the worker still run.
+        """Run the demo, and call ``after`` with the result while the web server and the worker are still running.
 
         Raises:
-            StopAsked: a signal came.
-            ChildEnded: the worker or the web server failed.
-            PortTaken: the environment names a port that is in use.
-            DatabaseUnusable: the database cannot be reached or migrated, or was stopped meanwhile.
+            StopAsked: A signal was received.
+            ChildEnded: The worker or the web server failed.
+            PortTaken: PORT is set to a port that is in use.
+            DatabaseUnusable: The database cannot be reached or migrated, or has stopped.
         """
-        choose_port(settings.PORT)  # a port that cannot be had is told before anything is done
+        choose_port(settings.PORT)  # Fail early if the port is unavailable.
         self.write("Migrating the database.")
         migrate()
         with Children() as self.children:
@@ -74,12 +74,12 @@ class Demonstration:
             except (Error, ChildEnded, DatabaseStopped):
                 if database_answers():
                     raise
-                # This is the cause, and what the users of the database say of it is noise.
+                # The stopped database is the root cause, so hide the errors that follow from it.
                 self.children.hurry()
                 raise DatabaseStopped from None
 
     def work(self, after: Callable[[Result], None]) -> Result:
-        """Start the children, have the work done, and compare."""
+        """Start the child processes, run the jobs, and compare the results."""
         account = describe_account(open_account())
         self.children.start("worker", "pgbroker_worker", "--queues", "default", "--concurrency", str(self.concurrency))
         address = start_web_server(self.children, self.pause)
@@ -98,14 +98,14 @@ class Demonstration:
         return result
 
     def repair(self) -> Repair:
-        """Show the errors by group, fix those whose cause is known, and have their jobs done."""
+        """Print the error groups, fix the errors with a known cause, and redrive their jobs."""
         wait_for_groups(self.pause)
         for line in describe_groups():
             self.write(line)
         return repair(self.pause)
 
     def feed_and_wait(self) -> tuple[Batch, JobHandle]:
-        """Enqueue the work, show how it is done, and return when no job of the batch is live, its summary the last."""
+        """Enqueue the jobs, show their progress, and wait until they and the summary job have finished."""
         batch = Batch.objects.create(folder=str(self.folder))
         self.write(f"Enqueueing {len(self.paths):,} files from {self.folder} as {batch}, 100 per transaction.")
         job_ids: set[int] = set()
@@ -121,14 +121,14 @@ class Demonstration:
         return batch, summary
 
     def wait_until_done(self, batch: Batch, job_ids: set[int], shown: Display) -> None:
-        """Show the counts until no job is live, or until nothing has changed for so long that something is wrong."""
+        """Show progress until all jobs have finished, or until nothing has changed for ``STALL_SECONDS``."""
         last, changed_at = Count(0), time.monotonic()
         while True:
             now = count(batch, job_ids)
             shown.show(now)
             if now != last:
                 last, changed_at = now, time.monotonic()
-            # The tables of the example are cheap to ask; the broker's are asked when they say that all is done.
+            # The example's tables are cheap to query. Check the job table only once they suggest that the work is over.
             quiet_seconds = time.monotonic() - changed_at
             if (now.done >= len(job_ids) or quiet_seconds > 2) and not live_jobs(job_ids):
                 return
@@ -138,17 +138,17 @@ class Demonstration:
             self.pause()
 
     def run_on(self) -> None:
-        """Keep everything running until somebody stops it."""
+        """Keep the processes running until the demo is stopped."""
         while True:
             self.pause()
 
     def pause(self) -> None:
-        """Let a moment pass."""
+        """Check that the demo can continue, then sleep briefly."""
         self.check()
         time.sleep(TICK_SECONDS)
 
     def check(self) -> None:
-        """Raise what ends the demo: a database that is gone, a child that failed, a starter that is gone."""
+        """Raise an exception if the database has stopped, a child has failed, or the parent ``make`` has exited."""
         if not database_answers():
             raise DatabaseStopped
         self.children.check_alive()
@@ -156,7 +156,7 @@ class Demonstration:
 
 
 def describe(summary: JobHandle) -> str:
-    """What the last job of a batch answered, as words."""
+    """Format the result of a batch's summary job."""
     if summary.status() is not JobState.COMPLETED:
         return f"no result, because job {summary.id} is {summary.status()}"
     return ", ".join(
@@ -165,7 +165,7 @@ def describe(summary: JobHandle) -> str:
 
 
 def describe_account(password: str | None) -> str:
-    """Return how to log in, as words."""
+    """Format the login instructions."""
     if password is None:
         return f"user {USERNAME} (existing account, password unchanged)"
     return f"user {USERNAME}, password {password}"

@@ -1,4 +1,4 @@
-"""Read a folder into documents and enqueue their jobs, a hundred files in one transaction. Used by the commands."""
+"""Read a folder into documents and enqueue their jobs, with 100 files per transaction."""
 
 import sysconfig
 from collections.abc import Iterator
@@ -12,7 +12,7 @@ from example_project.documents.models import Batch, CatalogueEntry, Document
 from example_project.documents.summary import Groups, folder_of
 
 FILES_PER_TRANSACTION = 100
-#: One document in ten, counted in each transaction, goes to the catalogue as well.
+#: Every tenth document of each transaction is also listed in the catalogue.
 CATALOGUED_EVERY = 10
 
 STANDARD_LIBRARY = Path(sysconfig.get_path("stdlib"))
@@ -21,16 +21,16 @@ _NOT_SOURCES = {"site-packages", "dist-packages", "__pycache__"}
 
 
 class UnusableFolder(Exception):
-    """The folder that was asked for cannot be read into documents."""
+    """The folder cannot be read into documents."""
 
 
 def find_sources(folder: Path, limit: int | None = None) -> list[Path]:
-    """Return the Python files below ``folder`` in a fixed order, ``limit`` at most; installed packages are left out.
+    """Return up to ``limit`` Python files below ``folder`` in a fixed order, excluding installed packages.
 
-    A file whose name is not valid text has no place in a text column and is left out too.
+    Files whose names are not valid UTF-8 are skipped, because a text column can't store them.
 
     Raises:
-        UnusableFolder: there is no such folder, or its name is not valid text.
+        UnusableFolder: The folder does not exist, or its name is not valid UTF-8.
     """
     if not folder.is_dir():
         raise UnusableFolder(f"{str(folder)!a} is not a folder. Choose a folder that contains Python files.")
@@ -41,12 +41,12 @@ def find_sources(folder: Path, limit: int | None = None) -> list[Path]:
 
 
 def is_source(path: Path, folder: Path) -> bool:
-    """Whether ``path`` is a file of its own below ``folder`` that a document can name."""
+    """Return whether ``path`` is a file with a storable name that is not in an installed package or a cache."""
     return not _NOT_SOURCES & set(path.relative_to(folder).parts) and path.is_file() and is_text(path)
 
 
 def is_text(path: Path) -> bool:
-    """Whether the name of ``path`` can be stored as text."""
+    """Return whether ``path`` can be encoded as UTF-8."""
     try:
         str(path).encode()
     except UnicodeEncodeError:
@@ -55,26 +55,26 @@ def is_text(path: Path) -> bool:
 
 
 def broken_sources() -> list[Path]:
-    """Return the files shipped with the example that no tokenizer accepts: their jobs become dead letters."""
+    """Return the invalid source files that ship with the example. Their jobs become dead letters."""
     return sorted(BROKEN_SOURCES.glob("*.py.txt"))
 
 
 def jobs_for(file_count: int) -> int:
-    """Return how many jobs the ingest of that many files enqueues."""
+    """Return the number of jobs that ingesting this many files enqueues."""
     return file_count + len(range(0, file_count, CATALOGUED_EVERY))
 
 
 def ingest(batch: Batch, paths: list[Path], groups: Groups) -> Iterator[list[int]]:
-    """Save and enqueue ``paths``, a hundred in a transaction; yield the ids of the jobs of each once committed."""
+    """Save and enqueue ``paths`` in transactions of 100. Yield the job IDs of each transaction after its commit."""
     for hundred in batched(paths, FILES_PER_TRANSACTION):
         yield ingest_hundred(batch, hundred, groups)
 
 
 @transaction.atomic
 def ingest_hundred(batch: Batch, paths: tuple[Path, ...], groups: Groups) -> list[int]:
-    """Save a document for each of ``paths`` and enqueue its jobs, all or nothing; return the ids of the jobs.
+    """Atomically save a document for each path and enqueue its jobs. Return the job IDs.
 
-    The analysis of a document is a member of the run group of its folder.
+    Each analysis job is a member of its folder's run group.
     """
     documents = Document.objects.bulk_create([Document(batch=batch, path=str(path)) for path in paths])
     analyse = {

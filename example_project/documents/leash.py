@@ -1,6 +1,7 @@
-"""Run a ``manage.py`` command that ends with the process that started it, also a killed one. Started by children.py.
+"""Run a ``manage.py`` command that exits when its parent does, even if the parent is killed.
 
-The parent holds the other end of standard input and never writes to it: end of file means that it is gone.
+The parent, in children.py, holds the other end of standard input and never writes to it. End of file means that the
+parent has exited or wants the command to stop.
 """
 
 import os
@@ -11,13 +12,13 @@ import time
 
 from django.core.management import execute_from_command_line
 
-#: For finishing what runs, after which the process ends whatever it does.
+#: How long running work may take to finish before the process is forced to exit.
 DRAIN_SECONDS = 10
 
 
 def end_with_parent() -> None:
-    """Wait for the end of standard input, then ask this process to stop, and at last make it."""
-    # Not sys.stdin: its lock, held by a daemon thread, is a fatal error when the interpreter ends.
+    """Wait for the end of standard input, then send SIGTERM to this process, and finally force it to exit."""
+    # Avoid sys.stdin, because a daemon thread that holds its lock causes a fatal error at interpreter shutdown.
     while os.read(0, 1):
         pass
     os.kill(os.getpid(), signal.SIGTERM)

@@ -27,7 +27,7 @@ class Listings(NamedTuple):
 
 
 def count_listings(batch: Batch) -> Listings:
-    """Return the figures of a batch whose jobs have finished."""
+    """Return the catalogue statistics of a batch whose jobs have finished."""
     jobs = ArchivedJob.objects.filter(job_type__name=list_in_catalogue.name, correlation_id=f"batch-{batch.pk}")
     runs = Execution.objects.filter(job_id__in=jobs.values("id"))
     changes = sorted(change for run in runs for change in ((run.leased_at, 1), (run.finished_at, -1)))

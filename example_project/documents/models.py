@@ -1,10 +1,10 @@
-"""What the example keeps: batches, their documents, and the catalogue entries of some of them."""
+"""The example's models: batches, documents and catalogue entries."""
 
 from django.db import models
 
 
 class Batch(models.Model):
-    """One reading of a folder."""
+    """One import of a folder."""
 
     folder = models.TextField()
     started_at = models.DateTimeField(auto_now_add=True)
@@ -17,7 +17,7 @@ class Batch(models.Model):
 
 
 class Document(models.Model):
-    """A source file. Its job fills in what it found; a file that cannot be read as source stays unanalysed."""
+    """A source file and its analysis, which a job fills in. An unreadable file stays unanalysed."""
 
     batch = models.ForeignKey(Batch, on_delete=models.CASCADE, related_name="documents", db_index=False)
     path = models.TextField()
@@ -36,7 +36,7 @@ class Document(models.Model):
 
 
 class CatalogueEntry(models.Model):
-    """A document's place in the outside catalogue, which is unreliable: it answers only who asks again."""
+    """A document's entry in the external catalogue, which succeeds only on a retry."""
 
     document = models.OneToOneField(Document, on_delete=models.CASCADE, related_name="catalogue_entry")
     job_id = models.BigIntegerField(null=True, editable=False)

@@ -1,4 +1,4 @@
-"""How far a batch has come, and showing it: a live bar in a terminal, plain lines elsewhere. Used by the demo."""
+"""Count and display a batch's progress, as a live bar in a terminal or as plain lines elsewhere."""
 
 import sys
 import time
@@ -16,7 +16,7 @@ _IDS_PER_QUERY = 1000
 
 
 class Count(NamedTuple):
-    """What became of a batch's jobs so far."""
+    """The progress of a batch's jobs."""
 
     enqueued: int
     analysed: int = 0
@@ -25,7 +25,7 @@ class Count(NamedTuple):
 
     @property
     def done(self) -> int:
-        """How many jobs have done their work or given up."""
+        """The number of jobs that have succeeded or are dead."""
         return self.analysed + self.listed + self.dead
 
     def __str__(self) -> str:
@@ -33,7 +33,7 @@ class Count(NamedTuple):
 
 
 def count(batch: Batch, job_ids: set[int]) -> Count:
-    """Count what the jobs left in the example's own tables, and the dead letters among them. Never scans history."""
+    """Count the results in the example's tables, and the batch's dead letters, without scanning the job history."""
     if not job_ids:
         return Count(0)
     dead = ArchivedJob.objects.filter(state=JobState.DEAD, id__gte=min(job_ids)).values_list("id", flat=True)
@@ -46,7 +46,7 @@ def count(batch: Batch, job_ids: set[int]) -> Count:
 
 
 def live_jobs(job_ids: Iterable[int]) -> set[int]:
-    """Return those of ``job_ids`` that are not in the archive yet."""
+    """Return the IDs in ``job_ids`` whose jobs have not finished."""
     live: set[int] = set()
     for some in batched(job_ids, _IDS_PER_QUERY):
         live.update(Job.objects.filter(id__in=some).values_list("id", flat=True))
@@ -54,10 +54,10 @@ def live_jobs(job_ids: Iterable[int]) -> set[int]:
 
 
 class Display(Protocol):
-    """Shows counts while they change."""
+    """Displays progress as it changes."""
 
     def show(self, now: Count) -> None:
-        """Show ``now``."""
+        """Display the current progress."""
 
     def __enter__(self) -> Self: ...
 
@@ -65,7 +65,7 @@ class Display(Protocol):
 
 
 class Bar:
-    """A bar that moves, for a terminal."""
+    """A progress bar for terminals."""
 
     def __init__(self, total: int) -> None:
         self._progress = Progress(
@@ -74,7 +74,6 @@ class Bar:
         self._task = self._progress.add_task("jobs", total=total, words="")
 
     def show(self, now: Count) -> None:
-        """Move the bar to ``now``."""
         self._progress.update(self._task, completed=now.done, words=str(now))
 
     def __enter__(self) -> Self:
@@ -86,7 +85,7 @@ class Bar:
 
 
 class Lines:
-    """A line a second while something changes, for logs and pipes."""
+    """Prints at most one line per second, for logs and pipes."""
 
     def __init__(self, total: int) -> None:
         self._total = total
@@ -94,7 +93,7 @@ class Lines:
         self._next_at = 0.0
 
     def show(self, now: Count) -> None:
-        """Print ``now`` unless it was printed already, or another line was a moment ago."""
+        """Print the progress if it has changed, and either a second has passed or the batch is done."""
         if now != self._last and (time.monotonic() >= self._next_at or now.done == self._total):
             self._last, self._next_at = now, time.monotonic() + 1
             sys.stdout.write(f"{now.done}/{self._total} jobs: {now}\n")
@@ -108,5 +107,5 @@ class Lines:
 
 
 def display(total: int) -> Display:
-    """Return what shows a batch of ``total`` jobs in the place that standard output goes to."""
+    """Return the display that suits standard output, for a batch of ``total`` jobs."""
     return Bar(total) if sys.stdout.isatty() else Lines(total)

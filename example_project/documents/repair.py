@@ -1,4 +1,4 @@
-"""What an operator does the morning after: see which errors there are, fix one, and redrive its dead letters."""
+"""Act as an operator would: list the error groups, fix one cause, and redrive its dead letters."""
 
 import time
 from collections.abc import Callable, Iterator
@@ -17,7 +17,7 @@ WAIT_SECONDS = 60
 
 
 class Repair(NamedTuple):
-    """What came of it: the jobs that were redriven, how many of them completed, and what is wrong with the others."""
+    """The number of redriven jobs, the number that completed, and the problems with the others."""
 
     redriven: int
     completed: int
@@ -25,7 +25,7 @@ class Repair(NamedTuple):
 
 
 def describe_groups() -> Iterator[str]:
-    """The groups with dead letters, one a line, the largest first."""
+    """Yield a table of the error groups that have dead letters, largest first."""
     groups = ErrorGroup.objects.filter(dead_count__gt=0).order_by("-dead_count", "fingerprint")
     yield f"{'error group':18}{'dead':>6}{'seen':>6}  error"
     for group in groups[:GROUPS_SHOWN]:
@@ -34,10 +34,10 @@ def describe_groups() -> Iterator[str]:
 
 
 def repair(pause: Callable[[], None]) -> Repair:
-    """Say of every file whose encoding is wrong or unknown how to read it, and redrive the groups of these errors.
+    """Set an encoding for each file whose declared one is wrong or unknown, and redrive those error groups.
 
     Args:
-        pause: lets a moment pass while jobs run.
+        pause: A function that waits briefly while jobs run.
     """
     job_ids: list[int] = []
     for group in ErrorGroup.objects.filter(dead_count__gt=0, error_class="builtins.SyntaxError"):
@@ -54,25 +54,25 @@ def repair(pause: Callable[[], None]) -> Repair:
 
 
 def wait_for_groups(pause: Callable[[], None]) -> None:
-    """Return when the groups know of every error: a duty of the worker counts them every few seconds."""
+    """Wait until the error groups include every error. A maintenance task updates them every few seconds."""
     wait_until(lambda: not ErrorDelta.objects.exists(), pause)
 
 
 def wait_until(is_over: Callable[[], bool], pause: Callable[[], None]) -> None:
-    """Return when it is, or after a minute: what is missing then is told by the comparison."""
+    """Wait until ``is_over()`` is true, for at most a minute. The comparison reports anything that is still missing."""
     until = time.monotonic() + WAIT_SECONDS
     while not is_over() and time.monotonic() < until:
         pause()
 
 
 def is_done(document: Document) -> bool:
-    """Whether the document holds what a plain reading of its file finds."""
+    """Return whether the document matches a direct analysis of its file."""
     found = Analysis(document.encoding, document.line_count or 0, document.token_count or 0, document.sha256)
     return bool(document.analysed_at) and found == analyse_file(Path(document.path), GIVEN_ENCODING)
 
 
 def complain(documents: list[Document]) -> Iterator[str]:
-    """Name the files that the fix did not help."""
+    """Yield a message for each file that the repair did not fix."""
     for document in documents:
         if not is_done(document):
             yield f"{document.path}: the result after the redrive differs from the plain loop"

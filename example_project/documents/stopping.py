@@ -1,4 +1,4 @@
-"""Turn Ctrl-C, SIGTERM and the death of the starting ``make`` into one exception. Used by the demo."""
+"""Turn Ctrl-C, SIGTERM and the exit of the parent ``make`` into one exception."""
 
 import os
 import signal
@@ -10,14 +10,15 @@ from typing import Any
 
 
 class StopAsked(KeyboardInterrupt):
-    """Somebody wants the demo to end. No ``except Exception`` on the way may take it for a failure."""
+    """The demo was asked to stop. This is not an ``Exception``, so that no handler mistakes it for a failure."""
 
 
 @contextmanager
 def stop_on_signals() -> Iterator[None]:
-    """Raise StopAsked in the main thread at the first signal; later ones change nothing, for the end is under way.
+    """Raise StopAsked in the main thread on the first signal, and ignore later signals during the shutdown.
 
-    Own handlers for both signals: a script's ``&`` hands SIGINT down ignored, and SIGTERM alone would skip ``finally``.
+    Both SIGINT and SIGTERM need a handler. A script's ``&`` starts the process with SIGINT ignored, and the default
+    action for SIGTERM would skip ``finally`` blocks.
     """
     asked = threading.Event()
 
@@ -27,7 +28,7 @@ def stop_on_signals() -> Iterator[None]:
             raise StopAsked
 
     numbers = [signal.SIGINT, signal.SIGTERM]
-    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # under nohup it stays ignored
+    if signal.getsignal(signal.SIGHUP) is not signal.SIG_IGN:  # Under nohup, SIGHUP stays ignored.
         numbers.append(signal.SIGHUP)
     before: dict[signal.Signals, Any] = {number: signal.signal(number, ask) for number in numbers}
     try:
@@ -38,12 +39,12 @@ def stop_on_signals() -> Iterator[None]:
 
 
 class Starter:
-    """The process that started this one, when it is ``make``: killed with -9, it cannot tell us."""
+    """Watches the parent process if it is ``make``, which can't pass on a signal when it is killed with SIGKILL."""
 
     def __init__(self) -> None:
         self._process_id = os.getppid() if "MAKELEVEL" in os.environ else None
 
     def check_alive(self) -> None:
-        """Raise StopAsked when the ``make`` that started us is gone."""
+        """Raise StopAsked if the parent ``make`` has exited."""
         if self._process_id is not None and os.getppid() != self._process_id:
             raise StopAsked

@@ -1,4 +1,4 @@
-"""A workflow over a batch: a run group a folder, a summary of each, and one of all. Used by ingest and the demo."""
+"""The workflow of a batch: one run group and one summary per folder, followed by an overall summary."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
@@ -10,14 +10,14 @@ from example_project.documents.comparison import Totals
 from example_project.documents.jobs import summarise_batch, summarise_folder
 from example_project.documents.models import Batch
 
-#: Of the files that lie in the folder itself, and of those that are not below it.
+#: The folder name for files that are directly in the batch's folder.
 TOP = "."
 
 type Groups = Mapping[str, RunGroupHandle]
 
 
 def folder_of(batch: Batch, path: Path) -> str:
-    """The folder below that of the batch in which a file lies."""
+    """Return the top-level subfolder of the batch that contains the file, or the file's own folder if it is outside."""
     try:
         parts = path.relative_to(Path(batch.folder).resolve()).parts
     except ValueError:
@@ -27,9 +27,10 @@ def folder_of(batch: Batch, path: Path) -> str:
 
 @transaction.atomic
 def open_folders(batch: Batch, paths: Iterable[Path]) -> Groups:
-    """Open a run group for each folder; it is complete when every member has ended, well or not.
+    """Open a run group for each folder. A group completes when all its members have finished, even if some failed.
 
-    They take members from many transactions, so they are sealed by ``seal_folders``, or else cancelled in a day.
+    Members are added in many transactions, so call ``seal_folders()`` afterwards. Unsealed groups are cancelled after a
+    day.
     """
     folders = sorted({folder_of(batch, path) for path in paths})
     return {
@@ -40,9 +41,9 @@ def open_folders(batch: Batch, paths: Iterable[Path]) -> Groups:
 
 @transaction.atomic
 def seal_folders(batch: Batch, groups: Groups) -> JobHandle:
-    """Take no more members, and enqueue a summary of each folder and one of all, which is the last job.
+    """Seal the groups, enqueue a summary job for each folder, and return the overall summary job.
 
-    Each summary waits for the group of its folder, and the last one for the group of the summaries.
+    Each folder's summary waits for that folder's group. The overall summary waits for the group of summaries.
     """
     correlation_id = f"batch-{batch.pk}"
     with run_group(f"documents:{batch.pk}", created_by="ingest") as summaries:
@@ -54,7 +55,7 @@ def seal_folders(batch: Batch, groups: Groups) -> JobHandle:
 
 
 def check_summary(summary: JobHandle, expected: Totals) -> Iterator[str]:
-    """What the last job of a batch answers is what the documents hold."""
+    """Check that the overall summary matches the totals of the documents."""
     found = summary.result() if summary.status() is JobState.COMPLETED else {}
     if Totals(found.get("files", 0), found.get("lines", 0), found.get("tokens", 0)) != expected:
         yield f"the summary job returned {found}, but the documents add up to {expected}"

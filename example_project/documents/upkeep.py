@@ -1,4 +1,4 @@
-"""What has to be done again and again: look whether files have changed, and forget old batches. Used by its jobs."""
+"""The work behind the scheduled jobs: detect changed files and delete old batches."""
 
 import hashlib
 from collections import Counter
@@ -6,22 +6,22 @@ from pathlib import Path
 
 from example_project.documents.models import Batch, Document
 
-#: So many of the newest documents are compared with their files.
+#: The number of recent documents that are compared with their files.
 LOOKED_AT = 100
 
-#: So many of the newest batches are kept.
+#: The number of recent batches that are kept.
 KEPT = 10
 
 
 def compare_with_files(most: int = LOOKED_AT) -> dict[str, int]:
-    """Count the newest analysed documents by whether their files are as they were."""
+    """Count the newest analysed documents by whether their files are unchanged, changed or gone."""
     newest = Document.objects.filter(analysed_at__isnull=False).order_by("-pk").values_list("path", "sha256")[:most]
     found = Counter(_judge(Path(path), sha256) for path, sha256 in newest)
     return {word: found[word] for word in ("unchanged", "changed", "gone")}
 
 
 def forget_old_batches(kept: int = KEPT) -> int:
-    """Delete all but the newest batches, with their documents; returns how many."""
+    """Delete all but the newest batches, with their documents. Return the number of deleted batches."""
     old = list(Batch.objects.order_by("-pk").values_list("pk", flat=True)[kept:])
     Batch.objects.filter(pk__in=old).delete()
     return len(old)

@@ -1,4 +1,4 @@
-"""The demo's web server: its port, and whether it answers there."""
+"""Choose a port for the demo's web server, start the server, and wait until it responds."""
 
 import os
 import re
@@ -14,19 +14,19 @@ from example_project.documents.children import Child, ChildEnded, Children
 
 HOST = "127.0.0.1"
 START_SECONDS = 30
-#: As a port to listen on: any free one, chosen by the system.
+#: Port 0 lets the operating system choose a free port.
 ANY = 0
 
 
 class PortTaken(Exception):
-    """Somebody else listens on the port that was asked for."""
+    """The requested port is in use."""
 
 
 def choose_port(preferred: int) -> int:
-    """Return ``preferred``, or ANY when that one is taken and the environment does not insist on it.
+    """Return ``preferred``, or 0 for any free port if it is in use and PORT is not set.
 
     Raises:
-        PortTaken: PORT names a port that is in use.
+        PortTaken: PORT is set to a port that is in use.
     """
     if is_free(preferred):
         return preferred
@@ -36,9 +36,9 @@ def choose_port(preferred: int) -> int:
 
 
 def is_free(port: int) -> bool:
-    """Whether a server could listen on ``port`` of this machine."""
+    """Return whether a server could listen on this local port."""
     with socket.socket() as listener:
-        # As the web server does: a port whose last connections have just been closed is free.
+        # Set SO_REUSEADDR as the web server does, so that recently closed connections don't block the port.
         listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             listener.bind((HOST, port))
@@ -48,7 +48,7 @@ def is_free(port: int) -> bool:
 
 
 def answers(address: str) -> bool:
-    """Whether a web page is served at ``address``."""
+    """Return whether a request to ``address`` succeeds."""
     try:
         with urllib.request.urlopen(address, timeout=5) as response:  # noqa: S310 (our own http address)
             return bool(response.status == 200)
@@ -57,15 +57,15 @@ def answers(address: str) -> bool:
 
 
 def start_web_server(children: Children, pause: Callable[[], None]) -> str:
-    """Start the web server and return the address of the admin once it answers there.
+    """Start the web server, and return the admin's URL once it responds.
 
     Args:
-        children: where the server belongs.
-        pause: called between two looks; raises ChildEnded when a child has ended.
+        children: The child processes to add the server to.
+        pause: Called between checks. It raises ChildEnded if a child has exited.
 
     Raises:
-        ChildEnded: the server does not start.
-        PortTaken: PORT names a port that is in use.
+        ChildEnded: The server did not start.
+        PortTaken: PORT is set to a port that is in use.
     """
     port = choose_port(settings.PORT)
     server = run_server(children, port)
@@ -79,7 +79,7 @@ def start_web_server(children: Children, pause: Callable[[], None]) -> str:
         try:
             pause()
         except ChildEnded:
-            # Somebody may have taken the port between our look and the server's start.
+            # Another process may have taken the port between the check and the server's start.
             if not server.has_ended() or choose_port(port) == port:
                 raise
             children.forget(server)
@@ -88,11 +88,11 @@ def start_web_server(children: Children, pause: Callable[[], None]) -> str:
 
 
 def run_server(children: Children, port: int) -> Child:
-    """Start the server; it says itself where it listens."""
+    """Start ``runserver``, which prints the address that it listens on."""
     return children.start("web server", "runserver", "--noreload", f"{HOST}:{port}")
 
 
 def served_at(output: str) -> str | None:
-    """Return the address that the server has printed once it listened, if it has."""
+    """Return the address that the server has printed, or None if it is not listening yet."""
     found = re.search(rf"server at (http://{re.escape(HOST)}:\d+/)", output)
     return found and found.group(1)

@@ -1,4 +1,4 @@
-"""Command line of the embedded server: `stop` and `remove` for people, `keep` for the keeper process."""
+"""The embedded server's command line: `stop` and `remove` for users, and `keep` for the keeper process."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from example_project.embedded.users import remove, stop, stop_after_the_last_use
 
 
 def main(arguments: list[str]) -> int:
-    """Do what ``arguments`` say; return 0, or 1 after saying what went wrong."""
+    """Run the command and return its exit status."""
     try:
         if arguments == ["stop"]:
             say("was stopped" if stop(place_of(CLONE)) else "is not running")
@@ -28,7 +28,7 @@ def main(arguments: list[str]) -> int:
 
 
 def say(what: str) -> None:
-    """Print what has become of the server, for `make stop` and `make clean`."""
+    """Print the server's status for `make stop` and `make clean`."""
     print(f"The bundled PostgreSQL {what}.", flush=True)
 
 

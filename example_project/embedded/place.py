@@ -1,4 +1,4 @@
-"""The folder of one clone's server: where it is, who may enter, and the locks in it. Used by all modules beside it."""
+"""The directory of a clone's server: its location, permissions and locks."""
 
 from __future__ import annotations
 
@@ -21,11 +21,11 @@ IS_ROOT = os.geteuid() == 0
 
 
 class EmbeddedServerError(Exception):
-    """The server of this clone cannot be started or stopped; the message says why and what to do next."""
+    """The embedded server cannot be started or stopped. The message explains why and what to do."""
 
 
 class Place(NamedTuple):
-    """The folder that holds one clone's server. Everything in it may be thrown away."""
+    """The directory that holds a clone's server. Everything in it can be deleted safely."""
 
     home: Path
 
@@ -35,7 +35,7 @@ class Place(NamedTuple):
 
     @property
     def run(self) -> Path:
-        """The server's own folder, closed to others: its log, and its socket."""
+        """The server's private directory, for its log and its socket."""
         return self.home / "run"
 
     @property
@@ -44,14 +44,14 @@ class Place(NamedTuple):
 
     @property
     def sockets(self) -> Path:
-        """Where the socket is: elsewhere when the path would not fit into a socket address of about 100 bytes."""
+        """The socket directory. It is in /tmp if the usual path would exceed the limit of about 100 bytes."""
         if len(os.fsencode(self.run)) <= LONGEST_SOCKET_FOLDER:
             return self.run
         return Path("/tmp") / f"pgbroker-{os.geteuid()}-{short_hash(self.home)}"  # noqa: S108 - made 0700, owner checked
 
     @property
     def wheel(self) -> Path:
-        """Root's copy of the binaries, readable by the unprivileged server wherever the clone lies."""
+        """A copy of the binaries for running as root, which the unprivileged server can read wherever the clone is."""
         return self.home / "wheel"
 
     def open_lock(self, name: str) -> IO[str]:
@@ -59,7 +59,10 @@ class Place(NamedTuple):
 
 
 def place_of(clone: Path) -> Place:
-    """Return where the server of ``clone`` lives: inside it, or for root, whom PostgreSQL refuses, elsewhere."""
+    """Return the server directory of ``clone``.
+
+    It is inside the clone, except for root: PostgreSQL won't run as root, so another user needs access to it.
+    """
     if IS_ROOT:
         return Place(ROOT_PLACES / short_hash(clone))
     return Place(clone / ".postgres")
@@ -70,7 +73,7 @@ def short_hash(path: Path) -> str:
 
 
 def make_home(place: Place) -> None:
-    """Make the folder of ``place``; as root also forget the places of clones that are gone."""
+    """Create the server directory. As root, also delete the directories of clones that no longer exist."""
     if not IS_ROOT:
         place.home.mkdir(mode=0o700, exist_ok=True)
         return
@@ -84,7 +87,7 @@ def make_home(place: Place) -> None:
 
 
 def remove_if_orphaned(place: Place) -> None:
-    """Delete the place of a clone that is gone: root's places lie outside the clones and would pile up."""
+    """Delete the directory if its clone is gone. Root's directories are outside the clones and would pile up."""
     note = place.home / "clone"
     if not note.is_file() or Path(note.read_text()).exists():
         return
@@ -97,24 +100,24 @@ def remove_if_orphaned(place: Place) -> None:
 
 
 def delete(place: Place) -> None:
-    """Delete all files of ``place``; its server does not run."""
+    """Delete all of the server's files. The server must be stopped."""
     for folder in {place.sockets, place.home}:
         shutil.rmtree(folder, ignore_errors=True)
 
 
 @contextmanager
 def gate(place: Place) -> Iterator[None]:
-    """Let one process at a time start, stop or delete the server."""
+    """Hold the server lock, which lets only one process at a time start, stop or delete the server."""
     with place.open_lock("gate") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
         yield
 
 
 def make_private_folder(folder: Path) -> None:
-    """Make ``folder`` the server's own, closed to everybody else.
+    """Create ``folder`` so that only the server's user can access it.
 
     Raises:
-        EmbeddedServerError: somebody else put something there first.
+        EmbeddedServerError: The path exists, and is not a directory that belongs to that user.
     """
     owner, group = server_ids()
     folder.mkdir(mode=0o700, exist_ok=True)
@@ -127,7 +130,7 @@ def make_private_folder(folder: Path) -> None:
 
 
 def server_ids() -> tuple[int, int]:
-    """Return the user and group id that the server runs as."""
+    """Return the user ID and group ID that the server runs as."""
     if not IS_ROOT:
         return os.geteuid(), os.getegid()
     try:

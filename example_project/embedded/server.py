@@ -1,4 +1,4 @@
-"""Start and stop the server process. The caller holds the gate of the place; see users.py."""
+"""Start and stop the server process. The caller must hold the server lock. See users.py."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ AFRESH = "Run `make clean` to delete the database and start over."
 
 
 def start(place: Place, binaries: Path | None = None) -> None:
-    """Start the server, making its data first when there are none.
+    """Start the server, creating its data directory first if necessary.
 
     Raises:
-        EmbeddedServerError: it does not start; the message holds the end of its log.
+        EmbeddedServerError: The server did not start. The message includes the end of its log.
     """
     binaries = binaries or programs(place)
     for folder in {place.run, place.sockets}:
@@ -43,30 +43,30 @@ def start(place: Place, binaries: Path | None = None) -> None:
     command = [binaries / "pg_ctl", "-D", place.data, "-w", "-t", START_SECONDS, "-l", place.log, "start"]
     deadline = time.monotonic() + START_SECONDS
     while True:
-        # Whoever they name is gone: PostgreSQL itself would take a zombie or a stranger with that number for a server.
+        # These files are stale. PostgreSQL would mistake a zombie or an unrelated process with that PID for a server.
         (place.data / "postmaster.pid").unlink(missing_ok=True)
         (place.sockets / f".s.PGSQL.{PORT}.lock").unlink(missing_ok=True)
         already_logged = place.log.stat().st_size if place.log.exists() else 0
-        # The server inherits neither pipe: whoever reads our output would wait for it for ever.
+        # The server must not inherit the pipes, or a reader of this process's output would wait forever.
         if run_as_server(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL).returncode == 0:
             return
         complaint = read_log(place, already_logged)
-        # Backends of a killed server hold its shared memory until they notice.
+        # The backends of a killed server keep its shared memory until they notice that it has died.
         if "pre-existing shared memory block" not in complaint or time.monotonic() > deadline:
             raise EmbeddedServerError(f"PostgreSQL did not start:\n{complaint}\n{AFRESH}")
         time.sleep(0.1)
 
 
 def create_data(place: Place, binaries: Path) -> None:
-    """Make the data under another name and rename them when complete, so that ``data`` is never half made.
+    """Create the data directory under a temporary name and then rename it, so that it is never incomplete.
 
-    A starter that was killed may leave an initdb at work: it goes on in a folder that nobody else uses.
+    If this process is killed, initdb may keep running, but only in a directory that nothing else uses.
     """
     for left_over in place.home.glob("unfinished-*"):
         shutil.rmtree(left_over, ignore_errors=True)
     fresh = place.home / f"unfinished-{os.getpid()}-{time.monotonic_ns()}"
     make_private_folder(fresh)
-    # This locale is part of PostgreSQL: none of the system's is needed, and every machine sorts alike.
+    # This locale is built into PostgreSQL, so it needs no system locale and sorts the same on every machine.
     locale = ["--locale=C", "--locale-provider=builtin", "--builtin-locale=C.UTF-8"]
     if int(installed_version(binaries).split(".")[0]) < 17:  # No built-in locale provider yet.
         locale = ["--locale=C.UTF-8"]
@@ -80,7 +80,7 @@ def create_data(place: Place, binaries: Path) -> None:
 def write_configuration(place: Place) -> None:
     sockets = str(place.sockets).replace("'", "''").replace('"', '""')
     path = place.home / "embedded.conf"
-    # Nothing about durability: the demo and the crash tests rest on its defaults.
+    # Leave the durability settings alone, because the demo and the crash tests rely on the defaults.
     path.write_text(
         "listen_addresses = ''\n"
         f"port = {PORT}\n"
@@ -113,7 +113,7 @@ def read_log(place: Place, offset: int) -> str:
 
 
 def run(command: list[Any], text: str | None = None) -> str:
-    """Run one of PostgreSQL's programs and return what it printed."""
+    """Run a PostgreSQL program and return its output."""
     given: dict[str, Any] = {} if text is None else {"input": text}
     done = run_as_server(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, **given)
     if done.returncode:
@@ -140,12 +140,12 @@ def run_as_server(command: list[Any], **options: Any) -> subprocess.CompletedPro
 
 
 def stop(place: Place) -> bool:
-    """Ask for a fast shutdown, and after a while for an immediate one; return whether it ran, when it is gone.
+    """Request a fast shutdown, then an immediate one after a timeout. Return whether the server was running.
 
     Raises:
-        EmbeddedServerError: it is still there.
+        EmbeddedServerError: The server is still running.
     """
-    # Not `pg_ctl stop`: it believes the number in a stale file, and might signal a stranger.
+    # Avoid `pg_ctl stop`, which trusts the PID in a stale file and could signal an unrelated process.
     has_run = False
     for order in (signal.SIGINT, signal.SIGQUIT):
         pid = postmaster(place)
@@ -162,7 +162,7 @@ def stop(place: Place) -> bool:
 
 
 def postmaster(place: Place) -> int | None:
-    """Return the process id of the running server, or None: also when that number now belongs to somebody else."""
+    """Return the PID of the running server, or None if it is stopped or another process has reused the PID."""
     try:
         pid = int((place.data / "postmaster.pid").read_text().split("\n", 1)[0])
     except (OSError, ValueError):
@@ -173,7 +173,7 @@ def postmaster(place: Place) -> int | None:
 def serves(pid: int, data: Path) -> bool:
     if Path("/proc/self/cmdline").exists():
         try:
-            # Empty for a zombie, which kill(pid, 0) would call alive.
+            # The command line of a zombie is empty, whereas kill(pid, 0) would report it as alive.
             return os.fsencode(data) in Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
         except OSError:
             return False

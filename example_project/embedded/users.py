@@ -1,7 +1,7 @@
-"""The server runs while any process uses it. Called by the database backend; the Makefile reaches it by __main__.py.
+"""Keep the server running while any process uses it. Called by the database backend and by __main__.py.
 
-Every user holds a shared lock for life, which the kernel drops however the process ends. A keeper process waits for
-the exclusive one: when it gets it, nobody is left, and it stops the server.
+Each client holds a shared lock until it exits, when the kernel releases it. A keeper process waits for the exclusive
+lock. Once it has that, no client is left, so it stops the server.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ _held_locks: dict[Path, IO[str]] = {}
 
 
 class Address(NamedTuple):
-    """Where to connect. ``host`` is the folder of a Unix socket, ``port`` a part of its name: there is no TCP."""
+    """The server's address. ``host`` is a Unix socket directory and ``port`` is part of the socket's name."""
 
     host: str
     port: int
@@ -29,10 +29,10 @@ class Address(NamedTuple):
 
 
 def attach() -> Address:
-    """Return the address of this clone's server, starting it when it does not run.
+    """Return the address of this clone's server, starting the server if necessary.
 
     Raises:
-        EmbeddedServerError: the binaries are missing, or the server does not start.
+        EmbeddedServerError: The binaries are missing, or the server did not start.
     """
     place = place_of(CLONE)
     try:
@@ -49,7 +49,7 @@ def attach() -> Address:
 
 
 def hold(place: Place) -> None:
-    """Count this process among the server's users until it ends. Waits while the keeper is just stopping the server."""
+    """Register this process as a client until it exits. Block while the keeper is stopping the server."""
     if place.home in _held_locks:
         return
     make_home(place)
@@ -59,14 +59,14 @@ def hold(place: Place) -> None:
 
 
 def keep(place: Place) -> None:
-    """See that a keeper runs. The caller holds the gate."""
+    """Start a keeper process unless one is running. The caller must hold the server lock."""
     with place.open_lock("keeper") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
             return
         environment = {key: value for key, value in os.environ.items() if not key.startswith("PYTHON")}
-        # The lock goes to the keeper with the open file: there is no moment without its holder.
+        # The keeper inherits the lock with the open file, so the lock is never released in between.
         subprocess.Popen(
             [sys.executable, "-S", "-m", "example_project.embedded", "keep", str(place.home), str(lock.fileno())],
             cwd="/",
@@ -80,17 +80,17 @@ def keep(place: Place) -> None:
 
 
 def stop_after_the_last_user(place: Place, keeper_lock: int) -> None:
-    """Block until no process uses the server, then stop it. This is the keeper's whole life."""
+    """Block until no process uses the server, then stop it. This is the keeper's main function."""
     with place.open_lock("users") as users:
         fcntl.flock(users, fcntl.LOCK_EX)
         if is_still(users, place):
             server.stop(place)
-        # Before the users' lock: a process that waits for that one must find no keeper, and start its own.
+        # Release this lock before the users' lock, so that a process waiting for that one starts a new keeper.
         os.close(keeper_lock)
 
 
 def is_still(lock: IO[str], place: Place) -> bool:
-    """Tell whether ``lock`` belongs to the place of today, which a `make clean` may have deleted and made anew."""
+    """Return whether ``lock`` is still the current lock file. `make clean` may have deleted the directory since."""
     try:
         return os.path.samestat(os.fstat(lock.fileno()), (place.home / "users.lock").stat())
     except FileNotFoundError:
@@ -98,7 +98,7 @@ def is_still(lock: IO[str], place: Place) -> bool:
 
 
 def stop(place: Place) -> bool:
-    """Stop the server of ``place``, also under its users. Return whether it ran."""
+    """Stop the server, even if it has clients. Return whether it was running."""
     if not place.home.exists():
         return False
     with gate(place):
@@ -106,7 +106,7 @@ def stop(place: Place) -> bool:
 
 
 def remove(place: Place) -> bool:
-    """Stop the server of ``place`` and delete it with all its data. Return whether there was anything."""
+    """Stop the server and delete all its data. Return whether there was anything to delete."""
     if not place.home.exists():
         return False
     with gate(place):

@@ -38,7 +38,7 @@ def microseconds() -> int:
 
 
 def record(value: int) -> None:
-    """Note that a job has started. This is the first line of every handler."""
+    """Record that a job has started. This is the first line of every handler."""
     is_first = not start_times
     start_times[value] = microseconds()
     if is_first:

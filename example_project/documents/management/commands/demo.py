@@ -1,4 +1,4 @@
-"""``manage.py demo``: a worker, a web server and real work, until Ctrl-C; or ``--once``, with a verdict."""
+"""``manage.py demo``: run jobs with a worker and a web server until Ctrl-C, or until they finish with ``--once``."""
 
 import sys
 from pathlib import Path
@@ -18,7 +18,7 @@ from example_project.documents.stopping import StopAsked, stop_on_signals
 from example_project.documents.web import PortTaken
 
 COMPLAINTS_SHOWN = 20
-#: What a shell reports for a process that Ctrl-C ended.
+#: The exit status that a shell reports for a process ended by Ctrl-C.
 STOPPED_EARLY = 130
 
 
