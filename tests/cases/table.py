@@ -18,11 +18,8 @@ _ODD_ARGUMENTS = (
 )
 _ODD_RESULTS = "cases/test_b066_values.py::test_b066_b067_b068_b069_invalid_result_completes_the_job_with_a_reason"
 
-_TIME_OUTS = "worker/test_b063_time_outs.py::test_b063_after_a_hundred_time_outs_of_all_kinds_the_pool_has_its_size"
-_LATE_FINISH = (
-    "worker/test_cancel.py::"
-    "test_b094_whatever_the_handler_comes_to_after_the_cancel_the_job_is_cancelled_and_not_tried_again"
-)
+_TIME_OUTS = "worker/test_b063_time_outs.py::test_b063_pool_keeps_its_capacity_after_100_mixed_timeouts"
+_LATE_FINISH = "worker/test_cancel.py::test_b094_cancelled_job_is_not_retried_whatever_the_handler_outcome"
 
 CASES: dict[str, Case] = {
     **SCHEDULED,
@@ -32,7 +29,7 @@ CASES: dict[str, Case] = {
             "cases/test_b037_signal_in_commit.py::test_b037_committed_claim_is_run_or_released_and_the_worker_exits_cleanly",
             "cases/test_b037_signal_in_commit.py::"
             "test_b037_job_is_reclaimed_if_the_worker_exits_while_the_database_is_unreachable",
-            "store/test_doubt.py::test_a_commit_whose_answer_was_lost_is_found_and_its_claims_are_given_back",
+            "store/test_doubt.py::test_unconfirmed_commit_is_detected_and_its_claims_are_released",
         ),
     ),
     "B038": Case(
@@ -45,23 +42,22 @@ CASES: dict[str, Case] = {
     "B039": Case(
         "rescue overwrites a job that has finished",
         (
-            "store/test_races.py::test_a_job_that_is_completed_between_the_sweep_and_its_update_stays_completed",
-            "store/test_races.py::test_a_job_that_is_completed_while_the_update_of_the_sweep_runs_stays_completed",
-            "store/test_races.py::"
-            "test_a_job_that_is_claimed_again_while_the_update_of_the_sweep_runs_belongs_to_the_second",
+            "store/test_races.py::test_job_completed_between_reclaim_search_and_update_stays_completed",
+            "store/test_races.py::test_job_completed_during_reclaim_update_stays_completed",
+            "store/test_races.py::test_job_claimed_again_during_reclaim_update_keeps_new_claim",
         ),
     ),
     "B040": Case(
         "heartbeats slower than the lease",
         (
             "cases/test_b038_b040_leases.py::test_b040_jobs_that_outlast_several_leases_run_once",
-            "worker/test_leases.py::test_a_job_that_outlives_several_leases_runs_once",
+            "worker/test_leases.py::test_job_that_outlives_several_leases_runs_once",
         ),
     ),
     "B041": Case(
         "a claim returns more than its limit",
         (
-            "store/test_claim.py::test_rivals_never_get_more_than_they_asked_nor_one_job_twice",
+            "store/test_claim.py::test_concurrent_claims_respect_limit_and_never_overlap",
             "cases/test_b041_limits.py::test_b041_batch_never_exceeds_its_limit_or_takes_a_job_twice",
         ),
     ),
@@ -73,32 +69,30 @@ CASES: dict[str, Case] = {
         "an idle connection is dropped",
         (
             "scenarios/test_cut_connections.py::test_idle_worker_recovers_after_all_connections_are_cut",
-            "worker/test_hygiene.py::"
-            "test_a_connection_that_was_killed_between_two_jobs_is_opened_again_before_the_second",
+            "worker/test_hygiene.py::test_connection_killed_between_jobs_is_reopened",
         ),
     ),
     "B044": Case(
         "an aborted transaction poisons the next job",
         (
-            "worker/test_hygiene.py::test_a_transaction_left_open_is_rolled_back_fails_its_job_and_spares_the_next_one",
-            "worker/test_hygiene.py::test_an_error_in_autocommit_that_the_handler_swallows_hurts_nobody",
-            "worker/test_hygiene.py::test_an_error_within_a_transaction_is_recorded_as_itself_and_its_writes_are_gone",
-            "worker/test_hygiene.py::test_no_backend_stays_idle_in_transaction_while_the_worker_lives_on",
+            "worker/test_hygiene.py::test_open_transaction_is_rolled_back_and_fails_only_its_job",
+            "worker/test_hygiene.py::test_swallowed_error_in_autocommit_does_not_fail_job",
+            "worker/test_hygiene.py::test_exception_in_transaction_is_recorded_and_writes_roll_back",
+            "worker/test_hygiene.py::test_no_backend_stays_idle_in_transaction",
         ),
     ),
     "B045": Case(
         "failure at the handler's commit",
         (
-            "worker/test_hygiene.py::test_a_constraint_that_fails_at_the_commit_is_a_failure_of_the_job",
-            "worker/test_hygiene.py::test_an_on_commit_hook_that_raises_is_a_failure_of_the_job_whose_writes_stay",
+            "worker/test_hygiene.py::test_deferred_constraint_violation_fails_job",
+            "worker/test_hygiene.py::test_on_commit_exception_fails_job_but_keeps_writes",
         ),
     ),
     "B046": Case(
         "the listener never reconnects",
         (
             "cases/test_b046_listener.py::test_b046_jobs_start_promptly_after_the_listener_reconnects",
-            "runtime/test_listener.py::"
-            "test_a_connection_that_was_cut_comes_back_by_itself_with_a_look_at_what_was_missed",
+            "runtime/test_listener.py::test_listener_reconnects_and_wakes_all_queues",
         ),
     ),
     "B047": Case(
@@ -108,15 +102,15 @@ CASES: dict[str, Case] = {
     "B048": Case(
         "MemoryError blocks a slot",
         (
-            "worker/test_retries.py::test_errors_that_are_hard_to_store_are_stored_and_the_worker_lives",
-            "worker/test_executor.py::test_a_recursion_without_end_is_a_failure_and_the_slot_goes_on",
+            "worker/test_retries.py::test_unusual_exceptions_are_stored_and_worker_survives",
+            "worker/test_executor.py::test_infinite_recursion_fails_job_and_slot_survives",
         ),
     ),
     "B049": Case(
         "sys.exit in a handler",
         (
             "cases/test_b049_exits.py::test_b049_base_exceptions_are_recorded_and_retried_as_failures",
-            "worker/test_executor.py::test_whatever_is_raised_is_a_failure_with_its_class_and_text",
+            "worker/test_executor.py::test_any_exception_is_a_failure_with_class_and_message",
         ),
     ),
     "B050": Case(
@@ -124,7 +118,7 @@ CASES: dict[str, Case] = {
         (
             "scenarios/test_cut_connections.py::test_cutting_each_connection_in_turn_loses_and_repeats_no_job",
             "scenarios/test_kill.py::test_outcome_from_a_frozen_worker_is_rejected_and_the_worker_continues",
-            "worker/test_leases.py::test_a_failure_of_a_lost_claim_burns_no_attempt_of_the_next_one",
+            "worker/test_leases.py::test_failure_of_lost_claim_does_not_use_another_attempt",
         ),
         DEPENDENCIES,
     ),
@@ -140,7 +134,7 @@ CASES: dict[str, Case] = {
         (
             "cases/test_b052_unknown_handlers.py::"
             "test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs",
-            "maintenance/test_unknown_types.py::test_people_are_told_the_type_and_what_to_do",
+            "maintenance/test_unknown_types.py::test_parking_logs_warning_with_job_type_and_count",
         ),
     ),
     "B053": Case(
@@ -151,27 +145,28 @@ CASES: dict[str, Case] = {
         "an old transaction starves the claim",
         (
             "cases/test_b054_old_snapshot.py::test_b054_claim_with_a_lower_bound_skips_dead_rows",
-            "plans/test_old_snapshot.py::test_an_urgent_job_is_found_below_the_place_that_a_busy_worker_has_reached",
+            "plans/test_old_snapshot.py::test_urgent_job_is_found_below_busy_workers_lower_bound",
             "management/test_doctor.py::test_session_with_an_old_snapshot_is_reported_with_a_remedy",
         ),
     ),
-    "B055": Case("a transaction pooler", ("pooler/test_workers.py::test_b055_200_jobs_run_once_and_leave_no_trace",)),
+    "B055": Case(
+        "a transaction pooler", ("pooler/test_workers.py::test_b055_200_jobs_run_once_and_leave_no_session_state",)
+    ),
     "B056": Case(
         "32-bit identities",
         (
             "cases/test_b056_wide_ids.py::test_b056_workers_and_admin_pages_handle_64_bit_ids",
-            "store/test_wide_ids.py::test_every_id_key_and_token_column_is_a_bigint_and_every_sequence_too",
-            "store/test_wide_ids.py::test_a_job_lives_its_whole_life_beyond_32_bits",
+            "store/test_wide_ids.py::test_id_and_token_columns_and_sequences_are_bigint",
+            "store/test_wide_ids.py::test_job_lifecycle_with_64_bit_ids",
         ),
         OPERATOR,
     ),
     "B057": Case(
         "the broker closes the caller's connection",
         (
-            "operations/test_transactions.py::"
-            "test_an_enqueue_on_another_alias_leaves_the_callers_connection_and_transaction_alone",
+            "operations/test_transactions.py::test_enqueue_on_another_alias_leaves_callers_transaction_intact",
             "operations/test_transactions.py::test_another_alias_has_a_transaction_of_its_own",
-            "worker/test_session.py::test_a_worker_that_runs_within_a_transaction_of_its_caller_leaves_that_one_alone",
+            "worker/test_session.py::test_worker_does_not_touch_callers_transaction",
             "cases/test_b002_b033_schedules.py::test_b057_scheduler_leaves_a_transaction_on_another_alias_open",
             f"{_KEYS}test_b057_a_keyed_enqueue_on_another_alias_leaves_the_callers_transaction_alone",
         ),
@@ -180,11 +175,14 @@ CASES: dict[str, Case] = {
         "a handler disappears between enqueue and run",
         (
             "cases/test_b052_unknown_handlers.py::test_b058_a_job_of_a_newer_release_waits_for_a_worker_that_knows_it",
-            "worker/test_retries.py::test_a_changed_signature_fails_clearly_and_burns_no_other_job",
-            "worker/test_retries.py::test_a_job_that_died_of_a_changed_signature_is_redriven_after_the_next_deploy",
+            "worker/test_retries.py::test_changed_signature_fails_job_with_type_error",
+            "worker/test_retries.py::test_job_failed_by_changed_signature_can_be_redriven_after_fix",
         ),
     ),
-    "B059": Case("a recycled worker runs its last job twice", ("worker/test_recycling.py::test_b059_each_job_once",)),
+    "B059": Case(
+        "a recycled worker runs its last job twice",
+        ("worker/test_recycling.py::test_b059_each_job_runs_once_across_recycled_workers",),
+    ),
     "B060": Case(
         "a listener error causes a busy loop",
         (
@@ -202,12 +200,10 @@ CASES: dict[str, Case] = {
     "B062": Case(
         "the heartbeat ends while the handler goes on",
         (
-            "worker/test_leases.py::test_a_renewal_whose_connection_was_cut_is_tried_again_and_the_job_runs_once",
-            "worker/test_renewals.py::"
-            "test_after_three_failed_renewals_handlers_are_told_while_their_lease_holds_and_the_worker_ends",
-            "worker/test_leases.py::test_a_lost_lease_is_told_to_the_handler_whose_verdict_then_changes_nothing",
-            "worker/test_leases.py::"
-            "test_a_verdict_that_comes_while_another_worker_runs_the_job_leaves_that_claim_alone",
+            "worker/test_leases.py::test_renewal_resumes_after_connection_loss",
+            "worker/test_renewals.py::test_three_failed_renewals_stop_handlers_and_worker_before_expiry",
+            "worker/test_leases.py::test_lost_lease_stops_handler_and_its_result_is_rejected",
+            "worker/test_leases.py::test_late_result_does_not_affect_other_workers_claim",
             "cases/test_b064_half_open.py::test_b064_b062_heartbeat_reconnects_and_keeps_its_leases",
         ),
     ),
@@ -225,7 +221,7 @@ CASES: dict[str, Case] = {
         (
             _ODD_ARGUMENTS,
             "operations/test_transactions.py::test_a_refused_argument_leaves_the_transaction_usable",
-            "operations/test_enqueue.py::test_what_cannot_work_is_refused_before_any_sql",
+            "operations/test_enqueue.py::test_invalid_input_is_rejected_before_any_sql",
             f"{_KEYS}test_b065_nul_in_a_unique_key_is_refused_and_leaves_the_transaction_usable",
         ),
     ),
@@ -234,7 +230,7 @@ CASES: dict[str, Case] = {
         (
             _ODD_RESULTS,
             "cases/test_b066_values.py::test_b066_nul_in_an_error_message_is_stored_escaped",
-            "worker/test_recovery.py::test_one_verdict_that_cannot_be_stored_is_recorded_bare_and_its_neighbours_whole",
+            "worker/test_recovery.py::test_unstorable_result_is_dropped_without_affecting_rest_of_batch",
         ),
         "job progress",
     ),
@@ -245,7 +241,7 @@ CASES: dict[str, Case] = {
         (
             _ODD_ARGUMENTS,
             _ODD_RESULTS,
-            "domain/test_payload.py::test_what_the_page_says_is_refused_is_refused_with_its_path_and_a_hint",
+            "domain/test_payload.py::test_documented_unsupported_values_are_rejected_with_path_and_hint",
             f"{_KEYS}test_b069_one_bad_item_in_a_keyed_bulk_enqueue_stores_no_job_and_no_key",
         ),
     ),
@@ -254,9 +250,9 @@ CASES: dict[str, Case] = {
         (
             "cases/test_b070_b071_times.py::test_b070_retry_delay_is_capped_after_many_attempts",
             "cases/test_b070_b071_times.py::test_b070_job_dead_after_1000_attempts_can_be_listed_and_redriven",
-            "domain/test_backoff.py::test_a_large_attempt_waits_for_the_cap_and_no_longer",
-            "domain/test_backoff.py::test_every_wait_of_every_policy_lies_between_its_extremes_and_within_a_year",
-            "domain/test_verdicts.py::test_a_delay_that_no_date_can_take_is_bounded",
+            "domain/test_backoff.py::test_delay_for_large_attempt_number_equals_cap",
+            "domain/test_backoff.py::test_every_delay_is_within_policy_bounds_and_at_most_a_year",
+            "domain/test_verdicts.py::test_snooze_delay_is_capped_at_one_year",
         ),
     ),
     "B071": Case(
@@ -279,10 +275,8 @@ CASES: dict[str, Case] = {
     "B073": Case(
         "a parent finishes while its child is enqueued",
         (
-            "store/test_races.py::"
-            "test_an_edge_that_is_committed_while_the_acknowledge_runs_is_seen_by_the_second_statement",
-            "store/test_dependency_races.py::"
-            "test_a_parent_that_is_completed_while_the_enqueue_waits_for_it_is_found_completed",
+            "store/test_races.py::test_dependency_committed_during_acknowledge_is_released",
+            "store/test_dependency_races.py::test_enqueue_sees_parent_completed_while_it_waited",
             "cases/test_b073_parent_finishes.py::test_b073_children_enqueued_while_their_parents_finish_are_released",
         ),
     ),
@@ -356,7 +350,7 @@ CASES: dict[str, Case] = {
             "cases/test_b052_unknown_handlers.py::"
             "test_b052_b084_unknown_job_types_are_parked_and_do_not_block_other_jobs",
             "cases/test_b052_unknown_handlers.py::test_b084_package_never_evaluates_stored_text",
-            "test_registry.py::test_a_dotted_path_that_nobody_registered_is_never_imported",
+            "test_registry.py::test_unregistered_dotted_path_is_never_imported",
         ),
     ),
     "B085": Case(
@@ -374,7 +368,7 @@ CASES: dict[str, Case] = {
             "cases/test_b086_pause.py::test_b086_new_workers_run_nothing_from_a_paused_queue",
             "cases/test_b086_pause.py::test_b086_no_claim_starts_after_the_pause_and_running_jobs_finish",
             "cases/test_b086_pause.py::test_b086_retry_waits_while_the_queue_is_paused",
-            "store/test_claim.py::test_a_pause_reaches_prepared_claims_as_soon_as_it_is_committed",
+            "store/test_claim.py::test_pause_applies_to_prepared_claim_statements",
         ),
     ),
     "B087": Case(
@@ -404,9 +398,9 @@ CASES: dict[str, Case] = {
             "cases/test_b090_retry_storm.py::"
             "test_b090_simultaneous_failures_are_retried_spread_within_documented_bounds",
             "domain/test_backoff.py::test_full_jitter_draws_from_zero_to_the_bound",
-            "domain/test_backoff.py::test_fixed_waits_are_spread_upwards_and_never_above_the_cap",
-            "domain/test_backoff.py::test_the_draws_of_a_jitter_are_even",
-            "domain/test_retry_after.py::test_the_wait_is_never_shorter_than_asked_and_up_to_a_tenth_longer",
+            "domain/test_backoff.py::test_jitter_lengthens_fixed_delays_without_exceeding_cap",
+            "domain/test_backoff.py::test_jitter_is_uniformly_distributed",
+            "domain/test_retry_after.py::test_delay_is_at_least_requested_and_up_to_ten_percent_longer",
         ),
     ),
     "B091": Case(
@@ -418,18 +412,17 @@ CASES: dict[str, Case] = {
         (
             "cases/test_b092_partitions.py::test_b092_jobs_finish_without_a_partition_and_are_moved_once_it_exists",
             "management/test_doctor.py::test_partitions_that_run_out_are_a_warning_and_then_an_alarm",
-            "maintenance/test_retention.py::test_partitions_past_the_limit_go_with_their_rows_and_younger_ones_stay",
+            "maintenance/test_retention.py::test_only_partitions_past_retention_are_dropped",
         ),
     ),
     "B093": Case(
         "a job starts before its row is committed",
         (
-            "worker/test_claiming.py::"
-            "test_a_job_is_not_started_before_the_commit_and_sees_the_rows_that_were_written_with_it",
+            "worker/test_claiming.py::test_job_starts_after_commit_and_sees_rows_from_same_transaction",
             "operations/test_transactions.py::test_a_rollback_leaves_no_job",
-            "operations/test_transactions.py::test_a_savepoint_takes_only_its_own_jobs_back",
-            "runtime/test_announcer.py::test_a_rollback_announces_nothing",
-            "runtime/test_announcer.py::test_a_savepoint_that_is_rolled_back_announces_nothing",
+            "operations/test_transactions.py::test_savepoint_rollback_removes_only_its_own_jobs",
+            "runtime/test_announcer.py::test_rollback_sends_no_notification",
+            "runtime/test_announcer.py::test_savepoint_rollback_sends_no_notification",
             f"{_KEYS}test_b093_a_debounced_job_sees_every_change_that_was_committed_with_a_repeat",
         ),
     ),
