@@ -1,10 +1,13 @@
 """A job queue for Django that stores its jobs in PostgreSQL.
 
-You can import every name in this package before Django's app registry is ready.
+You can import every name in this package before Django's app registry is ready. Most are loaded on first use.
 """
+
+from typing import TYPE_CHECKING
 
 from django_pgbroker.domain.directives import Cancel, Discard, Retry, Snooze
 from django_pgbroker.domain.errors import (
+    ActionRefused,
     AmbiguousDependency,
     ArgumentTypeWarning,
     CannotWait,
@@ -55,92 +58,170 @@ from django_pgbroker.domain.errors import (
 )
 from django_pgbroker.domain.failures.backoff import Constant, Decorrelated, Delays, Exponential, Linear, RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
-from django_pgbroker.domain.failures.error_filter import ErrorFilter
-from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.domain.failures.retry_by_error import ByError
-from django_pgbroker.domain.failures.retry_preview import DelayBounds, preview_delays
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.limits.deduplication import Debounce, Unique
 from django_pgbroker.domain.limits.rules import Concurrency, RateLimit
 from django_pgbroker.domain.progress import Progress
-from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, cron, every, once
-from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.domain.stops import JobStopped, StopKind
-from django_pgbroker.domain.verb_report import Refusal, RefusalKind, VerbReport
 from django_pgbroker.domain.version import __version__ as __version__
-from django_pgbroker.domain.workflows.completion import at_least, share
-from django_pgbroker.domain.workflows.dependencies import Dependency
 from django_pgbroker.domain.workflows.dependency_states import GroupState
-from django_pgbroker.operations.cancel import CancelResult, cancel_job
-from django_pgbroker.operations.enqueue import aenqueue, enqueue
-from django_pgbroker.operations.enqueue_many import aenqueue_many, enqueue_many
-from django_pgbroker.operations.failures.breakers import close_breaker, open_breaker
-from django_pgbroker.operations.failures.error_groups import (
-    find_error,
-    list_errors,
-    mute_error,
-    note_error,
-    unmute_error,
-)
-from django_pgbroker.operations.failures.quarantine import (
-    quarantine_error,
-    quarantine_job_type,
-    release_error,
-    release_job_type,
-)
-from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.job_types import job
-from django_pgbroker.operations.job_verbs import (
-    cancel_jobs,
-    clone_job,
-    discard_jobs,
-    edit_job,
-    move_jobs,
-    postpone_jobs,
-    purge_queue,
-    redrive_jobs,
-    release_jobs,
-    retry_jobs,
-    run_jobs_now,
-    set_job_priorities,
-)
-from django_pgbroker.operations.limits.changes import reset_limit, set_limit
-from django_pgbroker.operations.queues import QueueChange, pause_queue, resume_queue, set_queue
-from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview, preview_schedule
-from django_pgbroker.operations.schedules.schedule_runs import Backfill, backfill_schedule, run_schedule_now
-from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
-from django_pgbroker.operations.schedules.schedule_verbs import (
-    create_schedule,
-    delete_schedule,
-    disable_schedule,
-    edit_schedule,
-    enable_schedule,
-)
-from django_pgbroker.operations.signatures import Signature
-from django_pgbroker.operations.tags import ajobs_for, jobs_for
-from django_pgbroker.operations.workers import (
-    drain_worker,
-    pause_queue_on_worker,
-    resize_worker,
-    resume_queue_on_worker,
-    stop_worker,
-)
-from django_pgbroker.operations.workflows.canvas import Chain, Chord, Group, chain, chord, group
-from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group, seal_group
-from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
-from django_pgbroker.operations.workflows.run_groups import find_group, open_group, run_group
-from django_pgbroker.operations.workflows.send_signal import asend_signal, send_signal
-from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict
-from django_pgbroker.tenancy import all_tenants, current_tenant, tenant
-from django_pgbroker.worker.handlers.chunk import ChunkJob
-from django_pgbroker.worker.handlers.context import JobContext, current_job
+from django_pgbroker.lazy import lazy_exports
 
-ActionRefused = VerbRefused
-"""Raised when an action is not possible in the current state. The same class as `VerbRefused`."""
+if TYPE_CHECKING:
+    from django_pgbroker.domain.failures.error_filter import ErrorFilter
+    from django_pgbroker.domain.failures.job_failure import JobFailure
+    from django_pgbroker.domain.failures.retry_preview import DelayBounds, preview_delays
+    from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, cron, every, once
+    from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence
+    from django_pgbroker.domain.stops import JobStopped, StopKind
+    from django_pgbroker.domain.verb_report import ActionReport, Refusal, RefusalKind, VerbReport
+    from django_pgbroker.domain.workflows.completion import at_least, share
+    from django_pgbroker.domain.workflows.dependencies import Dependency
+    from django_pgbroker.operations.cancel import CancelResult, cancel_job
+    from django_pgbroker.operations.enqueue import aenqueue, enqueue
+    from django_pgbroker.operations.enqueue_many import aenqueue_many, enqueue_many
+    from django_pgbroker.operations.failures.breakers import close_breaker, open_breaker
+    from django_pgbroker.operations.failures.error_groups import (
+        find_error,
+        list_errors,
+        mute_error,
+        note_error,
+        unmute_error,
+    )
+    from django_pgbroker.operations.failures.quarantine import (
+        quarantine_error,
+        quarantine_job_type,
+        release_error,
+        release_job_type,
+    )
+    from django_pgbroker.operations.handles import JobHandle
+    from django_pgbroker.operations.job_types import job
+    from django_pgbroker.operations.job_verbs import (
+        cancel_jobs,
+        clone_job,
+        discard_jobs,
+        edit_job,
+        move_jobs,
+        postpone_jobs,
+        purge_queue,
+        redrive_jobs,
+        release_jobs,
+        retry_jobs,
+        run_jobs_now,
+        set_job_priorities,
+    )
+    from django_pgbroker.operations.limits.changes import reset_limit, set_limit
+    from django_pgbroker.operations.queues import QueueChange, pause_queue, resume_queue, set_queue
+    from django_pgbroker.operations.schedules.schedule_preview import SchedulePreview, preview_schedule
+    from django_pgbroker.operations.schedules.schedule_runs import Backfill, backfill_schedule, run_schedule_now
+    from django_pgbroker.operations.schedules.schedule_sync import SyncReport, sync_schedules
+    from django_pgbroker.operations.schedules.schedule_verbs import (
+        create_schedule,
+        delete_schedule,
+        disable_schedule,
+        edit_schedule,
+        enable_schedule,
+    )
+    from django_pgbroker.operations.signatures import Signature
+    from django_pgbroker.operations.tags import ajobs_for, jobs_for
+    from django_pgbroker.operations.workers import (
+        drain_worker,
+        pause_queue_on_worker,
+        resize_worker,
+        resume_queue_on_worker,
+        stop_worker,
+    )
+    from django_pgbroker.operations.workflows.canvas import Chain, Chord, Group, chain, chord, group
+    from django_pgbroker.operations.workflows.group_verbs import cancel_group, redrive_group, seal_group
+    from django_pgbroker.operations.workflows.run_group_handle import RunGroupHandle
+    from django_pgbroker.operations.workflows.run_groups import find_group, open_group, run_group
+    from django_pgbroker.operations.workflows.send_signal import asend_signal, send_signal
+    from django_pgbroker.store.errors import BrokerDatabaseError, EnqueueConflict
+    from django_pgbroker.tenancy import all_tenants, current_tenant, tenant
+    from django_pgbroker.worker.handlers.chunk import ChunkJob
+    from django_pgbroker.worker.handlers.context import JobContext, current_job
 
-ActionReport = VerbReport
-"""The result of an action on jobs. The same class as `VerbReport`."""
+#: The same names as above, by module.
+_LAZY = {
+    "django_pgbroker.domain.schedules.declared_schedules": ["JobSchedule", "cron", "every", "once"],
+    "django_pgbroker.domain.failures.job_failure": ["JobFailure"],
+    "django_pgbroker.domain.failures.error_filter": ["ErrorFilter"],
+    "django_pgbroker.domain.failures.retry_preview": ["DelayBounds", "preview_delays"],
+    "django_pgbroker.domain.schedules.occurrence_note": ["JobOccurrence"],
+    "django_pgbroker.domain.stops": ["JobStopped", "StopKind"],
+    "django_pgbroker.domain.verb_report": ["ActionReport", "Refusal", "RefusalKind", "VerbReport"],
+    "django_pgbroker.domain.workflows.completion": ["at_least", "share"],
+    "django_pgbroker.domain.workflows.dependencies": ["Dependency"],
+    "django_pgbroker.operations.cancel": ["CancelResult", "cancel_job"],
+    "django_pgbroker.operations.enqueue": ["aenqueue", "enqueue"],
+    "django_pgbroker.operations.enqueue_many": ["aenqueue_many", "enqueue_many"],
+    "django_pgbroker.operations.failures.breakers": ["close_breaker", "open_breaker"],
+    "django_pgbroker.operations.failures.error_groups": [
+        "find_error",
+        "list_errors",
+        "mute_error",
+        "note_error",
+        "unmute_error",
+    ],
+    "django_pgbroker.operations.failures.quarantine": [
+        "quarantine_error",
+        "quarantine_job_type",
+        "release_error",
+        "release_job_type",
+    ],
+    "django_pgbroker.operations.handles": ["JobHandle"],
+    "django_pgbroker.operations.job_types": ["job"],
+    "django_pgbroker.operations.job_verbs": [
+        "cancel_jobs",
+        "clone_job",
+        "discard_jobs",
+        "edit_job",
+        "move_jobs",
+        "postpone_jobs",
+        "purge_queue",
+        "redrive_jobs",
+        "release_jobs",
+        "retry_jobs",
+        "run_jobs_now",
+        "set_job_priorities",
+    ],
+    "django_pgbroker.operations.limits.changes": ["reset_limit", "set_limit"],
+    "django_pgbroker.operations.queues": ["QueueChange", "pause_queue", "resume_queue", "set_queue"],
+    "django_pgbroker.operations.schedules.schedule_preview": ["SchedulePreview", "preview_schedule"],
+    "django_pgbroker.operations.schedules.schedule_runs": ["Backfill", "backfill_schedule", "run_schedule_now"],
+    "django_pgbroker.operations.schedules.schedule_sync": ["SyncReport", "sync_schedules"],
+    "django_pgbroker.operations.schedules.schedule_verbs": [
+        "create_schedule",
+        "delete_schedule",
+        "disable_schedule",
+        "edit_schedule",
+        "enable_schedule",
+    ],
+    "django_pgbroker.operations.signatures": ["Signature"],
+    "django_pgbroker.operations.tags": ["ajobs_for", "jobs_for"],
+    "django_pgbroker.operations.workers": [
+        "drain_worker",
+        "pause_queue_on_worker",
+        "resize_worker",
+        "resume_queue_on_worker",
+        "stop_worker",
+    ],
+    "django_pgbroker.operations.workflows.canvas": ["Chain", "Chord", "Group", "chain", "chord", "group"],
+    "django_pgbroker.operations.workflows.group_verbs": ["cancel_group", "redrive_group", "seal_group"],
+    "django_pgbroker.operations.workflows.run_group_handle": ["RunGroupHandle"],
+    "django_pgbroker.operations.workflows.run_groups": ["find_group", "open_group", "run_group"],
+    "django_pgbroker.operations.workflows.send_signal": ["asend_signal", "send_signal"],
+    "django_pgbroker.store.errors": ["BrokerDatabaseError", "EnqueueConflict"],
+    "django_pgbroker.tenancy": ["all_tenants", "current_tenant", "tenant"],
+    "django_pgbroker.worker.handlers.chunk": ["ChunkJob"],
+    "django_pgbroker.worker.handlers.context": ["JobContext", "current_job"],
+}
+
+if not TYPE_CHECKING:
+    __getattr__, __dir__ = lazy_exports(
+        __name__, {name: f"{module}.{name}" for module, names in _LAZY.items() for name in names}
+    )
 
 __all__ = [
     "ActionRefused",

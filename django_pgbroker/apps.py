@@ -9,6 +9,7 @@ from typing import Any
 
 from django.apps import AppConfig
 from django.conf import settings
+from django.core import checks
 from django.db.models.signals import post_migrate, pre_migrate
 from django.utils.module_loading import import_string
 from django.utils.translation import gettext_lazy as _
@@ -17,9 +18,16 @@ from django_pgbroker import telemetry
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.names import OUTBOX_QUEUE
-from django_pgbroker.operations.forwarder import declare_forwarders
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.runtime import tenant_settings
 from django_pgbroker.runtime.discovery import discover
+
+_CHECKS = [
+    lazy_function(f"django_pgbroker.checks.{name}") for name in ("check_settings", "check_admin", "check_job_modules")
+]
+_check_credentials = lazy_function("django_pgbroker.checks.check_credentials")
+_reconcile_schema = lazy_function("django_pgbroker.migrations._hooks.reconcile_schema")
+_prepare_migrated_schema = lazy_function("django_pgbroker.migrations._hooks.prepare_migrated_schema")
 
 
 class PgbrokerConfig(AppConfig):
@@ -40,9 +48,10 @@ class PgbrokerConfig(AppConfig):
 
         Django would use the order of the migrations in one case and the order of the imports in the other.
         """
-        from django_pgbroker.migrations._schema_change import add_permissions  # noqa: PLC0415
+        from django_pgbroker.migrations._schema_change import add_permissions, rename_permissions  # noqa: PLC0415
 
         add_permissions(self.label, using, in_new_database=True)
+        rename_permissions(self.label, using)
 
     def ready(self) -> None:
         """Called by Django when all models are loaded.
@@ -53,18 +62,13 @@ class PgbrokerConfig(AppConfig):
         _hide_setting_in_error_reports()
         get_settings()
         telemetry.enable_loggers()
-        # Django demands it: these modules need the loaded app registry.
-        from django_pgbroker import checks  # noqa: F401, PLC0415
-        from django_pgbroker.migrations._hooks import (  # noqa: PLC0415
-            prepare_migrated_schema,
-            reconcile_schema,
-        )
-
-        pre_migrate.connect(reconcile_schema, sender=self)
-        post_migrate.connect(prepare_migrated_schema, sender=self)
+        for check in _CHECKS:
+            checks.register(check)
+        checks.register(_check_credentials, checks.Tags.security, deploy=True)
+        pre_migrate.connect(_reconcile_schema, sender=self)
+        post_migrate.connect(_prepare_migrated_schema, sender=self)
         tenant_settings.install()
         discover()
-        declare_forwarders()
         if tasks := _import_task_registration():
             tasks.discover_tasks()
 

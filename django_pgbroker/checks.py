@@ -7,7 +7,7 @@ from pkgutil import resolve_name
 from typing import Any
 
 from django.apps import AppConfig, apps
-from django.core.checks import CheckMessage, Error, Tags, register
+from django.core.checks import CheckMessage, Error
 from django.core.checks import Warning as Concern
 from django.db import connections, router
 
@@ -36,7 +36,6 @@ _KEPT = {
 }
 
 
-@register()
 def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """``settings.PGBROKER`` is valid, and the databases it names are PostgreSQL. Connects to nothing."""
     try:
@@ -60,7 +59,6 @@ def check_settings(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Ch
     return messages + _check_middleware(settings.middleware) + _check_schedules() + _check_error_names()
 
 
-@register()
 def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """The screens find the templates of their buttons."""
     if not apps.is_installed("django.contrib.admin") or apps.is_installed("admin_extra_buttons"):
@@ -74,7 +72,6 @@ def check_admin(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[Check
     ]
 
 
-@register()
 def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about jobs in modules that workers don't import."""
     return [
@@ -89,7 +86,6 @@ def check_job_modules(app_configs: Sequence[AppConfig] | None, **_: Any) -> list
     ]
 
 
-@register(Tags.security, deploy=True)
 def check_credentials(app_configs: Sequence[AppConfig] | None, **_: Any) -> list[CheckMessage]:
     """Warn about arguments that look like credentials and are stored in plain text."""
     return _find_credentials(Concern, "django_pgbroker.W020")

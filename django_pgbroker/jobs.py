@@ -1,11 +1,89 @@
-"""The broker's own job types; found like those of every app."""
+"""The built-in job types: slow operator actions, outbox destinations and forwarding to other databases.
 
-from django_pgbroker.operations.bulk_job import BULK_JOB
-from django_pgbroker.operations.failures.quarantine import release_job
-from django_pgbroker.operations.reorder_job import reorder_job
-from django_pgbroker.operations.workflows.group_job import GROUP_JOB
-from django_pgbroker.outbox.job_types import register_destinations
+The parameters are stored with jobs, so keep them compatible. The code that does the work is imported on first use.
+"""
 
-register_destinations()
+from collections.abc import Callable
+from contextlib import suppress
+from typing import Any
 
-__all__ = ["BULK_JOB", "GROUP_JOB", "release_job", "reorder_job"]
+from django.core.signals import setting_changed
+from django.utils.module_loading import import_string
+
+from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.domain.errors import ConfigurationError
+from django_pgbroker.domain.names import BULK_JOB_TYPE, GROUP_JOB_TYPE, RELEASE_JOB_TYPE, REORDER_JOB_TYPE
+from django_pgbroker.domain.own_headers import SCOPE_HEADER
+from django_pgbroker.lazy import lazy_function
+from django_pgbroker.operations.job_types import job
+from django_pgbroker.tenancy import Scope, Scoped, active_scope
+
+
+def _background_job(name: str) -> Callable[[Callable[..., Any]], Any]:
+    """Declare a built-in job type. Its handler must be resumable, because a bad deploy can kill it many times."""
+    return job(name, executor="thread", timeout=LONGEST_TIMEOUT_SECONDS, max_attempts=20, quarantine_after=20)
+
+
+def _run(path: str, arguments: dict[str, Any]) -> Any:
+    """Call a function with the tenants that were active when the action was requested."""
+    names, is_all = arguments["ctx"].headers.get(SCOPE_HEADER, active_scope.get()[:2])
+    with Scoped(Scope(tuple(names), is_all)):
+        return import_string(path)(**arguments)
+
+
+@_background_job(BULK_JOB_TYPE)
+def change_jobs(
+    *,
+    verb: str,
+    chosen: dict[str, Any],
+    options: dict[str, Any],
+    actor: dict[str, Any],
+    cutoff: dict[str, Any],
+    using: str,
+    ctx: Any,
+) -> Any:
+    return _run("django_pgbroker.operations.bulk_job.change_jobs_in_background", locals())
+
+
+@_background_job(GROUP_JOB_TYPE)
+def change_group(
+    *,
+    verb: str,
+    run_group: int,
+    options: dict[str, Any],
+    origin: dict[str, Any],
+    actor: dict[str, Any],
+    asked_at: str,
+    using: str,
+    ctx: Any,
+) -> Any:
+    return _run("django_pgbroker.operations.workflows.group_job.change_group_in_background", locals())
+
+
+@_background_job(RELEASE_JOB_TYPE)
+def release_error(*, fingerprint: str, using: str, ctx: Any) -> Any:
+    return _run("django_pgbroker.operations.failures.quarantine.release_in_background", locals())
+
+
+@_background_job(REORDER_JOB_TYPE)
+def reorder_queue(*, queue: str, ageing_seconds: int, actor: str, reason: str | None, using: str, ctx: Any) -> Any:
+    return _run("django_pgbroker.operations.reorder_job.reorder_in_background", locals())
+
+
+_declare_destinations = lazy_function("django_pgbroker.outbox.job_types.declare_destinations")
+_declare_forwarders = lazy_function("django_pgbroker.operations.forwarder.declare_forwarders")
+_follow_outbox_setting = lazy_function("django_pgbroker.outbox.job_types.follow_setting")
+
+
+def _on_setting_changed(*, setting: str, value: object, **_: object) -> None:
+    if setting == "PGBROKER":
+        _follow_outbox_setting(value)
+        with suppress(ConfigurationError):  # get_settings() reports it.
+            _declare_forwarders()
+
+
+if get_settings().outbox:
+    _declare_destinations(get_settings().outbox)
+if get_settings().has_several_databases:
+    _declare_forwarders()
+setting_changed.connect(_on_setting_changed)

@@ -4,7 +4,7 @@ import inspect
 import json
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from asgiref.sync import iscoroutinefunction
 from django.apps import apps
@@ -33,7 +33,6 @@ from django_pgbroker.domain.failures.backoff import Exponential, RetryPolicy
 from django_pgbroker.domain.failures.breakers import CircuitBreaker
 from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
 from django_pgbroker.domain.failures.error_classes import ErrorName
-from django_pgbroker.domain.failures.job_failure import JobFailure
 from django_pgbroker.domain.failures.retry_by_error import Substitute, read_policy
 from django_pgbroker.domain.failures.stored_policy import find_stored_policy
 from django_pgbroker.domain.limits.declared import (
@@ -47,7 +46,6 @@ from django_pgbroker.domain.limits.deduplication import Debounce, Deduplication,
 from django_pgbroker.domain.limits.key_template import KeyTemplate
 from django_pgbroker.domain.limits.rules import blaming
 from django_pgbroker.domain.names import check_job_type_name, suggest
-from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 from django_pgbroker.domain.sensitive import hiding_invalid, read_encrypted, read_sensitive
 from django_pgbroker.domain.text import abridge, bounded_str
 from django_pgbroker.domain.typed.annotations import KnownClasses
@@ -56,7 +54,11 @@ from django_pgbroker.domain.typed.decoding import decode
 from django_pgbroker.domain.typed.handler_types import HandlerTypes, Upcaster
 from django_pgbroker.domain.wrappers import inspect_signature
 
-type Hook = Callable[[JobFailure], object]
+if TYPE_CHECKING:
+    from django_pgbroker.domain.failures.job_failure import JobFailure
+    from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
+
+type Hook = Callable[["JobFailure"], object]
 type ErrorNames = ErrorName | Collection[ErrorName]
 
 #: The options of a job type that are told of failures.
@@ -130,7 +132,7 @@ class JobType:
     arguments: Callable[..., Any] | None = None
     breaker: CircuitBreaker | None = None
     quarantine_after: int | None = None
-    schedules: tuple[DeclaredSchedule, ...] = ()
+    schedules: tuple["DeclaredSchedule", ...] = ()
     concurrency: ConcurrencyOption | None = None
     rate_limit: RateLimitOption | None = None
     sequence_key: str | None = None

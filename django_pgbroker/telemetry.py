@@ -18,6 +18,19 @@ from django_pgbroker.domain.text import abridge, bounded_str, make_printable
 
 _LONGEST_MESSAGE = 4_000
 
+#: Events that were released under another name. ``record.event`` keeps that name, and the message ends with it.
+RELEASED_NAMES = {
+    "group.update_failed": "group.not_settled",
+    "lease.expired": "lease.lapsed",
+    "maintenance.ran": "maintenance.swept",
+    "notify.failed": "announcer.failed",
+    "outcome.not_stored": "verdict.not_stored",
+    "timeout_monitor.failed": "overseer.failed",
+    "worker.command_received": "worker.ordered",
+    "worker.commit_recovered": "turn.settled",
+    "workflow.repaired": "workflow.mended",
+}
+
 #: The correlation IDs of a job that reports an error, such as by email, and of a job that reports a failed report.
 _REPORT, _LAST_REPORT = "pgbroker.error-report", "pgbroker.error-report.last"
 
@@ -104,7 +117,9 @@ def emit(
         if about is not None:
             fields = about._asdict() | fields
         fields = {key: _clean(value) if isinstance(value, str) else value for key, value in fields.items()}
-        shown = " ".join(f"{key}={_clean(value)}" for key, value in fields.items())
+        released = RELEASED_NAMES.get(event)
+        listed = fields | {"event": released} if released else fields
+        shown = " ".join(f"{key}={_clean(value)}" for key, value in listed.items())
         logger.log(
             level,
             "%s: %s%s",
@@ -112,7 +127,7 @@ def emit(
             _clean(message),
             f" ({shown})" if shown else "",
             exc_info=exc_info,
-            extra={"event": event, "fields": fields},
+            extra={"event": released or event, "fields": fields},
         )
 
 

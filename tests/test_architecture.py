@@ -16,6 +16,7 @@ PACKAGE = "django_pgbroker"
 
 FLOORS = {
     "domain": 0,
+    "lazy": 0.5,
     "conf": 1,
     "telemetry": 1,
     "registry": 1,
@@ -61,7 +62,8 @@ LATE_IMPORTS = {
     "django_pgbroker.metrics.samples": "only a process that is scraped needs prometheus-client",
     "django_pgbroker.admin.dashboard.svg": "every process imports the admin, and only the dashboard needs pygal",
     "django_pgbroker.outbox.senders.kombu_client": "only a Celery destination needs celery",
-    "django_pgbroker.apps": "checks and hooks import models, which exist only once the apps are ready",
+    "django_pgbroker.apps": "only migrate needs the code that adds permissions",
+    "django_pgbroker.operations.declared_job": "every process declares job types, but not every process enqueues",
 }
 
 

@@ -73,7 +73,7 @@ def test_options_that_are_unsafe_behind_a_pooler_are_warnings(
 
 
 def test_the_check_connects_to_nothing(settings: Settings) -> None:
-    unreachable = {"ENGINE": "django.db.backends.postgresql", "NAME": "x", "HOST": "192.0.2.1"}
+    unreachable = {"ENGINE": "django.db.backends.postgresql", "NAME": "x", "HOST": "/nonexistent"}
     with as_alias(unreachable) as alias:
         settings.PGBROKER = {"DATABASE": alias}
 

@@ -1,67 +1,84 @@
-"""The ``ModelAdmin`` classes. Importing this package registers them on the default admin site.
+"""The admin pages. Importing this package registers them on the default admin site.
 
-The older classes have two names, such as ``JobAdmin`` and ``JobScreen``.
+Most ``ModelAdmin`` classes also have a former name, such as ``JobScreen`` for ``JobAdmin``.
 """
 
-from django.contrib.admin import AdminSite
+from typing import TYPE_CHECKING
+
+from django.contrib.admin import AdminSite, sites
+from django.utils.module_loading import import_string
 
 from django_pgbroker import models
-from django_pgbroker.admin.archived_job import ArchivedJobScreen
-from django_pgbroker.admin.audit_entry import AuditEntryScreen
-from django_pgbroker.admin.dead_letter import DeadLetterScreen
-from django_pgbroker.admin.execution import ExecutionScreen
-from django_pgbroker.admin.failures.breaker import BreakerScreen
-from django_pgbroker.admin.failures.error_group import ErrorGroupScreen
-from django_pgbroker.admin.failures.job_type import JobTypeScreen
-from django_pgbroker.admin.job import JobScreen
-from django_pgbroker.admin.limit import LimitAdmin
-from django_pgbroker.admin.queue import QueueScreen
-from django_pgbroker.admin.schedules.schedule import ScheduleScreen
-from django_pgbroker.admin.schedules.schedule_run import ScheduleRunScreen
-from django_pgbroker.admin.tags import jobs_link
-from django_pgbroker.admin.worker import WorkerScreen
-from django_pgbroker.admin.workflows.run_group import RunGroupScreen
-from django_pgbroker.admin.workflows.signal import SignalScreen
+from django_pgbroker.admin.lazy import lazy_admin
+from django_pgbroker.lazy import lazy_exports
 
-ArchivedJobAdmin = ArchivedJobScreen
-AuditEntryAdmin = AuditEntryScreen
-BreakerAdmin = BreakerScreen
-DeadLetterAdmin = DeadLetterScreen
-ErrorGroupAdmin = ErrorGroupScreen
-ExecutionAdmin = ExecutionScreen
-JobAdmin = JobScreen
-JobTypeAdmin = JobTypeScreen
-QueueAdmin = QueueScreen
-RunGroupAdmin = RunGroupScreen
-ScheduleRunAdmin = ScheduleRunScreen
-ScheduleAdmin = ScheduleScreen
-SignalAdmin = SignalScreen
-WorkerAdmin = WorkerScreen
+_CLASSES = {
+    models.ArchivedJob: "django_pgbroker.admin.archived_job.ArchivedJobAdmin",
+    models.AuditEntry: "django_pgbroker.admin.audit_entry.AuditEntryAdmin",
+    models.Breaker: "django_pgbroker.admin.failures.breaker.BreakerAdmin",
+    models.DeadLetter: "django_pgbroker.admin.dead_letter.DeadLetterAdmin",
+    models.ErrorGroup: "django_pgbroker.admin.failures.error_group.ErrorGroupAdmin",
+    models.Execution: "django_pgbroker.admin.execution.ExecutionAdmin",
+    models.Job: "django_pgbroker.admin.job.JobAdmin",
+    models.JobType: "django_pgbroker.admin.failures.job_type.JobTypeAdmin",
+    models.Limit: "django_pgbroker.admin.limit.LimitAdmin",
+    models.Queue: "django_pgbroker.admin.queue.QueueAdmin",
+    models.RunGroup: "django_pgbroker.admin.workflows.run_group.RunGroupAdmin",
+    models.Schedule: "django_pgbroker.admin.schedules.schedule.ScheduleAdmin",
+    models.ScheduleRun: "django_pgbroker.admin.schedules.schedule_run.ScheduleRunAdmin",
+    models.Signal: "django_pgbroker.admin.workflows.signal.SignalAdmin",
+    models.Worker: "django_pgbroker.admin.worker.WorkerAdmin",
+}
+
+if TYPE_CHECKING:
+    from django_pgbroker.admin.archived_job import ArchivedJobAdmin
+    from django_pgbroker.admin.audit_entry import AuditEntryAdmin
+    from django_pgbroker.admin.dead_letter import DeadLetterAdmin
+    from django_pgbroker.admin.execution import ExecutionAdmin
+    from django_pgbroker.admin.failures.breaker import BreakerAdmin
+    from django_pgbroker.admin.failures.error_group import ErrorGroupAdmin
+    from django_pgbroker.admin.failures.job_type import JobTypeAdmin
+    from django_pgbroker.admin.job import JobAdmin
+    from django_pgbroker.admin.limit import LimitAdmin
+    from django_pgbroker.admin.queue import QueueAdmin
+    from django_pgbroker.admin.schedules.schedule import ScheduleAdmin
+    from django_pgbroker.admin.schedules.schedule_run import ScheduleRunAdmin
+    from django_pgbroker.admin.tags import jobs_link
+    from django_pgbroker.admin.worker import WorkerAdmin
+    from django_pgbroker.admin.workflows.run_group import RunGroupAdmin
+    from django_pgbroker.admin.workflows.signal import SignalAdmin
+
+    ArchivedJobScreen = ArchivedJobAdmin
+    AuditEntryScreen = AuditEntryAdmin
+    BreakerScreen = BreakerAdmin
+    DeadLetterScreen = DeadLetterAdmin
+    ErrorGroupScreen = ErrorGroupAdmin
+    ExecutionScreen = ExecutionAdmin
+    JobScreen = JobAdmin
+    JobTypeScreen = JobTypeAdmin
+    QueueScreen = QueueAdmin
+    RunGroupScreen = RunGroupAdmin
+    ScheduleScreen = ScheduleAdmin
+    ScheduleRunScreen = ScheduleRunAdmin
+    SignalScreen = SignalAdmin
+    WorkerScreen = WorkerAdmin
+else:
+    __getattr__, __dir__ = lazy_exports(
+        __name__,
+        {f"{model.__name__}{suffix}": path for model, path in _CLASSES.items() for suffix in ("Admin", "Screen")}
+        | {"jobs_link": "django_pgbroker.admin.tags.jobs_link"},
+    )
 
 
 def register_all(site: AdminSite) -> None:
     """Register every page on a custom admin site. Models that the site already has are left as they are."""
-    classes = {
-        models.ArchivedJob: ArchivedJobAdmin,
-        models.AuditEntry: AuditEntryAdmin,
-        models.Breaker: BreakerAdmin,
-        models.DeadLetter: DeadLetterAdmin,
-        models.ErrorGroup: ErrorGroupAdmin,
-        models.Execution: ExecutionAdmin,
-        models.Job: JobAdmin,
-        models.JobType: JobTypeAdmin,
-        models.Limit: LimitAdmin,
-        models.Queue: QueueAdmin,
-        models.RunGroup: RunGroupAdmin,
-        models.Schedule: ScheduleAdmin,
-        models.ScheduleRun: ScheduleRunAdmin,
-        models.Signal: SignalAdmin,
-        models.Worker: WorkerAdmin,
-    }
-    for model, admin_class in classes.items():
+    for model, path in _CLASSES.items():
         if not site.is_registered(model):
-            site.register(model, admin_class)
+            site.register(model, import_string(path))
 
+
+for _model, _path in _CLASSES.items():
+    sites.site.register(_model, lazy_admin(_path))
 
 __all__ = [
     "ArchivedJobAdmin",

@@ -19,15 +19,13 @@ from django_pgbroker.admin.job_list.filters import JOB_FILTERS
 from django_pgbroker.admin.reveal import with_reveal
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.domain.states import FINISHED_STATES, JobState
-from django_pgbroker.models import ArchivedJob
 from django_pgbroker.models.left import Left
 
 
-@admin.register(ArchivedJob)
 @with_reveal
 @with_argument_pages
 @with_actions("job")
-class ArchivedJobScreen(BaseJobScreen):
+class ArchivedJobAdmin(BaseJobScreen):
     """Finished jobs, the latest enqueued first."""
 
     kind = "archived job"

@@ -50,8 +50,7 @@ class AuditChangeList(KeysetChangeList):
         _add_error_names(Viewer(self.model_admin.admin_site, request), self.result_list)
 
 
-@admin.register(AuditEntry)
-class AuditEntryScreen(ReadOnlyScreen):
+class AuditEntryAdmin(ReadOnlyScreen):
     """Acts, the latest first."""
 
     list_display = ("action", "done_to", "count", "actor", "occurred", "reason", "source_name")

@@ -3,18 +3,15 @@
 from collections.abc import Mapping
 from typing import ClassVar
 
-from django.contrib import admin
 from django.utils.translation import gettext_lazy as _
 
-from django_pgbroker.admin.archived_job import ArchivedJobScreen
+from django_pgbroker.admin.archived_job import ArchivedJobAdmin
 from django_pgbroker.admin.failures.error_filters import FingerprintFilter
 from django_pgbroker.admin.job_list.filters import JOB_FILTERS
 from django_pgbroker.domain.states import JobState
-from django_pgbroker.models import DeadLetter
 
 
-@admin.register(DeadLetter)
-class DeadLetterScreen(ArchivedJobScreen):
+class DeadLetterAdmin(ArchivedJobAdmin):
     """Jobs whose attempts are spent, or whose error may not be retried."""
 
     kind = "dead letter"

@@ -38,8 +38,7 @@ class ExecutionChangeList(KeysetChangeList):
         return f"{result.job_id}-{result.lease_token}/change/"
 
 
-@admin.register(Execution)
-class ExecutionScreen(ReadOnlyScreen):
+class ExecutionAdmin(ReadOnlyScreen):
     """Ended claims, those of the latest jobs first."""
 
     key = ("job_id", "lease_token")

@@ -121,12 +121,11 @@ class BaseJobScreen(JobPage):
         return format_html('<span title="{0}">{0}</span>', text) if text else NOTHING
 
 
-@admin.register(Job)
 @with_enqueue
 @with_reveal
 @with_argument_pages
 @with_actions("job")
-class JobScreen(BaseJobScreen):
+class JobAdmin(BaseJobScreen):
     """Jobs that wait or run, the latest first."""
 
     states = LIVE_STATES

@@ -55,7 +55,6 @@ class LimitChangeList(WholeChangeList):
             overview.limit.overview = overview
 
 
-@admin.register(Limit)
 @with_actions("limit")
 class LimitAdmin(ActingScreen):
     """Concurrency limits, rate limits and tenant weights."""

@@ -55,9 +55,8 @@ class QueueChangeList(KeysetChangeList):
         self.result_list.sort(key=lambda queue: _cells(queue).status.oldest_pending_at or queue.read_at)
 
 
-@admin.register(Queue)
 @with_actions("queue")
-class QueueScreen(ActingScreen):
+class QueueAdmin(ActingScreen):
     """Queues with their sampled figures."""
 
     list_display = (

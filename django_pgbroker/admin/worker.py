@@ -81,9 +81,8 @@ class WorkerChangeList(KeysetChangeList):
         return super()._parse_key(text)
 
 
-@admin.register(Worker)
 @with_actions("worker")
-class WorkerScreen(RestrictedColumns, ActingScreen):
+class WorkerAdmin(RestrictedColumns, ActingScreen):
     """Worker processes, live ones first."""
 
     key = ("is_live", "id")

@@ -292,6 +292,11 @@ class VerbRefused(PgbrokerError):
     code = "verb_refused"
 
 
+# The class keeps its first name, because error fingerprints include it.
+ActionRefused = VerbRefused
+"""The action is not possible in the current state of the job, run group or schedule. Tracebacks say `VerbRefused`."""
+
+
 class NotPermitted(PgbrokerError):
     """The user does not have permission for this action, queue or tenant."""
 

@@ -1,4 +1,4 @@
-"""Wrap a job in a forwarding job, which creates it in another database, and unwrap it there (decision 37).
+"""Wrap a job in a forwarding job, which creates it in another database, and unwrap it there.
 
 A forwarding job has the real job's arguments, tags and tenant, so encryption, erasure and search treat both alike.
 Everything else is in one header, whose format later releases must be able to read.
@@ -23,10 +23,9 @@ _TIMEOUT_SECONDS = 60
 #: How long the other database recognizes a repeated delivery.
 _KEY_SECONDS = 30 * 86_400
 
-_PLAIN_OPTIONS = (
-    "queue", "job_type", "version", "priority", "max_attempts", "timeout_seconds", "correlation_id", "created_by",
-)  # fmt: skip
-_TIME_OPTIONS = ("available", "expires", "deadline")
+#: Every field of ``JobSpec`` is forwarded, except the tenant, which the forwarding job has, and those set on insert.
+_OPTIONS = [name for name in JobSpec._fields if name not in ("tenant", "run_group_id", "unmet")]
+_TIME_OPTIONS = [name for name in _OPTIONS if isinstance(JobSpec._field_defaults.get(name), Instant)]
 
 
 def forwarding_target(job_type: str) -> str | None:
@@ -47,7 +46,7 @@ def wrap(job: NewJob, target: str) -> NewJob:
     headers: dict[str, Any] = {
         FORWARD_HEADER: {
             "id": uuid4().hex,
-            **{name: getattr(spec, name) for name in (*_PLAIN_OPTIONS, *_TIME_OPTIONS)},
+            **{name: getattr(spec, name) for name in _OPTIONS},
             "headers": job.headers,
             "keys": [key[:3] for key in job.keys],
             "former_keys": {key.id: key.former for key in job.keys if key.former},
@@ -89,8 +88,8 @@ def unwrap(
             times.append(enqueued_at() + timedelta(seconds=seconds))
         return Instant(at=max(times, default=None))
 
-    options = {name: envelope[name] for name in _PLAIN_OPTIONS}
-    options |= {name: read_time(*envelope[name]) for name in _TIME_OPTIONS}
+    given = JobSpec._field_defaults | envelope  # An older release doesn't write the options that were added since.
+    options = {name: given[name] for name in _OPTIONS} | {name: read_time(*given[name]) for name in _TIME_OPTIONS}
     former = envelope.get("former_keys", {})
     keys = (JobKey(key, KeyRule(*rule), request, tuple(former.get(key, ()))) for key, rule, request in envelope["keys"])
     return NewJob(

@@ -7,9 +7,8 @@ from itertools import islice
 from typing import Any, Self
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.names import check_job_type_name, check_queue_name, check_tenant_name, suggest
-from django_pgbroker.domain.options import read_text, read_time
+from django_pgbroker.domain.options import read_fingerprint, read_text, read_time, write_fingerprint
 from django_pgbroker.domain.plain import make_fields_plain, plain
 from django_pgbroker.domain.states import JobState
 

@@ -1,7 +1,7 @@
-"""The options of one job as a caller gives them, checked before any SQL. Used by enqueue."""
+"""The options of one job, and the validation of option values."""
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import make_dataclass
 from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import Any, Literal, NamedTuple, TypedDict
@@ -41,7 +41,10 @@ _OTHER_WORDS = {
 
 
 class EnqueueOptions(TypedDict, total=False):
-    """The keyword arguments of `enqueue()` and `using()`. See `enqueue()` for their meaning."""
+    """The keyword arguments of `enqueue()` and `using()`. See `enqueue()` for their meaning.
+
+    This is the only list of them: `JobOptions` and `OPTION_NAMES` are derived from it.
+    """
 
     queue: str | None
     priority: int | str | None
@@ -64,29 +67,16 @@ class EnqueueOptions(TypedDict, total=False):
     idempotency_conflict: Literal["raise", "ignore"] | None
 
 
-@dataclass(frozen=True)
-class JobOptions:
-    """``EnqueueOptions`` as an immutable value. ``None`` leaves an option to the job type and the settings."""
+_OptionFields: Any = make_dataclass(
+    "_OptionFields",
+    [(name, annotation, None) for name, annotation in EnqueueOptions.__annotations__.items()],
+    namespace={"__post_init__": lambda self: None},  # Otherwise, __init__() wouldn't call that of the subclass.
+    frozen=True,
+)
 
-    queue: str | None = None
-    priority: int | str | None = None
-    delay: Duration | None = None
-    run_at: datetime | None = None
-    expires: Moment | None = None
-    timeout: Duration | None = None
-    deadline: Moment | None = None
-    max_attempts: int | None = None
-    retry: RetryPolicy | None = None
-    tenant: str | None = None
-    correlation_id: str | None = None
-    created_by: str | None = None
-    depends_on: Any = None
-    group: Any = None
-    name: str | None = None
-    key: str | None = None
-    idempotency_key: str | int | UUID | None = None
-    tags: Any = None
-    idempotency_conflict: Literal["raise", "ignore"] | None = None
+
+class JobOptions(_OptionFields):  # type: ignore[misc]
+    """``EnqueueOptions`` as an immutable value. ``None`` leaves an option to the job type and the settings."""
 
     def __post_init__(self) -> None:
         make_fields_plain(self)
@@ -291,3 +281,23 @@ def read_handle_id(kind: str, value: Any) -> int:
     if not (is_digits or _is_whole(value)):
         raise InvalidOption(f"{kind} IDs are integers, got {show_value(value)}. Use the id attribute of the handle.")
     return read_number(value.strip() if is_digits else int(value)) or 0
+
+
+def write_fingerprint(fingerprint: int) -> str:
+    """A fingerprint as people see it: 16 hexadecimal digits."""
+    return f"{fingerprint:016x}"
+
+
+def read_fingerprint(value: object) -> int:
+    """A fingerprint from what people write: 16 hexadecimal digits, or the number itself.
+
+    Raises:
+        InvalidOption: nothing has such a fingerprint.
+    """
+    value = plain(value)
+    number = value if isinstance(value, int) and not isinstance(value, bool) else 0
+    if isinstance(value, str) and len(value) == 16 and set(value) <= set("0123456789abcdefABCDEF"):
+        number = int(value, 16)
+    if not 0 < number <= LARGEST_ID:
+        raise InvalidOption(f"A fingerprint must be 16 hexadecimal digits, got {show_value(value)}.")
+    return number

@@ -20,6 +20,9 @@ FORWARD_HEADER = "pgbroker.forward"
 #: The upcast arguments that limits read, under the job's version. ``store/fragments/limit_arguments.sql`` reads it.
 UPCAST_HEADER = "pgbroker.upcast"
 
+#: The tenants that were active when a background action was requested. Without it, the job sees only its own tenant.
+SCOPE_HEADER = "pgbroker.tenants"
+
 OWN_HEADERS = frozenset({FORWARD_HEADER, RETRY_HEADER, SCHEDULE_HEADER, SEQUENCE_HEADER, TASK_HEADER, UPCAST_HEADER})
 
 

@@ -32,22 +32,23 @@ class Refusal:
     Attributes:
         job_id: The job's ID.
         kind: The reason, for use in code.
-        why: The reason as a short description, for display.
     """
 
     job_id: int
     kind: RefusalKind
     why: str
 
+    @property
+    def reason(self) -> str:
+        """The reason as a short description, for display. Also available as `why`."""
+        return self.why
+
 
 @dataclass(frozen=True, slots=True)
-class VerbReport:
+class ActionReport:
     """The result of an action on jobs, such as `cancel_jobs()`.
 
-    Import it as `ActionReport`. Both names refer to the same class.
-
     Attributes:
-        verb: The action's name, such as `"job.cancel"`.
         changed: The number of jobs changed.
         requested: The number of running jobs that were asked to stop. Only set when cancelling.
         ids: The IDs of the first 1,000 changed jobs.
@@ -55,7 +56,6 @@ class VerbReport:
         refused: The number of selected jobs that were not changed.
         refusals: Details of the first 1,000 jobs that were not changed.
         background_job_id: The ID of the job that performs the action, if it runs in the background.
-        obstacle: Why the background job cannot start now, such as a paused queue. Empty if it can start.
     """
 
     verb: str
@@ -68,9 +68,19 @@ class VerbReport:
     background_job_id: int | None = None
     obstacle: str = ""
 
-    def __add__(self, other: "VerbReport") -> "VerbReport":
+    @property
+    def action(self) -> str:
+        """The action's name, such as `"job.cancel"`. Also available as `verb`."""
+        return self.verb
+
+    @property
+    def blocked_reason(self) -> str:
+        """Why the background job cannot start now, or an empty string if it can. Also available as `obstacle`."""
+        return self.obstacle
+
+    def __add__(self, other: "ActionReport") -> "ActionReport":
         """Combine two reports."""
-        return VerbReport(
+        return ActionReport(
             self.verb,
             self.changed + other.changed,
             self.requested + other.requested,
@@ -81,3 +91,7 @@ class VerbReport:
             self.background_job_id or other.background_job_id,
             self.obstacle or other.obstacle,
         )
+
+
+VerbReport = ActionReport
+"""The former name of `ActionReport`."""

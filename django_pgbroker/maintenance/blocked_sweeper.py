@@ -42,7 +42,7 @@ class BlockedSweeper(OnDemandTask):
 
 def _report(mended: int, noted: int, decided: int) -> None:
     telemetry.warning(
-        "workflow.mended",
+        "workflow.repaired",
         "Repaired jobs or run groups that were waiting for finished dependencies.",
         recounted=mended,
         endings=noted,

@@ -68,7 +68,7 @@ class Reclaimer(OnDemandTask):
 def _report(job: ReclaimedJob) -> list[Callable[[], None]]:
     lapsed = partial(
         telemetry.warning,
-        "lease.lapsed",
+        "lease.expired",
         "Reclaimed a job whose lease expired.",
         about=identify(job),
         next_state=job.next_state.label,

@@ -257,7 +257,7 @@ class MaintenanceRunner:
         if swept.moved:
             tell = telemetry.debug if duty.is_routine else telemetry.info
             tell(
-                "maintenance.swept",
+                "maintenance.ran",
                 "Maintenance task finished.",
                 duty=duty.name,
                 moved=swept.moved,

@@ -6,7 +6,7 @@ from typing import Any
 
 from django.core.management.base import OutputWrapper
 
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.management.audit_rows import encode_entry
 from django_pgbroker.management.error_rows import encode_error
 from django_pgbroker.management.rendering import write_page

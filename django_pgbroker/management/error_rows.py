@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.management.listing import write_moment
 
 ERROR_HEAD = (

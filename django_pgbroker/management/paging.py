@@ -5,8 +5,7 @@ from argparse import ArgumentTypeError
 from django.core.management.base import CommandParser, OutputWrapper
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
-from django_pgbroker.domain.options import LARGEST_ID
+from django_pgbroker.domain.options import LARGEST_ID, read_fingerprint, write_fingerprint
 from django_pgbroker.operations.pages import MOST_ROWS, Page
 
 

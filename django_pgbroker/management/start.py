@@ -1,5 +1,7 @@
 """What a long-running command asks before it says that it runs. Used by worker, reaper and scheduler."""
 
+from importlib import import_module
+
 from django.core.management.base import CommandError
 from django.db import Error, InterfaceError, OperationalError, connections
 
@@ -30,6 +32,14 @@ def check_database(alias: str) -> None:
         raise CommandError(f"Cannot use database {alias!r}: {error}".strip()) from error
     finally:
         _disconnect(alias)
+
+
+def load_lazy_modules() -> None:
+    """Import the code that jobs may need later, because a deploy can replace the files under a running worker."""
+    package = import_module("django_pgbroker")
+    for name in package.__all__:
+        getattr(package, name)
+    import_module("django_pgbroker.operations.reorder_job")  # The only built-in job that the public API doesn't import.
 
 
 def check_connections(options: WorkerOptions, processes: int, *, with_maintenance: bool) -> Budget:

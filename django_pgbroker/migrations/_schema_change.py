@@ -23,6 +23,19 @@ from django_pgbroker.tenancy import all_tenants
 _FOLDER = Path(__file__).parent / "sql"
 _REVERSE = ".reverse.sql"
 
+#: The names that migration 0022 replaced.
+_FORMER_VERBOSE_NAMES = (
+    "change of a circuit breaker",
+    "uncounted error",
+    "member of an error group",
+    "name of a job",
+    "progress of a job",
+    "step of a job",
+    "ending to be told",
+    "uncounted members of a run group",
+    "minute of statistics",
+)
+
 HOW_TO_DISCARD = "To delete all jobs, run `DROP SCHEMA pgbroker CASCADE;` and migrate again."
 
 
@@ -144,6 +157,18 @@ def add_permissions(app_label: str, alias: str, *, in_new_database: bool = False
     with suppress(DatabaseError, LookupError), transaction.atomic(alias):
         if in_new_database or apps.get_model("contenttypes", "ContentType").objects.using(alias).exists():
             create_permissions(apps.get_app_config(app_label), verbosity=0, interactive=False, using=alias)
+
+
+def rename_permissions(app_label: str, alias: str) -> None:
+    """Update permissions that still have the name of an earlier release. Django only creates the missing ones."""
+    with suppress(DatabaseError, LookupError), transaction.atomic(alias):
+        permission = apps.get_model("auth", "Permission")
+        if not router.allow_migrate_model(alias, permission):
+            return
+        rows = permission.objects.using(alias).filter(content_type__app_label=app_label)
+        for row in rows.filter(name__in=[f"Can view {name}" for name in _FORMER_VERBOSE_NAMES]):
+            row.name = f"Can view {apps.get_model(app_label, row.content_type.model)._meta.verbose_name_raw}"
+            row.save(update_fields=["name"])
 
 
 def build_schema(schema_editor: BaseDatabaseSchemaEditor, last: int | None = None) -> None:

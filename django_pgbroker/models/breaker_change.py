@@ -26,8 +26,8 @@ class BreakerChange(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."breaker_change"'
-        verbose_name = "change of a circuit breaker"
-        verbose_name_plural = "changes of circuit breakers"
+        verbose_name = "circuit breaker change"
+        verbose_name_plural = "circuit breaker changes"
 
     def __str__(self) -> str:
         return f"{BreakerState(self.from_state).label} to {BreakerState(self.to_state).label}"

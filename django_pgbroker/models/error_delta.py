@@ -27,8 +27,8 @@ class ErrorDelta(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."error_delta"'
-        verbose_name = "uncounted error"
-        verbose_name_plural = "uncounted errors"
+        verbose_name = "error count update"
+        verbose_name_plural = "error count updates"
 
     def __str__(self) -> str:
         return f"{self.seen} of {self.fingerprint:016x}"

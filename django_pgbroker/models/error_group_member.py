@@ -25,8 +25,8 @@ class ErrorGroupMember(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."error_group_member"'
-        verbose_name = "member of an error group"
-        verbose_name_plural = "members of error groups"
+        verbose_name = "error group member"
+        verbose_name_plural = "error group members"
 
     def __str__(self) -> str:
         return f"{self.seen_count} of {self.fingerprint:016x}"

@@ -24,8 +24,8 @@ class JobName(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."job_name"'
-        verbose_name = "name of a job"
-        verbose_name_plural = "names of jobs"
+        verbose_name = "job name"
+        verbose_name_plural = "job names"
 
     def __str__(self) -> str:
         return self.name

@@ -29,8 +29,8 @@ class JobProgress(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."job_progress"'
-        verbose_name = "progress of a job"
-        verbose_name_plural = "progress of jobs"
+        verbose_name = "job progress"
+        verbose_name_plural = "job progress"
 
     def __str__(self) -> str:
         return f"progress of job {self.pk}"

@@ -22,8 +22,8 @@ class JobStep(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."job_step"'
-        verbose_name = "step of a job"
-        verbose_name_plural = "steps of jobs"
+        verbose_name = "job step"
+        verbose_name_plural = "job steps"
 
     def __str__(self) -> str:
         return f"step {self.name!r} of job {self.job_id}" if self.name else f"cursor of job {self.job_id}"

@@ -20,8 +20,8 @@ class ParentEnding(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."parent_ending"'
-        verbose_name = "ending to be told"
-        verbose_name_plural = "endings to be told"
+        verbose_name = "dependency update"
+        verbose_name_plural = "dependency updates"
 
     def __str__(self) -> str:
         return f"group {self.run_group_id}" if self.run_group_id else f"job {self.job_id}"

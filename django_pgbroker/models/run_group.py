@@ -52,3 +52,8 @@ class RunGroup(models.Model):
 
     def __str__(self) -> str:
         return self.name
+
+    @property
+    def root_cause_id(self) -> int | None:
+        """The ID of the first job that failed, if known. In queries, use the field ``culprit_id``."""
+        return self.culprit_id

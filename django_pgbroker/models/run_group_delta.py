@@ -24,8 +24,8 @@ class RunGroupDelta(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."run_group_delta"'
-        verbose_name = "uncounted members of a run group"
-        verbose_name_plural = "uncounted members of run groups"
+        verbose_name = "run group count update"
+        verbose_name_plural = "run group count updates"
 
     def __str__(self) -> str:
         return f"group {self.run_group_id}"

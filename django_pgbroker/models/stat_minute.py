@@ -35,8 +35,8 @@ class StatMinute(models.Model):
         managed = False
         required_db_vendor = "postgresql"
         db_table = '"pgbroker"."stat_minute"'
-        verbose_name = "minute of statistics"
-        verbose_name_plural = "minutes of statistics"
+        verbose_name = "per-minute statistics"
+        verbose_name_plural = "per-minute statistics"
 
     def __str__(self) -> str:
         return f"{counted(self.jobs, 'job')} {Outcome(self.outcome).label} in {self.minute:%Y-%m-%d %H:%M}"

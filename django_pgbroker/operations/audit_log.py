@@ -7,8 +7,7 @@ from typing import Any
 from django.db.models import F, Q, QuerySet
 
 from django_pgbroker.conf import current_database
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
-from django_pgbroker.domain.options import read_text
+from django_pgbroker.domain.options import read_fingerprint, read_text, write_fingerprint
 from django_pgbroker.domain.sensitive import redact_stored
 from django_pgbroker.models import AuditEntry
 from django_pgbroker.operations.pages import Page, read_page

@@ -1,55 +1,33 @@
-"""Declare and enqueue the internal jobs that perform slow actions."""
+"""Enqueue the built-in jobs of ``django_pgbroker.jobs``, which perform slow actions."""
 
-from collections.abc import Callable, Mapping
-from functools import wraps
+from collections.abc import Mapping
 from typing import Any
 
-from django_pgbroker.conf import LONGEST_TIMEOUT_SECONDS, get_settings
+from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.names import OUTBOX_QUEUE
 from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.domain.own_headers import SCOPE_HEADER
 from django_pgbroker.domain.priorities import HIGHEST_PRIORITY
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.actors import Actor
 from django_pgbroker.operations.enqueue import enqueue_jobs
-from django_pgbroker.operations.job_types import job
 from django_pgbroker.operations.pipeline.prepare import prepare_job
-from django_pgbroker.registry import JobType
+from django_pgbroker.registry import registry
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.queue_order import move_to_front
 from django_pgbroker.store.queue_service import find_queue_service, find_served_queues
-from django_pgbroker.tenancy import Scope, Scoped, active_scope, choose_tenant, tenant
-
-#: The tenants that were active when the action was requested. Without it, a job sees only its own tenant.
-_SCOPE_HEADER = "pgbroker.tenants"
-
-
-def background_job(name: str) -> Callable[[Callable[..., Any]], JobType]:
-    """Declare an internal job type. Its handler must be resumable, because a bad deploy can kill it many times."""
-    declare: Callable[..., JobType] = job(
-        name, executor="thread", timeout=LONGEST_TIMEOUT_SECONDS, max_attempts=20, quarantine_after=20
-    )
-
-    def decorate(handler: Callable[..., Any]) -> JobType:
-        @wraps(handler)
-        def run(*, ctx: Any, **arguments: Any) -> Any:
-            names, is_all = ctx.headers.get(_SCOPE_HEADER, active_scope.get()[:2])
-            with Scoped(Scope(tuple(names), is_all)):
-                return handler(ctx=ctx, **arguments)
-
-        return declare(run)
-
-    return decorate
+from django_pgbroker.tenancy import active_scope, choose_tenant, tenant
 
 
 def run_in_background(
-    job_type: JobType, arguments: Mapping[str, Any], action: Action, actor: Actor, gateway: CallerGateway
+    name: str, arguments: Mapping[str, Any], action: Action, actor: Actor, gateway: CallerGateway
 ) -> VerbReport:
     """Enqueue an internal job ahead of its queue's backlog. The handler also receives the alias as ``using``."""
-    queue = _choose_queue(gateway, actor)
+    job_type, queue = registry.get(name), _choose_queue(gateway, actor)
     options = JobOptions(queue=queue, priority=HIGHEST_PRIORITY, created_by=actor.name)
     scope = active_scope.get()
-    headers = {_SCOPE_HEADER: [list(scope.names), scope.is_all]} if get_settings().tenancy else {}
+    headers = {SCOPE_HEADER: [list(scope.names), scope.is_all]} if get_settings().tenancy else {}
     bound = job_type.bind((), {**arguments, "using": gateway.alias})
     # A job for several tenants belongs to the default tenant, so that none of them can read about the others.
     with tenant(choose_tenant(None)):

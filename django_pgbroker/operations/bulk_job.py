@@ -15,12 +15,11 @@ from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import BULK_JOB_TYPE
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.actors import Actor
-from django_pgbroker.operations.background import background_job, run_in_background
+from django_pgbroker.operations.background import run_in_background
 from django_pgbroker.operations.bulk_changes import BulkChange, Pace
 from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.permissions import is_allowed
-from django_pgbroker.registry import JobType
 from django_pgbroker.store.gateway import CallerGateway
 from django_pgbroker.store.held_jobs import Cutoff, count_matching, find_bulk_progress
 
@@ -31,7 +30,6 @@ _COUNTED = 100_000_000
 _GLANCE_SECONDS = 0.2
 
 
-@background_job(BULK_JOB_TYPE)
 def change_jobs_in_background(
     *,
     verb: str,
@@ -74,11 +72,7 @@ def leave_to_job(change: JobChange, chosen: JobFilter, cutoff: Cutoff) -> VerbRe
         "actor": write_actor(actor),
         "cutoff": {"job_id": cutoff.job_id, "at": cutoff.at.isoformat()},
     }
-    return run_in_background(BULK_JOB, arguments, change.verb, change.actor, change.gateway)
-
-
-#: Registered under its name.
-BULK_JOB: JobType = change_jobs_in_background
+    return run_in_background(BULK_JOB_TYPE, arguments, change.verb, change.actor, change.gateway)
 
 
 class _Request:

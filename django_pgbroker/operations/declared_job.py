@@ -1,11 +1,14 @@
 """The object that ``@job`` returns, and its methods for enqueueing."""
 
+# ruff: noqa: PLC0415
+
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from datetime import datetime
-from typing import Any, Unpack
+from typing import TYPE_CHECKING, Any, Unpack
 
 from asgiref.sync import sync_to_async
+from django.utils.module_loading import import_string
 
 from django_pgbroker.domain.arguments import MISSING
 from django_pgbroker.domain.errors import InvalidArguments, InvalidOption
@@ -17,22 +20,12 @@ from django_pgbroker.domain.options import (
     JobOptions,
     describe_unknown_job_option,
 )
-from django_pgbroker.domain.workflows.dependencies import read_links
-from django_pgbroker.operations.enqueue import bind_dict, store_job
-from django_pgbroker.operations.enqueue_many import enqueue_each
-from django_pgbroker.operations.handles import JobHandle
-from django_pgbroker.operations.pipeline.prepare import prepare_job
-from django_pgbroker.operations.signatures import Signature
 from django_pgbroker.registry import JobType
 
-#: The keywords of ``@job``.
-DECLARED_OPTIONS = (
-    "queue", "priority", "max_attempts", "timeout", "statement_timeout", "lock_timeout", "heartbeat_timeout",
-    "max_interruptions", "max_snoozes", "retry", "retry_on", "no_retry_on", "on_failure", "on_dead", "on_lost",
-    "version", "store_result", "aliases", "executor", "atomic", "chunk", "arguments", "breaker", "quarantine_after",
-    "schedule", "concurrency", "rate_limit", "sequence_key", "unique", "debounce", "upcasters", "tags", "sensitive",
-    "keep",
-)  # fmt: skip
+# Every process imports this module for ``@job``, so the code that enqueues is imported on first use.
+if TYPE_CHECKING:
+    from django_pgbroker.operations.handles import JobHandle
+    from django_pgbroker.operations.signatures import Signature
 
 
 @dataclass(frozen=True)
@@ -50,41 +43,45 @@ class Producer[**P, R]:
             using: The database alias.
             **options: Any options of `enqueue()`.
         """
+        from django_pgbroker.domain.workflows.dependencies import read_links
+
         for word in options.keys() - {*OPTION_NAMES}:
             raise InvalidOption(_describe_misplaced(word))
         merged = replace(self.options, **options)
         read_links(merged)  # report invalid dependencies here, not at enqueue()
         return Producer(self.job_type, merged, using or self.alias)
 
-    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> "JobHandle[R]":
         """Enqueue a job with these options and the given handler arguments, and return its handle.
 
         Raises the same exceptions as the `enqueue()` function.
         """
+        from django_pgbroker.operations.enqueue import store_job
+
         return store_job(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
 
-    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> "JobHandle[R]":
         """Async version of `enqueue()`."""
         return await sync_to_async(self.enqueue, thread_sensitive=True)(*args, **kwargs)
 
-    def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle[R]]:
+    def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> "list[JobHandle[R]]":
         """Enqueue a job with these options for each dict of handler arguments, and return the handles in order."""
-        job_type = self.job_type
-        return enqueue_each(
-            arguments,
-            lambda index, each: prepare_job(job_type, bind_dict(job_type, each), self.options, self.alias, item=index),
-        )
+        from django_pgbroker.operations.enqueue_many import enqueue_dicts
 
-    async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle[R]]:
+        return enqueue_dicts(self.job_type, arguments, self.options, self.alias)
+
+    async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> "list[JobHandle[R]]":
         """Async version of `enqueue_many()`."""
         return await sync_to_async(self.enqueue_many, thread_sensitive=True)(arguments)
 
-    def s(self, /, *args: P.args, **kwargs: P.kwargs) -> Signature[R]:
+    def s(self, /, *args: P.args, **kwargs: P.kwargs) -> "Signature[R]":
         """Return a `Signature` with these options and the given handler arguments, without enqueueing a job.
 
         Raises:
             InvalidArguments: The arguments do not match the handler's signature.
         """
+        from django_pgbroker.operations.signatures import Signature
+
         try:
             return Signature(self.job_type, self.job_type.bind(args, kwargs), self.options, self.alias)
         except InvalidArguments as error:
@@ -110,7 +107,7 @@ class DeclaredJob[**P, R](JobType):
         """Call the handler directly in this process, without creating a job."""
         return self.handler(*args, **kwargs)  # type: ignore[no-any-return]
 
-    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> "JobHandle[R]":
         """Enqueue a job and return its handle.
 
         All arguments are passed to the handler. To set options such as `delay` or `queue`, call `using()` first. The
@@ -122,13 +119,15 @@ class DeclaredJob[**P, R](JobType):
             handle = send_receipt.enqueue(order_id=42)
             ```
         """
+        from django_pgbroker.operations.enqueue import store_job
+
         return store_job(self, self.bind(args, kwargs), NO_OPTIONS, None)
 
-    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> "JobHandle[R]":
         """Async version of `enqueue()`."""
         return await self._producer.aenqueue(*args, **kwargs)
 
-    def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle[R]]:
+    def enqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> "list[JobHandle[R]]":
         """Enqueue a job for each dict of handler arguments, and return the handles in the same order.
 
         To set options for all the jobs, call `using()` first. See the `enqueue_many()` function for details.
@@ -140,11 +139,11 @@ class DeclaredJob[**P, R](JobType):
         """
         return self._producer.enqueue_many(arguments)
 
-    async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> list[JobHandle[R]]:
+    async def aenqueue_many(self, arguments: Iterable[Mapping[str, Any]]) -> "list[JobHandle[R]]":
         """Async version of `enqueue_many()`."""
         return await self._producer.aenqueue_many(arguments)
 
-    def s(self, /, *args: P.args, **kwargs: P.kwargs) -> Signature[R]:
+    def s(self, /, *args: P.args, **kwargs: P.kwargs) -> "Signature[R]":
         """Return a `Signature` with the given handler arguments, without enqueueing a job.
 
         Use signatures as steps of `chain()`, `group()` and `chord()`, and as run group callbacks.
@@ -169,7 +168,7 @@ class DeclaredJob[**P, R](JobType):
         """
         return self._producer.using(using=using, **options)
 
-    def delay(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[R]:
+    def delay(self, /, *args: P.args, **kwargs: P.kwargs) -> "JobHandle[R]":
         """The same as `enqueue()`, for code written for Celery."""
         return self.enqueue(*args, **kwargs)
 
@@ -181,7 +180,7 @@ class DeclaredJob[**P, R](JobType):
         countdown: Duration | None = None,
         eta: datetime | None = None,
         **options: Unpack[EnqueueOptions],
-    ) -> JobHandle[R]:
+    ) -> "JobHandle[R]":
         """The same as `using(delay=countdown, run_at=eta, **options).enqueue(*args, **kwargs)`, for Celery code."""
         if not isinstance(args, list | tuple | None) or not isinstance(kwargs, Mapping | None):
             raise InvalidArguments(
@@ -199,6 +198,6 @@ def _describe_misplaced(word: str) -> str:
             "depends_on=Dependency(other, on_failure=...). To call a function when the job fails, use "
             "@job(on_failure=...)."
         )
-    if word in DECLARED_OPTIONS:
+    if word in import_string("django_pgbroker.operations.job_types.DECLARED_OPTIONS"):
         return f"{word!r} is an option of the job type, not of a single job. Use @job({word}=...)."
     return describe_unknown_job_option(word, "to enqueue()")

@@ -1,17 +1,20 @@
 """Enqueue many jobs with a few statements."""
 
 from collections.abc import Callable, Iterable, Mapping
+from typing import Any
 
 from asgiref.sync import sync_to_async
 
 from django_pgbroker.conf import get_settings
 from django_pgbroker.domain.errors import InvalidOption, PgbrokerError
 from django_pgbroker.domain.job_spec import NewJob
-from django_pgbroker.operations.enqueue import enqueue_jobs
+from django_pgbroker.domain.options import JobOptions
+from django_pgbroker.operations.enqueue import bind_dict, enqueue_jobs
 from django_pgbroker.operations.handles import JobHandle
 from django_pgbroker.operations.pipeline.prepare import prepare_job
 from django_pgbroker.operations.pipeline.route import can_share_connection
 from django_pgbroker.operations.signatures import Signature, show_step
+from django_pgbroker.registry import JobType
 
 
 def enqueue_many(signatures: Iterable[Signature], *, using: str | None = None) -> list[JobHandle]:
@@ -42,6 +45,15 @@ def enqueue_many(signatures: Iterable[Signature], *, using: str | None = None) -
 async def aenqueue_many(signatures: Iterable[Signature], *, using: str | None = None) -> list[JobHandle]:
     """Async version of `enqueue_many()`."""
     return await sync_to_async(enqueue_many, thread_sensitive=True)(signatures, using=using)
+
+
+def enqueue_dicts(
+    job_type: JobType, arguments: Iterable[Mapping[str, Any]], options: JobOptions, using: str | None
+) -> list[JobHandle]:
+    """Enqueue a job of one type for each dict of arguments."""
+    return enqueue_each(
+        arguments, lambda index, given: prepare_job(job_type, bind_dict(job_type, given), options, using, item=index)
+    )
 
 
 def enqueue_each[T](items: Iterable[T], prepare: Callable[[int, T], NewJob]) -> list[JobHandle]:

@@ -1,18 +1,15 @@
 """The job types that create forwarded jobs in their database."""
 
 from collections.abc import Sequence
-from contextlib import suppress
 from datetime import datetime
 from functools import cache, partial
 from typing import Any
 
-from django.core.signals import setting_changed
 from django.db import InterfaceError, OperationalError
 
 from django_pgbroker.conf import MOST_ATTEMPTS, MOST_SNOOZES, get_settings
 from django_pgbroker.domain.directives import Snooze
 from django_pgbroker.domain.errors import (
-    ConfigurationError,
     DuplicateJob,
     IdempotencyKeyReused,
     JobNotFound,
@@ -93,12 +90,3 @@ def _store(jobs: dict[Any, NewJob]) -> None:
     else:
         for (item, job), job_id in zip(jobs.items(), ids, strict=True):
             item.complete({"job": job_id, "database": job.using})
-
-
-def _follow_settings(*, setting: str, **_: object) -> None:
-    if setting == "PGBROKER":
-        with suppress(ConfigurationError):
-            declare_forwarders()
-
-
-setting_changed.connect(_follow_settings)

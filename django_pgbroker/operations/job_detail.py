@@ -11,7 +11,7 @@ from django.db.models import Case, QuerySet, When
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import JobNotFound
 from django_pgbroker.domain.failures.breaker_states import BreakerState
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.domain.schedules.occurrence_note import JobOccurrence, read_occurrence
 from django_pgbroker.domain.sensitive import WAITING_FOR_KEY
 from django_pgbroker.domain.states import WAITING_FOR_DEPLOY, JobState, ParkedReason

@@ -1,10 +1,11 @@
 """``@job``: turn a function into a job type that can still be called, and be enqueued. For the jobs.py of apps."""
 
 import functools
+import inspect
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from datetime import timedelta
 from itertools import islice
-from typing import Any, Literal, Never, cast
+from typing import TYPE_CHECKING, Any, Literal, Never, cast
 
 from django_pgbroker.conf import (
     LONGEST_ATOMIC_SECONDS,
@@ -36,13 +37,17 @@ from django_pgbroker.domain.options import (
 )
 from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.priorities import resolve_priority
-from django_pgbroker.domain.schedules.declared_schedules import JobSchedule, read_job_schedules
-from django_pgbroker.domain.schedules.job_plan import JobPlan
 from django_pgbroker.domain.tags import Tag, read_tags
 from django_pgbroker.domain.typed.handler_types import Upcaster
-from django_pgbroker.operations.declared_job import DECLARED_OPTIONS, DeclaredJob, Producer
+from django_pgbroker.lazy import lazy_function
+from django_pgbroker.operations.declared_job import DeclaredJob, Producer
 from django_pgbroker.operations.job_typing import JobDecorator
 from django_pgbroker.registry import ErrorNames, Hook, JobType, registry
+
+if TYPE_CHECKING:
+    from django_pgbroker.domain.schedules.declared_schedules import JobSchedule
+
+_read_schedules = lazy_function("django_pgbroker.domain.schedules.declared_schedules.read_job_schedules")
 
 _MOST_ALIASES = 1_000
 
@@ -105,7 +110,7 @@ def job(
     arguments: Callable[..., Any] | None = None,
     breaker: CircuitBreaker | None = None,
     quarantine_after: int | None = None,
-    schedule: JobSchedule | Sequence[JobSchedule] | None = None,
+    schedule: "JobSchedule | Sequence[JobSchedule] | None" = None,
     concurrency: ConcurrencyOption | None = None,
     rate_limit: RateLimitOption | None = None,
     sequence_key: str | None = None,
@@ -204,7 +209,7 @@ def job(
         ("max_snoozes", max_snoozes, 1, MOST_SNOOZES),
     ):
         _check_count(name, option, value, low, high)
-    schedules = read_job_schedules(name, schedule)
+    schedules = () if schedule is None else _read_schedules(name, schedule)
     rules, deaths = read_breaker(f"Job type {name!r}", breaker), _read_deaths(name, quarantine_after)
     timeout_seconds = _read_span(name, "timeout", timeout)
     heartbeat_timeout_seconds = _read_span(name, "heartbeat_timeout", heartbeat_timeout)
@@ -263,12 +268,17 @@ def job(
     return declare
 
 
+#: The keyword arguments of ``@job``.
+DECLARED_OPTIONS = tuple(inspect.unwrap(job).__kwdefaults__)
+
+
 def _check_scheduled_arguments(declared: JobType) -> None:
     """A schedule gives its jobs arguments that the handler takes."""
     for each in declared.schedules:
-        if isinstance(each.spec.target, JobPlan):
+        # A schedule that creates a run group has no arguments of its own.
+        if (arguments := getattr(each.spec.target, "arguments", None)) is not None:
             try:
-                declared.bind_stored(each.spec.target.arguments, strict=False)
+                declared.bind_stored(arguments, strict=False)
             except (InvalidArguments, InvalidPayload) as error:
                 raise ConfigurationError(
                     f"Schedule {each.name!r} has invalid arguments: {str(error).removesuffix('.')}. Set "

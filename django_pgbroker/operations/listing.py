@@ -7,9 +7,9 @@ from django.db.models import Model, QuerySet
 
 from django_pgbroker.conf import current_database
 from django_pgbroker.domain.errors import InvalidOption, PgbrokerError, UnknownJobType, UnknownQueue
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint
 from django_pgbroker.domain.job_filter import JobFilter
 from django_pgbroker.domain.names import suggest
+from django_pgbroker.domain.options import read_fingerprint
 from django_pgbroker.domain.states import JobState
 from django_pgbroker.models import ArchivedJob, DeadLetter, Job, JobType, Queue, Tenant
 from django_pgbroker.models.clock import Clock

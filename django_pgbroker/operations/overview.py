@@ -8,7 +8,7 @@ from typing import Any
 from django.db.models import F, Q
 
 from django_pgbroker.conf import current_database
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.domain.presence import Presence, judge_presence
 from django_pgbroker.models import Breaker, ErrorGroup, JobType, Queue, Worker
 from django_pgbroker.models.clock import Clock

@@ -8,7 +8,7 @@ from django_pgbroker.domain.names import REORDER_JOB_TYPE
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import Acting, read_actor
-from django_pgbroker.operations.background import background_job, run_in_background
+from django_pgbroker.operations.background import run_in_background
 from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.operations.queues import apply_ageing, read_ageing, store_ageing
 
@@ -23,11 +23,10 @@ def set_queue_in_background(
     with performing(SET_QUEUE, acting, None, f"change queue {queue!r}", queue=queue) as run:
         store_ageing(queue, seconds, acting, None)
         arguments = {"queue": queue, "ageing_seconds": seconds, "actor": acting.name, "reason": acting.reason}
-        return run_in_background(reorder_job, arguments, SET_QUEUE, acting, run.gateway)
+        return run_in_background(REORDER_JOB_TYPE, arguments, SET_QUEUE, acting, run.gateway)
 
 
-@background_job(REORDER_JOB_TYPE)
-def reorder_job(
+def reorder_in_background(
     *, queue: str, ageing_seconds: int, actor: str, reason: str | None, using: str, ctx: Any
 ) -> dict[str, int]:
     """Reorder by the queue's current setting, so overlapping changes end in the order of the last."""

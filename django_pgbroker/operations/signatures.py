@@ -1,14 +1,15 @@
 """A job that is described and not stored yet: what callbacks and larger plans are made of. Made by ``JobType.s()``."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import TYPE_CHECKING, Any, ClassVar, Generic
+from typing import TYPE_CHECKING, Any, Generic
 
 from asgiref.sync import sync_to_async
 
 from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.options import NO_OPTIONS, JobOptions
 from django_pgbroker.domain.sensitive import redact_stored
+from django_pgbroker.lazy import lazy_function
 from django_pgbroker.operations.enqueue import store_job
 from django_pgbroker.operations.handles import JobHandle, Result_co
 from django_pgbroker.registry import JobType
@@ -17,8 +18,8 @@ from django_pgbroker.registry import JobType
 class Chainable:
     """A step of a workflow: ``a | b`` is ``chain(a, b)``."""
 
-    #: Set by ``operations.canvas``, which knows chains and is built upon signatures.
-    make_chain: ClassVar[Callable[[Any, Any], Any]]
+    #: A dotted path, because that module imports this one.
+    make_chain = staticmethod(lazy_function("django_pgbroker.operations.workflows.canvas.join_steps"))
 
     def __or__(self, other: object) -> Any:
         """Return a `Chain` of this step and the next one. `a | b` is the same as `chain(a, b)`."""

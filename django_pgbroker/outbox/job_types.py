@@ -4,9 +4,7 @@ from collections.abc import Mapping
 from contextlib import ExitStack, suppress
 from functools import partial
 
-from django.core.signals import setting_changed
-
-from django_pgbroker.conf import MOST_ATTEMPTS, MOST_SNOOZES, get_settings
+from django_pgbroker.conf import MOST_ATTEMPTS, MOST_SNOOZES
 from django_pgbroker.domain.destinations import LONGEST_TIMEOUT_SECONDS, Destination, read_destinations
 from django_pgbroker.domain.errors import ConfigurationError
 from django_pgbroker.domain.failures.backoff import Exponential
@@ -20,21 +18,16 @@ from django_pgbroker.registry import JobType, registry
 _declared = ExitStack()
 
 
-def register_destinations() -> None:
-    """Declare the job types now, and again whenever a test overrides the settings."""
-    _declare(get_settings().outbox)
-    setting_changed.connect(_follow_settings)
+def follow_setting(value: object) -> None:
+    """Declare the destinations of a ``PGBROKER`` setting that a test has overridden."""
+    destinations: Mapping[str, Destination] = {}
+    with suppress(ConfigurationError):  # get_settings() reports it.
+        destinations = read_destinations(value.get("OUTBOX", {}) if isinstance(value, Mapping) else {})
+    declare_destinations(destinations)
 
 
-def _follow_settings(*, setting: str, value: object, **_: object) -> None:
-    if setting == "PGBROKER":
-        destinations: Mapping[str, Destination] = {}
-        with suppress(ConfigurationError):  # get_settings() reports it.
-            destinations = read_destinations(value.get("OUTBOX", {}) if isinstance(value, Mapping) else {})
-        _declare(destinations)
-
-
-def _declare(destinations: Mapping[str, Destination]) -> None:
+def declare_destinations(destinations: Mapping[str, Destination]) -> None:
+    """Replace the job types of the previous destinations."""
     _declared.close()
     for name, destination in destinations.items():
         check_libraries(destination)

@@ -2,7 +2,7 @@
 
 from django.utils.translation import gettext as _
 
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.operations.failures.error_groups import SHOWN_MEMBERS, ErrorDetail
 from django_pgbroker.presenters.jobs import describe_attempts
 from django_pgbroker.presenters.text import format_count

@@ -8,8 +8,8 @@ from typing import Any, Literal
 
 from django.utils.translation import gettext as _
 
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.domain.forwarding import forwarding_target
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.domain.payload import FILE_KEY
 from django_pgbroker.domain.progress import Progress
 from django_pgbroker.domain.states import JobState, Outcome, ParkedReason

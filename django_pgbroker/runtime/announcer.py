@@ -95,7 +95,7 @@ class Announcer:
                 _send(due, gateways)
             except Exception as error:
                 telemetry.debug(
-                    "announcer.failed",
+                    "notify.failed",
                     f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
                 )
                 _close(gateways)
@@ -145,7 +145,7 @@ def announce(alias: str, queue: str, connection: BaseDatabaseWrapper | None = No
         _announcer.announce(Wake(_identify(alias, connection), queue))
     except Exception as error:
         telemetry.debug(
-            "announcer.failed",
+            "notify.failed",
             f"Could not notify workers. They will find the jobs by polling. Error: {error}".strip(),
             queue=queue,
         )

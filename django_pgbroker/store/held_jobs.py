@@ -4,9 +4,8 @@ from collections.abc import Iterable
 from datetime import datetime
 from typing import NamedTuple
 
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint
 from django_pgbroker.domain.job_filter import JobFilter
-from django_pgbroker.domain.options import LARGEST_ID
+from django_pgbroker.domain.options import LARGEST_ID, read_fingerprint
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params, Row

@@ -83,12 +83,12 @@ def statement(name: str) -> Statement:
     Raises:
         KeyError: there is no such statement.
     """
-    return _STATEMENTS[name]
+    return _STATEMENTS.get(name) or _STATEMENTS.setdefault(name, _read(name))
 
 
 def statement_names() -> list[str]:
     """The names of all statements, sorted."""
-    return sorted(_STATEMENTS)
+    return sorted(_SOURCES)
 
 
 def expand(text: str) -> str:
@@ -146,12 +146,12 @@ def _without_comments(source: str) -> str:
     return "\n".join(line for line in source.splitlines() if not line.lstrip().startswith("--")).strip().rstrip(";")
 
 
-def _read(path: Path) -> Statement:
-    source = path.read_text(encoding="utf-8")
+def _read(name: str) -> Statement:
+    source = _SOURCES[name]
     try:
-        return Statement(path.stem, expand(_without_comments(source)), _read_header(source.splitlines()))
+        return Statement(name, expand(_without_comments(source)), _read_header(source.splitlines()))
     except ValueError as error:
-        raise ValueError(f"{path.name}: {error}") from None
+        raise ValueError(f"{name}.sql: {error}") from None
 
 
 def _read_header(lines: list[str]) -> dict[str, str]:
@@ -172,4 +172,5 @@ def _read_header(lines: list[str]) -> dict[str, str]:
 _FRAGMENTS = {
     path.stem: _without_comments(path.read_text(encoding="utf-8")) for path in _FOLDER.glob("fragments/*.sql")
 }
-_STATEMENTS = {path.stem: _read(path) for path in _FOLDER.rglob("sql/*.sql")}
+_STATEMENTS: dict[str, Statement] = {}
+_SOURCES = {path.stem: path.read_text(encoding="utf-8") for path in _FOLDER.rglob("sql/*.sql")}

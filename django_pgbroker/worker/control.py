@@ -83,11 +83,11 @@ class Controller:
 
     def receive(self, orders: Orders) -> None:
         if orders.stop and not self._state.stopping.abort.is_set():
-            telemetry.info("worker.ordered", "Immediate stop requested by an operator.")
+            telemetry.info("worker.command_received", "Immediate stop requested by an operator.")
             self.is_ordered_away = True
             self._state.stopping.request_abort()
         elif orders.drain and not self._state.stopping.drain.is_set():
-            telemetry.info("worker.ordered", "Drain requested by an operator.")
+            telemetry.info("worker.command_received", "Drain requested by an operator.")
             self.is_ordered_away = True
             self._state.stopping.request_drain()
         self._wanted = (orders.concurrency, orders.paused_queues)
@@ -110,10 +110,10 @@ class Controller:
     def _resize(self, size: int) -> None:
         capacity = self._dispatcher.resize(size)
         if capacity == size:
-            telemetry.info("worker.ordered", "Concurrency changed by an operator.", concurrency=size)
+            telemetry.info("worker.command_received", "Concurrency changed by an operator.", concurrency=size)
         else:
             message = f"An operator requested a concurrency of {size:,}, which is above this worker's maximum."
-            telemetry.warning("worker.ordered", message, concurrency=capacity)
+            telemetry.warning("worker.command_received", message, concurrency=capacity)
         self._keeper.beat_now()
 
     def _pause(self, paused: frozenset[str]) -> None:
@@ -129,7 +129,7 @@ class Controller:
             release_matching(self._pools, self._state.in_flight, lambda claim: not self.may_begin(claim))
         for action, names in (("paused", added), ("resumed", resumed)):
             for name in sorted(names):
-                telemetry.info("worker.ordered", f"An operator {action} a queue on this worker.", queue=name)
+                telemetry.info("worker.command_received", f"An operator {action} a queue on this worker.", queue=name)
 
 
 class WorkerLink:

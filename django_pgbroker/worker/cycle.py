@@ -226,7 +226,7 @@ def acknowledge_separately(session: Session, verdicts: Sequence[Verdict]) -> Cyc
                 acknowledge_separately(session, verdicts[:middle]), acknowledge_separately(session, verdicts[middle:])
             )
         telemetry.error(
-            "verdict.not_stored",
+            "outcome.not_stored",
             f"Recorded the job's outcome without its result or error details. Error: {error}".strip(),
             about=find_job_identity(session.gateway, verdicts[0].job_id),
         )

@@ -65,7 +65,7 @@ def recover_commit(session: Session, claims: Sequence[ClaimedJob], verdicts: Seq
     released = _release_orphans(session, claims)
     if recorded or released:
         telemetry.info(
-            "turn.settled",
+            "worker.commit_recovered",
             "Recovered the transaction that was in progress when the connection was lost.",
             recorded=len(recorded),
             released=released,
@@ -107,7 +107,7 @@ class LateCommitRecovery:
         del self._due_at[0]
         if released := _release_orphans(session, claims):
             telemetry.info(
-                "turn.settled",
+                "worker.commit_recovered",
                 "Released jobs whose claim committed after the connection was lost.",
                 recorded=0,
                 released=released,

@@ -79,7 +79,7 @@ class RunGroupUpdater:
             if gateway.connection.closed:
                 raise
             telemetry.warning(
-                "group.not_settled",
+                "group.update_failed",
                 f"Could not update run groups. A maintenance task will update them. Error: {str(error).strip()}",
                 groups=len(groups),
             )

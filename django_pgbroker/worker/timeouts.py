@@ -69,7 +69,9 @@ class TimeoutMonitor(threading.Thread):
                 self._check(time.monotonic())
             except Exception as error:
                 telemetry.error(
-                    "overseer.failed", "The timeout monitor failed. Handlers may be stopped late.", exc_info=error
+                    "timeout_monitor.failed",
+                    "The timeout monitor failed. Handlers may be stopped late.",
+                    exc_info=error,
                 )
 
     def _check(self, now: float) -> None:

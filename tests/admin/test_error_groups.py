@@ -51,7 +51,7 @@ def test_list_shows_error_counts_and_badges(operator: Client):
 
 
 def test_list_is_paged_by_most_recently_seen(operator: Client, monkeypatch):
-    monkeypatch.setattr("django_pgbroker.admin.failures.error_group.ErrorGroupScreen.list_per_page", 2)
+    monkeypatch.setattr("django_pgbroker.admin.failures.error_group.ErrorGroupAdmin.list_per_page", 2)
     when = timezone.now()
     for number in range(1, 8):
         factories.ErrorGroupFactory(fingerprint=number, last_seen_at=when - timedelta(minutes=number // 4))

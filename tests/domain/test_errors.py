@@ -10,7 +10,7 @@ from django_pgbroker.domain.errors import PgbrokerError, show_value
 from tests.messages import mentions
 
 CLASSES = sorted(
-    (each for each in vars(errors).values() if isinstance(each, type) and issubclass(each, PgbrokerError)),
+    {each for each in vars(errors).values() if isinstance(each, type) and issubclass(each, PgbrokerError)},
     key=lambda each: each.__name__,
 )
 
@@ -60,5 +60,4 @@ def test_show_value_handles_failing_and_long_repr():
 @pytest.mark.parametrize(("alias", "name"), [("ActionRefused", "VerbRefused"), ("ActionReport", "VerbReport")])
 def test_action_names_are_public_aliases_of_the_original_classes(alias, name):
     assert getattr(django_pgbroker, alias) is getattr(django_pgbroker, name)
-    assert getattr(django_pgbroker, alias).__name__ == name
     assert {alias, name} <= set(django_pgbroker.__all__)

@@ -11,12 +11,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.failures.fingerprint import (
-    fingerprint_absence,
-    fingerprint_error,
-    read_fingerprint,
-    write_fingerprint,
-)
+from django_pgbroker.domain.failures.fingerprint import fingerprint_absence, fingerprint_error
+from django_pgbroker.domain.options import read_fingerprint, write_fingerprint
 
 ROOT = Path(__file__).parents[2]
 
@@ -248,7 +244,8 @@ import os, sys, types
 for name in ("django_pgbroker", "django_pgbroker.domain"):  # without Django, which another Python has not got
     package = sys.modules[name] = types.ModuleType(name)
     package.__path__ = [os.path.join(os.environ["PLACE"], *name.split("."))]
-from django_pgbroker.domain.failures.fingerprint import fingerprint_error, write_fingerprint
+from django_pgbroker.domain.failures.fingerprint import fingerprint_error
+from django_pgbroker.domain.options import write_fingerprint
 def load(path):
     return open(path)
 def charge(order):

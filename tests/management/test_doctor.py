@@ -17,7 +17,7 @@ from psycopg import sql
 
 from django_pgbroker.management.commands.pgbroker_doctor import Command
 from django_pgbroker.operations.doctor import examination, server, sessions, tables
-from django_pgbroker.operations.doctor.examination import EXAMINATIONS, Diagnosis
+from django_pgbroker.operations.doctor.examination import DISPLAY_NAMES, EXAMINATIONS, Diagnosis
 from django_pgbroker.operations.doctor.finding import Finding, Level, Subject
 from django_pgbroker.operations.doctor.schema import EXPECTED_INDEXES
 from django_pgbroker.runtime.connections import open_gateway
@@ -399,7 +399,9 @@ def test_unknown_or_unmigrated_database_is_an_error(rows):
 
 def test_documentation_lists_every_topic():
     page = (Path(__file__).parents[2] / "docs/how-to/doctor.md").read_text(encoding="utf-8")
-    assert re.findall(r"^\| `(\w+)` \|", page, re.MULTILINE) == list(EXAMINATIONS)
+    table = page.partition("## Checks and thresholds")[2]
+    assert re.findall(r"^\| `(\w+)` \|", table, re.MULTILINE) == [DISPLAY_NAMES.get(key, key) for key in EXAMINATIONS]
+    assert all(f"| `{name}` | `{topic}` |" in page for topic, name in DISPLAY_NAMES.items())
 
 
 def test_the_help_explains_the_exit_status_and_the_json():

@@ -35,7 +35,7 @@ from django_pgbroker import (
 )
 from django_pgbroker.domain.options import EnqueueOptions, JobOptions
 from django_pgbroker.models import Job, JobDependency, JobPayload
-from django_pgbroker.operations.pipeline import run
+from django_pgbroker.operations.pipeline import insert
 from django_pgbroker.signals import job_enqueued
 from operations.jobs import add, note, take_anything
 from tests.maintenance.waiting import wait_until
@@ -43,7 +43,7 @@ from tests.maintenance.waiting import wait_until
 
 @pytest.fixture(params=[5_000, 2], ids=["one statement", "several statements"])
 def batch_size(request, monkeypatch):
-    monkeypatch.setattr(run, "BATCH_JOBS", request.param)
+    monkeypatch.setattr(insert, "BATCH_JOBS", request.param)
 
 
 def arguments_of(handles):
@@ -101,7 +101,7 @@ def test_only_the_jobs_with_headers_store_them(observer):
 
 def test_large_arguments_are_split_across_statements(observer, monkeypatch):
     note.enqueue("")
-    monkeypatch.setattr(run, "BATCH_CHARACTERS", 1_500)
+    monkeypatch.setattr(insert, "BATCH_CHARACTERS", 1_500)
     arguments = [{"text": letter * 1_000} for letter in "abcdef"]
 
     with CaptureQueriesContext(connection) as queries:

@@ -24,7 +24,7 @@ from django_pgbroker import (
     unmute_error,
 )
 from django_pgbroker.domain.failures.error_filter import EVERY_ERROR
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.models import AuditEntry, ErrorGroup
 from django_pgbroker.operations.audit_log import AuditQuery, read_audit
 from django_pgbroker.operations.failures import error_groups

@@ -39,7 +39,7 @@ def scene(django_db_setup, django_db_blocker):
 @pytest.mark.parametrize("name", HOT_PATH)
 def test_rows_read_are_bounded_by_the_batch(scene, name, mode):
     # Enqueue runs on the application's connection, without the worker's planner settings.
-    plan = scene.explain(scene.plain if name.startswith("enqueue") else scene.insured, name, mode)
+    plan = scene.explain(scene.plain if name.startswith("insert_job") else scene.insured, name, mode)
 
     assert sum(plan.rows.values()) <= MAX_ROWS, plan.text
 

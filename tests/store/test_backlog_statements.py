@@ -14,7 +14,7 @@ from django_pgbroker.store.acknowledge import (
 )
 from django_pgbroker.store.claim import read_claimed_jobs, send_claim_jobs
 from django_pgbroker.store.renew import renew_leases
-from django_pgbroker.store.statement import _STATEMENTS
+from django_pgbroker.store.statement import _STATEMENTS, statement
 from tests.store.jobs import completed
 
 pytestmark = pytest.mark.oldest
@@ -157,7 +157,7 @@ def test_stale_locked_and_cancelled_jobs_are_left_unchanged(gateway, rival, shop
 def test_job_changed_during_acknowledgement_is_reported_busy(gateway, rival, shop, gate, monkeypatch, *, change):
     claim = shop.claim_one(rival)
     # The statement reads the clock only after it has locked its rows, which is too late to pause it.
-    original = _STATEMENTS["acknowledge_successes"]
+    original = statement("acknowledge_successes")
     text = original.text.replace("and cancel_requested_at", "and pgbroker.clock() is not null and cancel_requested_at")
     monkeypatch.setitem(_STATEMENTS, original.name, replace(original, text=text))
     with gate.held(gateway, lambda: complete(gateway, claim)) as late:

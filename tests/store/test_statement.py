@@ -76,4 +76,4 @@ def test_a_bad_placeholder_fails_at_import_and_names_the_file(tmp_path, monkeypa
         "sql/one.sql": f"select {placeholder}",
     }
     with pytest.raises(ValueError, match=f"^one.sql: .*{message}"):
-        load(tmp_path, monkeypatch, files)
+        load(tmp_path, monkeypatch, files).statement("one")

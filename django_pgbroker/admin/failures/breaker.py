@@ -24,9 +24,8 @@ from django_pgbroker.presenters.text import format_count, job_label
 from django_pgbroker.presenters.values import Badge, Joined, Section, Table, named_link
 
 
-@admin.register(Breaker)
 @with_actions("breaker")
-class BreakerScreen(ActingScreen):
+class BreakerAdmin(ActingScreen):
     """Breakers, those that hold something back first."""
 
     whole_order: ClassVar[tuple[Any, ...]] = ("-state", "name")

@@ -13,7 +13,7 @@ from django_pgbroker.admin.failures.error_names import parse_fingerprint, with_j
 from django_pgbroker.admin.filters import JobTypeFilter, QueueFilter, SwitchFilter
 from django_pgbroker.admin.viewer import Viewer
 from django_pgbroker.domain.errors import InvalidOption
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
+from django_pgbroker.domain.options import read_fingerprint, write_fingerprint
 from django_pgbroker.models import ErrorGroup, ErrorGroupMember
 from django_pgbroker.models.left import Left
 from django_pgbroker.models.querysets import ArchivedJobQuerySet

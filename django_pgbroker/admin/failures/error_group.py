@@ -31,8 +31,8 @@ from django_pgbroker.admin.failures.error_names import parse_fingerprint, with_j
 from django_pgbroker.admin.keyset import Key, KeysetChangeList
 from django_pgbroker.admin.screen import Rows
 from django_pgbroker.domain.action import Action
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.models import ErrorGroup
 from django_pgbroker.models.left import Left
 from django_pgbroker.operations.audit_log import AuditQuery
@@ -73,9 +73,8 @@ def _in_microseconds(key: tuple[Any, ...]) -> Key:
     return (to_microseconds(lead) if isinstance(lead, datetime) else lead, *rest)
 
 
-@admin.register(ErrorGroup)
 @with_actions("error")
-class ErrorGroupScreen(ActingScreen):
+class ErrorGroupAdmin(ActingScreen):
     """Errors, the latest seen first."""
 
     key = ("last_seen_at", "fingerprint")

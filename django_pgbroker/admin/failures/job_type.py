@@ -22,9 +22,8 @@ from django_pgbroker.presenters.values import ListLink, Section, Table, decision
 from django_pgbroker.registry import registry
 
 
-@admin.register(JobType)
 @with_actions("job_type")
-class JobTypeScreen(ActingScreen):
+class JobTypeAdmin(ActingScreen):
     """Job types, those in quarantine first."""
 
     whole_order: ClassVar[tuple[Any, ...]] = (F("quarantined_at").desc(nulls_last=True), "name")

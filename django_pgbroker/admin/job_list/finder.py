@@ -15,7 +15,7 @@ from django_pgbroker.admin.filters import ConditionFilter
 from django_pgbroker.admin.job_list.filters import ANY_TIME, SEARCH_PERIOD, within
 from django_pgbroker.admin.job_list.search import JobSearch, arguments_size
 from django_pgbroker.admin.screen import Rows
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint
+from django_pgbroker.domain.options import read_fingerprint
 from django_pgbroker.domain.states import FINISHED_STATES, LIVE_STATES, JobState
 from django_pgbroker.models import Job, JobTag
 from django_pgbroker.models.index_scan import NO_MATCH, IndexScan, ScanResult, has_id, run_scans

@@ -53,10 +53,9 @@ class ScheduleChangeList(KeysetChangeList):
             overview.schedule.last_created = renderer.value(created) if created else ""
 
 
-@admin.register(Schedule)
 @with_schedule_pages
 @with_actions("schedule")
-class ScheduleScreen(RestrictedColumns, ActingScreen):
+class ScheduleAdmin(RestrictedColumns, ActingScreen):
     """Schedules, the newest first."""
 
     kind = "schedule"

@@ -58,8 +58,7 @@ class OccurrenceChangeList(KeysetChangeList):
         return ((row.scheduled_for - _EPOCH) // _TICK,) if self.is_of_one else super()._key_of(row)
 
 
-@admin.register(ScheduleRun)
-class ScheduleRunScreen(RestrictedColumns, ReadOnlyScreen):
+class ScheduleRunAdmin(RestrictedColumns, ReadOnlyScreen):
     """Occurrences, the newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ()

@@ -92,9 +92,8 @@ class RunGroupChangeList(KeysetChangeList):
             overview.group.overview = overview
 
 
-@admin.register(RunGroup)
 @with_actions("run_group")
-class RunGroupScreen(RestrictedColumns, ActingScreen):
+class RunGroupAdmin(RestrictedColumns, ActingScreen):
     """Run groups, the newest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)

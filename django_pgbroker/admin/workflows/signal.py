@@ -27,8 +27,7 @@ from django_pgbroker.presenters.values import Section
 from django_pgbroker.tenancy import current_tenant
 
 
-@admin.register(Signal)
-class SignalScreen(ActingScreen):
+class SignalAdmin(ActingScreen):
     """Signals that were sent, the latest first."""
 
     search_fields: ClassVar[tuple[str, ...]] = ("name",)
@@ -111,4 +110,4 @@ _name, _handler = make_button(
     is_for_one=False,
     label=gettext_lazy("Send a signal"),
 )
-setattr(SignalScreen, _name, _handler)
+setattr(SignalAdmin, _name, _handler)

@@ -5,11 +5,9 @@ import sys
 from collections.abc import Iterable
 from types import CodeType, TracebackType
 
-from django_pgbroker.domain.errors import InvalidOption, show_value
 from django_pgbroker.domain.failures.message_shape import shape_message
 from django_pgbroker.domain.failures.reworded import original_text
 from django_pgbroker.domain.failures.stack_memory import StackMemory
-from django_pgbroker.domain.plain import plain
 from django_pgbroker.domain.text import bounded_str
 
 #: The innermost functions tell faults apart; further out is the frame of whoever called them.
@@ -31,8 +29,6 @@ _CALLERS = (
     "django_pgbroker.worker.pools.sync_threads",
 )
 
-_LARGEST = 2**63 - 1
-
 
 def fingerprint_error(error: BaseException) -> int:
     """A positive 63-bit number that is equal for errors of one fault, on every machine and in every Python.
@@ -51,26 +47,6 @@ def fingerprint_error(error: BaseException) -> int:
 def fingerprint_absence(error_class: str, job_type: str) -> int:
     """The number of a failure that left no exception, such as a lost worker: one a job type."""
     return _digest([error_class, job_type])
-
-
-def write_fingerprint(fingerprint: int) -> str:
-    """A fingerprint as people see it: 16 hexadecimal digits."""
-    return f"{fingerprint:016x}"
-
-
-def read_fingerprint(value: object) -> int:
-    """A fingerprint from what people write: 16 hexadecimal digits, or the number itself.
-
-    Raises:
-        InvalidOption: nothing has such a fingerprint.
-    """
-    value = plain(value)
-    number = value if isinstance(value, int) and not isinstance(value, bool) else 0
-    if isinstance(value, str) and len(value) == 16 and set(value) <= set("0123456789abcdefABCDEF"):
-        number = int(value, 16)
-    if not 0 < number <= _LARGEST:
-        raise InvalidOption(f"A fingerprint must be 16 hexadecimal digits, got {show_value(value)}.")
-    return number
 
 
 def _digest(pieces: Iterable[str]) -> int:

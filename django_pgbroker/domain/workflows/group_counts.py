@@ -16,7 +16,6 @@ class GroupCounts(NamedTuple):
         failed: The number of dead members.
         cancelled: The number of cancelled members.
         expired: The number of expired members.
-        culprit_id: The ID of the first job that failed, if known.
         is_complete: The deprecated name of `is_exact`.
     """
 
@@ -29,31 +28,46 @@ class GroupCounts(NamedTuple):
     is_complete: bool = True
 
     @property
+    def root_cause_id(self) -> int | None:
+        """The ID of the first job that failed, if known. Also available as `culprit_id`."""
+        return self.culprit_id
+
+    @property
     def is_exact(self) -> bool:
         """`False` if there are too many recent changes for the counts to include them all yet."""
         return self[-1]
 
     @property
-    def ended(self) -> int:
+    def finished(self) -> int:
         """The number of finished members."""
         return self.completed + self.failed + self.cancelled + self.expired
 
     @property
     def open(self) -> int:
         """The number of waiting or running members."""
-        return self.members - self.ended
+        return self.members - self.finished
 
     @property
     def percent(self) -> float:
         """The percentage of finished members, from 0 to 100. It is 0 for an empty group."""
-        return min(100.0, max(0.0, 100.0 * self.ended / self.members)) if self.members > 0 else 0.0
+        return min(100.0, max(0.0, 100.0 * self.finished / self.members)) if self.members > 0 else 0.0
 
     @property
-    def sentence(self) -> str:
+    def summary(self) -> str:
         """A summary such as `"3 of 5 completed, 1 dead"`."""
         others = (("dead", self.failed), ("cancelled", self.cancelled), ("expired", self.expired))
         told = [f"{count:,} {word}" for word, count in others if count]
         return ", ".join([f"{self.completed:,} of {self.members:,} completed", *told])
+
+    @property
+    def ended(self) -> int:
+        """The former name of `finished`."""
+        return self.finished
+
+    @property
+    def sentence(self) -> str:
+        """The former name of `summary`."""
+        return self.summary
 
 
 class GroupProgress(GroupCounts):

@@ -14,7 +14,7 @@ from django_pgbroker.domain.plurals import counted
 from django_pgbroker.domain.text import make_printable
 from django_pgbroker.management.columns import align_columns
 from django_pgbroker.management.database_command import DatabaseCommand, add_database_option
-from django_pgbroker.operations.doctor.examination import Diagnosis, examine
+from django_pgbroker.operations.doctor.examination import DISPLAY_NAMES, Diagnosis, examine
 from django_pgbroker.operations.doctor.finding import Level
 
 #: Told apart from findings: nothing could be examined.
@@ -33,7 +33,8 @@ exit status:
   database  The database alias.
   level     The most severe level found: ok, warning or alarm.
   findings  A list of objects with these keys:
-    topic    The name of the check.
+    topic    The key of the check.
+    name     The name of the check in the text output and the documentation.
     level    ok, unseen, warning or alarm.
     summary  The finding, as text.
     remedy   The suggested fix. Empty if there is nothing to do.
@@ -97,6 +98,7 @@ def _as_json(alias: str, diagnosis: Diagnosis) -> dict[str, Any]:
         "findings": [
             {
                 "topic": topic,
+                "name": DISPLAY_NAMES.get(topic, topic),
                 "level": finding.level,
                 "summary": finding.summary,
                 "remedy": finding.remedy,
@@ -108,8 +110,11 @@ def _as_json(alias: str, diagnosis: Diagnosis) -> dict[str, Any]:
 
 
 def _as_lines(diagnosis: Diagnosis) -> list[str]:
-    rows = [(finding.level.value, topic, finding.summary) for topic, finding in diagnosis.findings.items()]
-    head, *aligned = align_columns(("level", "topic", "finding"), rows)
+    rows = [
+        (finding.level.value, DISPLAY_NAMES.get(topic, topic), finding.summary)
+        for topic, finding in diagnosis.findings.items()
+    ]
+    head, *aligned = align_columns(("level", "check", "finding"), rows)
     indent = " " * head.index("finding")
     lines = [head]
     for line, finding in zip(aligned, diagnosis.findings.values(), strict=True):

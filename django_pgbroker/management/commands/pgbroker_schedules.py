@@ -65,7 +65,7 @@ class Command(ActionCommand):
     noun = "schedule"
     help = "List, preview, create and change schedules. Run `pgbroker_schedules SUBCOMMAND --help` for details."
     examples = f"""
-manage.py pgbroker_schedules list --standing failing
+manage.py pgbroker_schedules list --status failing
 manage.py pgbroker_schedules show nightly-report
 manage.py pgbroker_schedules check {_EXAMPLE}
 manage.py pgbroker_schedules run-now nightly-report --reason 'needed today'
@@ -103,12 +103,14 @@ manage.py pgbroker_schedules sync
             "list",
             self.list_matching,
             "List schedules by name.",
-            "manage.py pgbroker_schedules list --standing failing\n"
+            "manage.py pgbroker_schedules list --status failing\n"
             "manage.py pgbroker_schedules list --type shop.report --json",
         )
         standings = [each.value for each in ScheduleStanding]
         listing.add_argument(
+            "--status",
             "--standing",
+            dest="standing",
             choices=standings,
             metavar="STATUS",
             help=f"Show schedules with this status: {', '.join(standings)}.",
@@ -177,7 +179,7 @@ manage.py pgbroker_schedules sync
             text = f"{purpose}: {MOMENT_HELP} ago."
             parser.add_argument(f"--{name}", type=read_moment, required=True, metavar="WHEN", help=text)
         text = "Refuse to create more than N occurrences. Defaults to 1000."
-        parser.add_argument("--most", type=read_count, default=1000, metavar="N", help=text)
+        parser.add_argument("--max", "--most", dest="most", type=read_count, default=1000, metavar="N", help=text)
 
     def list_matching(self, options: Namespace) -> None:
         chosen = ScheduleFilter(

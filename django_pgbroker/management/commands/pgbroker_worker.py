@@ -24,7 +24,7 @@ from django_pgbroker.management.health_place import HealthPlace, add_health_argu
 from django_pgbroker.management.own_command import repeat_command
 from django_pgbroker.management.printable_command import PrintableCommand
 from django_pgbroker.management.reloading import DRAIN_SECONDS, ReloadingSupervisor
-from django_pgbroker.management.start import check_connections, check_database
+from django_pgbroker.management.start import check_connections, check_database, load_lazy_modules
 from django_pgbroker.management.title import set_title
 from django_pgbroker.management.worker_databases import divide_queues, find_newest_waiting
 from django_pgbroker.management.worker_report import checking_setup, report_job_types
@@ -265,6 +265,7 @@ class Command(PrintableCommand):
             done = "draining, " if is_draining else ""
             set_title(f"{who}: {queues}: {done}{running} of {capacity} running")
 
+        load_lazy_modules()
         worker = Worker(options, on_beat=show, on_expiry=lambda: os._exit(LEASES_NOT_KEPT))
         if place:
             follow_control_pipe(place.control_pipe, worker.stopping)

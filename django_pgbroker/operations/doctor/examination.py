@@ -75,6 +75,17 @@ EXAMINATIONS: dict[str, Callable[[Subject], Finding]] = {
 }
 
 
+#: The names to show for topics whose key is not self-explanatory. The keys are part of the JSON output.
+DISPLAY_NAMES = {
+    "duties": "maintenance",
+    "untaken_types": "unserved_types",
+    "silent_schedules": "stalled_schedules",
+    "horizon": "old_snapshots",
+    "exit_signs": "scaling",
+    "rights": "privileges",
+}
+
+
 @dataclass(frozen=True, slots=True)
 class Diagnosis:
     """All findings by topic, in the order of the report."""

@@ -14,8 +14,8 @@ from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.actions import LONGEST_NOTE
 from django_pgbroker.domain.errors import ErrorGroupNotFound, InvalidOption, show_value
 from django_pgbroker.domain.failures.error_filter import EVERY_ERROR, ErrorFilter
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.instants import from_microseconds, to_microseconds
+from django_pgbroker.domain.options import read_fingerprint, write_fingerprint
 from django_pgbroker.operations.action_runner import performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
 from django_pgbroker.operations.databases import open_caller_gateway

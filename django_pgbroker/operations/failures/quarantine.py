@@ -7,12 +7,12 @@ from django_pgbroker.conf import get_settings
 from django_pgbroker.domain import actions
 from django_pgbroker.domain.action import Action
 from django_pgbroker.domain.errors import ErrorGroupNotFound, UnknownJobType
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.names import RELEASE_JOB_TYPE, check_job_type_name, suggest
+from django_pgbroker.domain.options import read_fingerprint, write_fingerprint
 from django_pgbroker.domain.verb_report import VerbReport
 from django_pgbroker.operations.action_runner import ActionRun, performing
 from django_pgbroker.operations.actors import Acting, Actor, read_actor
-from django_pgbroker.operations.background import background_job, run_in_background
+from django_pgbroker.operations.background import run_in_background
 from django_pgbroker.operations.databases import committing, on_each_database, open_caller_gateway
 from django_pgbroker.registry import registry
 from django_pgbroker.runtime.announcer import announce_on_commit
@@ -137,11 +137,10 @@ def release_error_in_background(
         is_changed, woken = _change_error(run, number, _BATCH)
         if woken < _BATCH:
             return is_changed
-        return run_in_background(release_job, {"fingerprint": name}, run.action, acting, run.gateway)
+        return run_in_background(RELEASE_JOB_TYPE, {"fingerprint": name}, run.action, acting, run.gateway)
 
 
-@background_job(RELEASE_JOB_TYPE)
-def release_job(*, fingerprint: str, using: str, ctx: Any) -> dict[str, int]:
+def release_in_background(*, fingerprint: str, using: str, ctx: Any) -> dict[str, int]:
     """Release an error group's parked jobs in batches. Stop if the group is quarantined again."""
     gateway, number, total = open_caller_gateway(using), read_fingerprint(fingerprint), 0
     with committing(using):

@@ -6,7 +6,7 @@ from itertools import batched
 from typing import Any
 
 from django_pgbroker.domain.actions import DELETE_SCHEDULE
-from django_pgbroker.domain.failures.fingerprint import read_fingerprint
+from django_pgbroker.domain.options import read_fingerprint
 from django_pgbroker.domain.payload import ENCRYPTED_KEY, FILE_KEY, VALUE_KEY
 from django_pgbroker.domain.personal_data.audit import COMPLIANCE_ACTIONS, as_dict, scrub_entry
 from django_pgbroker.domain.personal_data.match import Match

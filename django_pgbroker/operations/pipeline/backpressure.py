@@ -72,6 +72,13 @@ def list_demands(jobs: Sequence[NewJob], settings: Settings) -> Iterator[Demand]
             yield Demand("enqueue_rate", tenant, int(rate.limit), len(own), rate.per_seconds)
 
 
+def check_moved_jobs(gateway: CallerGateway, new: Sequence[NewJob], moved: Sequence[NewJob]) -> None:
+    """Check the queue limits for jobs that a duplicate moves. They are new to their queue, but not to their tenant."""
+    if moved:
+        demands = list_demands([*new, *moved], get_settings())
+        check_quotas(gateway, [demand for demand in demands if demand.quota == "queue"])
+
+
 def check_quotas(gateway: CallerGateway, demands: Sequence[Demand]) -> None:
     """Raise ``QueueFull`` or ``QuotaExceeded`` unless all demands fit. Takes no locks."""
     for demand in demands:

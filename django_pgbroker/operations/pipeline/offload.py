@@ -5,7 +5,8 @@ it when the transaction is over and the job doesn't exist, which covers both rol
 """
 
 import json
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
+from typing import NamedTuple
 from uuid import uuid4
 
 from django.core.files.base import ContentFile
@@ -25,24 +26,30 @@ _PREVIEW_ARGUMENTS = 20
 _PREVIEW_CHARACTERS = 200
 
 
-def store_with_files(
-    gateway: CallerGateway, jobs: Sequence[NewJob], store: Callable[[CallerGateway, Sequence[NewJob]], Stored]
-) -> Stored:
-    """Store jobs with ``store`` and write the files of the oversize ones. If a write fails, no job is stored."""
-    placeholders = {index: uuid4().hex for index, job in enumerate(jobs) if _is_oversize(job.arguments)}
-    if not placeholders:
-        return store(gateway, jobs)
+class PendingFile(NamedTuple):
+    """The arguments of the job at ``position``, whose row has a placeholder until the file is written."""
+
+    position: int
+    placeholder: str
+    arguments: str
+
+
+def replace_oversize(jobs: Sequence[NewJob]) -> tuple[Sequence[NewJob], list[PendingFile]]:
+    """Return the jobs with placeholders for oversize arguments, and the files to write once the jobs have IDs."""
+    files = [PendingFile(i, uuid4().hex, job.arguments) for i, job in enumerate(jobs) if _is_oversize(job.arguments)]
     shortened = list(jobs)
-    for index, placeholder in placeholders.items():
-        job = jobs[index]
-        shortened[index] = job._replace(arguments=_shorten(job.spec.job_type, job.arguments, placeholder))
-    with gateway.all_or_nothing(read_committed=True):
-        stored = store(gateway, shortened)
-        for index, placeholder in placeholders.items():
-            job_id = stored.ids[index]
-            if not stored.duplicates or has_placeholder(gateway, job_id, placeholder):
-                set_file(gateway, job_id, _write_file(gateway, job_id, jobs[index].arguments))
-    return stored
+    for position, placeholder, arguments in files:
+        job = jobs[position]
+        shortened[position] = job._replace(arguments=_shorten(job.spec.job_type, arguments, placeholder))
+    return shortened, files
+
+
+def write_files(gateway: CallerGateway, files: Sequence[PendingFile], stored: Stored) -> None:
+    """Write the files, except those of ignored duplicates. Call it in the transaction that stored the jobs."""
+    for position, placeholder, arguments in files:
+        job_id = stored.ids[position]
+        if not stored.duplicates or has_placeholder(gateway, job_id, placeholder):
+            set_file(gateway, job_id, _write_file(gateway, job_id, arguments))
 
 
 def offload(gateway: CallerGateway, job_id: int, job_type: str, text: str) -> str:

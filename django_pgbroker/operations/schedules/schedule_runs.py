@@ -41,17 +41,26 @@ _TICK = timedelta(microseconds=1)
 
 
 class Backfill(NamedTuple):
-    """The result of `backfill_schedule()`.
-
-    Attributes:
-        instants: The times of all occurrences in the range, oldest first.
-        made: The times of the occurrences that were created, or that a dry run would create.
-        there_already: The number of occurrences that already existed.
-    """
+    """The result of `backfill_schedule()`."""
 
     instants: tuple[datetime, ...]
     made: tuple[datetime, ...]
     there_already: int
+
+    @property
+    def times(self) -> tuple[datetime, ...]:
+        """The times of all occurrences in the range, oldest first. Also available as `instants`."""
+        return self.instants
+
+    @property
+    def created(self) -> tuple[datetime, ...]:
+        """The times of the occurrences that were created, or that a dry run would create. Also available as `made`."""
+        return self.made
+
+    @property
+    def existing(self) -> int:
+        """The number of occurrences that already existed. Also available as `there_already`."""
+        return self.there_already
 
 
 def run_schedule_now(

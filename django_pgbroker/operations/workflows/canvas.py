@@ -239,13 +239,10 @@ def chord(
     return Chord(steps, body, read_policy(on_failure).label)
 
 
-def _pipe(first: Step, then: Step) -> Chain:
+def join_steps(first: Step, then: Step) -> Chain:
     """``first | then``; a chain goes on."""
     steps = first.steps if isinstance(first, Chain) else (first,)
     return chain(*steps, then, on_failure=first.on_failure if isinstance(first, Chain) else "cancel")
-
-
-Chainable.make_chain = staticmethod(_pipe)
 
 
 def _choose(options: Mapping[str, Any], names: Iterable[str]) -> dict[str, Any]:

@@ -8,13 +8,12 @@ from django_pgbroker.domain.actions import get_action
 from django_pgbroker.domain.directives import Cancel
 from django_pgbroker.domain.names import GROUP_JOB_TYPE
 from django_pgbroker.domain.verb_report import VerbReport
-from django_pgbroker.operations.background import background_job, run_in_background
+from django_pgbroker.operations.background import run_in_background
 from django_pgbroker.operations.bulk_job import read_stored_actor, write_actor
 from django_pgbroker.operations.databases import committing, open_caller_gateway
 from django_pgbroker.operations.job_batch import JobChange
 from django_pgbroker.operations.permissions import is_allowed
 from django_pgbroker.operations.workflows.group_members import MEMBER_VERBS, change_members, estimate_members
-from django_pgbroker.registry import JobType
 from django_pgbroker.store.held_jobs import find_cutoff
 from django_pgbroker.store.workflows.group_reads import find_nested_groups
 
@@ -22,7 +21,6 @@ from django_pgbroker.store.workflows.group_reads import find_nested_groups
 MOST_NESTED = 10_000
 
 
-@background_job(GROUP_JOB_TYPE)
 def change_group_in_background(
     *,
     verb: str,
@@ -77,8 +75,4 @@ def leave_group_to_job(change: JobChange, run_group: int, origin: Mapping[str, A
         "actor": write_actor(change.actor),
         "asked_at": find_cutoff(change.gateway).at.isoformat(),
     }
-    return run_in_background(GROUP_JOB, arguments, change.verb, change.actor, change.gateway)
-
-
-#: Registered under its name.
-GROUP_JOB: JobType = change_group_in_background
+    return run_in_background(GROUP_JOB_TYPE, arguments, change.verb, change.actor, change.gateway)

@@ -4,7 +4,7 @@ import json
 from collections.abc import Collection
 from typing import NamedTuple
 
-from django_pgbroker.domain.failures.fingerprint import write_fingerprint
+from django_pgbroker.domain.options import write_fingerprint
 from django_pgbroker.store.arrays import array_of_integers
 from django_pgbroker.store.gateway import CallerGateway, Gateway, Params
 

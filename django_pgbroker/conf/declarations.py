@@ -1,31 +1,23 @@
-"""``settings.PGBROKER`` as one frozen value, for everything above floor 0; unknown or impossible keys are errors."""
+"""Every key of ``settings.PGBROKER``, with its default, its bounds and its description for the reference page."""
 
-from collections.abc import Iterable, Mapping
-from contextvars import ContextVar
-from dataclasses import Field, dataclass, field, fields, replace
-from functools import cache, cached_property
+from collections.abc import Mapping
+from dataclasses import dataclass, field, fields
+from functools import cached_property
 from types import MappingProxyType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
-from django.conf import settings as django_settings
-from django.core.signals import setting_changed
-from django.views.decorators.debug import sensitive_variables
-
-from django_pgbroker.domain.destinations import Destination, read_destinations
-from django_pgbroker.domain.encryption_keys import read_keys_setting
-from django_pgbroker.domain.errors import ConfigurationError, InvalidName, InvalidOption, show_value
 from django_pgbroker.domain.failures.classification import ErrorRules, read_error_rules
-from django_pgbroker.domain.failures.error_classes import ErrorName, read_error_names
-from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings, read_tenants
-from django_pgbroker.domain.names import OUTBOX_QUEUE, check_queue_name, find_route, suggest
+from django_pgbroker.domain.failures.error_classes import ErrorName
+from django_pgbroker.domain.limits.tenant_settings import EVERY_TENANT, TenantSettings
+from django_pgbroker.domain.names import OUTBOX_QUEUE, find_route
 from django_pgbroker.domain.options import read_number
-from django_pgbroker.domain.plain import plain
-from django_pgbroker.domain.priorities import resolve_priority
-from django_pgbroker.domain.queue_databases import check_database_aliases, id_range_of, read_queue_databases
-from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings, read_queues
-from django_pgbroker.domain.retention import LONGEST_DAYS, RetentionPolicy, read_retention
-from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule, read_schedules_setting
-from django_pgbroker.domain.schedules.time_zones import DefaultZone
+from django_pgbroker.domain.queue_databases import id_range_of
+from django_pgbroker.domain.queue_settings import LONGEST_AGEING_SECONDS, QueueSettings
+from django_pgbroker.domain.retention import LONGEST_DAYS, RetentionPolicy
+
+if TYPE_CHECKING:
+    from django_pgbroker.domain.destinations import Destination
+    from django_pgbroker.domain.schedules.declared_schedules import DeclaredSchedule
 
 LONGEST_TIMEOUT_SECONDS = 30 * 24 * 3600
 #: An open transaction holds back VACUUM.
@@ -110,7 +102,7 @@ class Settings:
         "A dict that maps job types, or patterns with `*`, to queues. Overrides the queue in `@job`. An exact name "
         "is used first, then the first matching pattern.",
     )
-    outbox: Mapping[str, Destination] = _setting(
+    outbox: Mapping[str, "Destination"] = _setting(
         {},
         "A dict that maps the names of outbox destinations to options (`url`, `queue`, `exchange`, `routing_key`, "
         "`topic`, `secret`, `celery`, `timeout`, `ssl`, `options`).",
@@ -263,7 +255,7 @@ class Settings:
         "The queue for the background jobs that perform large bulk actions. Choose one that is rarely paused. "
         "`None` means `DEFAULT_QUEUE`.",
     )
-    schedules: tuple[DeclaredSchedule, ...] = _setting(
+    schedules: tuple["DeclaredSchedule", ...] = _setting(
         (),
         "A dict that maps schedule names to definitions. `migrate` and `pgbroker_schedules sync` sync them to the "
         "database.",
@@ -369,210 +361,6 @@ class Settings:
         return None if self.is_pooled(alias) else alias
 
 
-@cache
-def get_settings() -> Settings:
-    """The settings of the broker, read once and again when a test overrides ``PGBROKER``.
-
-    Raises:
-        ConfigurationError: a key is unknown, a value impossible, or two values contradict each other.
-    """
-    return read_settings(getattr(django_settings, "PGBROKER", {}), django_settings.DATABASES)
-
-
-#: The database that the current admin request shows.
-selected_database: ContextVar[str | None] = ContextVar("pgbroker_selected_database", default=None)
-
-
-def current_database() -> str:
-    """Return the alias for code that names no database, queue or ID: the selected one, or the default queue's."""
-    settings = get_settings()
-    return selected_database.get() or settings.database_of(settings.default_queue)
-
-
-@sensitive_variables()
-def read_settings(given: Any, databases: Iterable[str]) -> Settings:
-    """Turn a ``PGBROKER`` dict into ``Settings``.
-
-    Args:
-        given: the dict, with keys in upper case.
-        databases: the aliases that exist.
-
-    Raises:
-        ConfigurationError: as ``get_settings`` says.
-    """
-    if not isinstance(given, Mapping):
-        raise ConfigurationError(f"PGBROKER must be a dict, got {type(given).__name__}.")
-    known = {each.name.upper(): each for each in fields(Settings)}
-    for key in given:
-        if key not in known:
-            raise ConfigurationError(f"Unknown key {key!r} in PGBROKER. {suggest(str(key), known)}".rstrip())
-    checked = {known[key].name: _check_value(key, known[key], plain(value)) for key, value in given.items()}
-    ageing = checked.get("ageing_seconds", Settings.ageing_seconds)
-    for key, read in _READERS.items():
-        if key in given:
-            checked[key.lower()] = read(given[key], ageing)
-    heartbeat = checked.get("heartbeat_seconds", Settings.heartbeat_seconds)
-    checked.setdefault("lease_seconds", max(Settings.lease_seconds, 2 * heartbeat))
-    result = Settings(**checked)
-    if result.uses_outbox and result.queues is not None and OUTBOX_QUEUE not in result.queues:
-        result = replace(result, queues=MappingProxyType({**result.queues, OUTBOX_QUEUE: QueueSettings(ageing)}))
-    _check_together(result, databases)
-    return result
-
-
-def _check_value(key: str, declared: Field[Any], value: Any) -> Any:
-    default, low, high = (declared.metadata[part] for part in ("default", "low", "high"))
-    if value is None and declared.metadata["is_optional"]:
-        return None
-    if isinstance(default, bool):
-        if not isinstance(value, bool):
-            raise _bad(key, value, "must be True or False")
-    elif isinstance(default, str) or (declared.type == str | None and value is not None):
-        if not isinstance(value, str) or not value:
-            if not declared.repr:
-                raise ConfigurationError(f"PGBROKER[{key!r}] must be a non-empty string.")
-            raise _bad(key, value, "must be a non-empty string")
-    elif low is not None:
-        is_whole = declared.type in (int, int | None)
-        kinds = (int,) if is_whole else (int, float)
-        if type(value) not in kinds or not low <= value <= high:
-            way_out = ", or None" if declared.metadata["is_optional"] else ""
-            raise _bad(
-                key, value, f"must be {'an integer' if is_whole else 'a number'} between {low:,} and {high:,}{way_out}"
-            )
-    return value
-
-
-def _bad(key: str, value: object, rule: str) -> ConfigurationError:
-    return ConfigurationError(f"PGBROKER[{key!r}] {rule}, got {show_value(value)}.")
-
-
-def _read_routes(value: Any, _: int) -> Mapping[str, str]:
-    if not isinstance(value, Mapping) or not all(isinstance(pattern, str) and pattern for pattern in value):
-        raise _bad("ROUTES", value, "must be a dict that maps job types or patterns to queues")
-    return MappingProxyType({plain(pattern): _queue("ROUTES", queue) for pattern, queue in value.items()})
-
-
-def _read_levels(value: Any, _: int) -> Mapping[str, int]:
-    if not isinstance(value, Mapping) or not all(isinstance(name, str) and name for name in value):
-        raise _bad("PRIORITY_LEVELS", value, "must be a dict that maps names to integers")
-    try:
-        return MappingProxyType({plain(name): resolve_priority(number, {}) for name, number in value.items()})
-    except InvalidOption as error:
-        raise ConfigurationError(f"PGBROKER['PRIORITY_LEVELS']: {error}") from None
-
-
-def _read_middleware(value: Any, _: int) -> tuple[str, ...]:
-    if not isinstance(value, list | tuple) or not all(isinstance(path, str) and "." in path for path in value):
-        raise _bad("MIDDLEWARE", value, "must be a list of dotted paths to classes or functions")
-    if repeated := {path for path in value if value.count(path) > 1}:
-        raise ConfigurationError(
-            f"PGBROKER['MIDDLEWARE'] contains {min(repeated)!r} more than once. Remove the duplicate."
-        )
-    return tuple(value)
-
-
-def _read_job_modules(value: Any, _: int) -> tuple[str, ...]:
-    if not isinstance(value, list | tuple) or not all(
-        isinstance(name, str) and all(map(str.isidentifier, name.split("."))) and not name.endswith(".py")
-        for name in value
-    ):
-        raise _bad("JOB_MODULES", value, "must be a list of module names, such as ['jobs', 'tasks', 'shop.billing']")
-    return tuple(map(plain, value))
-
-
-def _read_schedules(value: Any, _: int) -> tuple[DeclaredSchedule, ...]:
-    return read_schedules_setting(value)
-
-
-def _read_retry_on(value: Any, _: int) -> tuple[ErrorName, ...]:
-    return read_error_names("PGBROKER['RETRY_ON']", value)
-
-
-def _read_no_retry_on(value: Any, _: int) -> tuple[ErrorName, ...]:
-    return read_error_names("PGBROKER['NO_RETRY_ON']", value)
-
-
-def _queue(key: str, name: object) -> str:
-    try:
-        return check_queue_name(name)
-    except InvalidName as error:
-        raise ConfigurationError(f"PGBROKER[{key!r}]: {error}") from None
-
-
-def _check_aliases(chosen: Settings, databases: Iterable[str]) -> None:
-    if chosen.has_several_databases:
-        check_database_aliases(chosen.databases)
-    for key, alias in [
-        *((key, getattr(chosen, key.lower())) for key in ("DATABASE", "LISTEN_DATABASE", "READ_DATABASE")),
-        *(("QUEUE_DATABASES", alias) for alias in chosen.queue_databases.values()),
-    ]:
-        if alias is not None and alias not in databases:
-            raise ConfigurationError(
-                f"PGBROKER[{key!r}] refers to {alias!r}, which is not defined in DATABASES. "
-                f"{suggest(alias, databases)}".rstrip()
-            )
-    if chosen.payload_storage is not None and chosen.payload_storage not in django_settings.STORAGES:
-        raise ConfigurationError(
-            f"PGBROKER['PAYLOAD_STORAGE'] refers to {chosen.payload_storage!r}, which is not defined in STORAGES. "
-            "Add a private storage with that alias."
-        )
-    if chosen.transaction_pooler and chosen.listen_database == chosen.database:
-        raise ConfigurationError(
-            f"PGBROKER['LISTEN_DATABASE'] cannot be {chosen.listen_database!r} when 'TRANSACTION_POOLER' is True, "
-            "because LISTEN does not work through the pooler. Use an alias that connects directly to the server, or "
-            "remove the setting."
-        )
-
-
-def _check_retention(chosen: Settings) -> None:
-    chosen.retention_policy.check()
-    days = chosen.retention_policy.partition_days
-    partitions = (days or 0) // PARTITION_PERIODS[chosen.partition_period]
-    if partitions > MOST_PARTITIONS:
-        source = "PGBROKER['RETENTION_DAYS']" if days == chosen.retention_days else "A period in PGBROKER['RETENTION']"
-        raise ConfigurationError(
-            f"{source} ({days}) requires {partitions:,} partitions of one {chosen.partition_period}, but the limit is "
-            f"{MOST_PARTITIONS} because job lookups check every partition. Lower it or use a longer 'PARTITION_PERIOD'."
-        )
-
-
-def _check_together(chosen: Settings, databases: Iterable[str]) -> None:
-    _check_aliases(chosen, databases)
-    read_error_rules("the settings", chosen.retry_on, chosen.no_retry_on, "PGBROKER: ")
-    if chosen.staff_tenants and not chosen.tenancy:
-        raise ConfigurationError("PGBROKER['STAFF_TENANTS'] requires tenant isolation. Set 'TENANCY' to True.")
-    if chosen.partition_period not in PARTITION_PERIODS:
-        raise _bad("PARTITION_PERIOD", chosen.partition_period, f"must be one of {', '.join(PARTITION_PERIODS)}")
-    _check_retention(chosen)
-    if chosen.heartbeat_seconds * 2 > chosen.lease_seconds:
-        raise ConfigurationError(
-            f"PGBROKER['HEARTBEAT_SECONDS'] ({chosen.heartbeat_seconds}) must be at most half of 'LEASE_SECONDS' "
-            f"({chosen.lease_seconds}), or one late heartbeat would let leases expire. One fifth is recommended."
-        )
-    if chosen.poll_min_seconds > chosen.poll_max_seconds:
-        raise ConfigurationError(
-            f"PGBROKER['POLL_MIN_SECONDS'] ({chosen.poll_min_seconds}) must not exceed 'POLL_MAX_SECONDS' "
-            f"({chosen.poll_max_seconds})."
-        )
-    _queue("DEFAULT_QUEUE", chosen.default_queue)
-    if chosen.bulk_queue is not None:
-        _queue("BULK_QUEUE", chosen.bulk_queue)
-    if chosen.queues is not None:
-        for key, name in [
-            ("DEFAULT_QUEUE", chosen.default_queue),
-            *([("BULK_QUEUE", chosen.bulk_queue)] if chosen.bulk_queue else []),
-            *(("ROUTES", queue) for queue in chosen.routes.values()),
-            *(("QUEUE_DATABASES", queue) for queue in chosen.queue_databases if "*" not in queue),
-            *(("TENANTS", tenant.queue) for tenant in chosen.tenants.values() if tenant.queue),
-            *(("RETENTION", queue) for queue in chosen.retention_policy.list_names("queue")),
-        ]:
-            if name not in chosen.queues:
-                raise ConfigurationError(
-                    f"PGBROKER[{key!r}] refers to queue {name!r}, which is not declared. Add it to PGBROKER['QUEUES']."
-                )
-
-
 def describe_settings() -> list[tuple[str, str, str, str]]:
     """Every setting as (key, default, bounds, purpose), for the reference page and its test."""
     rows = []
@@ -582,27 +370,3 @@ def describe_settings() -> list[tuple[str, str, str, str]]:
         bounds += ", or `None`" if meta["is_optional"] else ""
         rows.append((each.name.upper(), repr(meta["default"]), bounds, meta["purpose"]))
     return rows
-
-
-def _forget_settings(*, setting: str, **_: object) -> None:
-    if setting in ("PGBROKER", "DATABASES"):
-        get_settings.cache_clear()
-
-
-_READERS = {
-    "QUEUES": read_queues,
-    "QUEUE_DATABASES": lambda value, _: read_queue_databases(value),
-    "OUTBOX": lambda value, _: read_destinations(value),
-    "TENANTS": lambda value, _: read_tenants(value),
-    "ENCRYPTION_KEYS": lambda value, _: read_keys_setting(value),
-    "RETENTION": lambda value, _: read_retention(value),
-    "JOB_MODULES": _read_job_modules,
-    "ROUTES": _read_routes,
-    "PRIORITY_LEVELS": _read_levels,
-    "MIDDLEWARE": _read_middleware,
-    "RETRY_ON": _read_retry_on,
-    "NO_RETRY_ON": _read_no_retry_on,
-    "SCHEDULES": _read_schedules,
-}
-setting_changed.connect(_forget_settings)
-DefaultZone.read_setting = lambda: django_settings.TIME_ZONE

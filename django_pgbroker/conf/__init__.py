@@ -1,0 +1,66 @@
+"""Access to the validated ``PGBROKER`` setting. ``declarations`` lists its keys, and ``validation`` checks them."""
+
+from contextvars import ContextVar
+from functools import cache
+
+from django.conf import settings as django_settings
+from django.core.signals import setting_changed
+
+from django_pgbroker.conf.declarations import (
+    LONGEST_ATOMIC_SECONDS,
+    LONGEST_TIMEOUT_SECONDS,
+    MOST_ATTEMPTS,
+    MOST_INTERRUPTIONS,
+    MOST_PARTITIONS,
+    MOST_SNOOZES,
+    PARTITION_PERIODS,
+    Settings,
+    describe_settings,
+)
+from django_pgbroker.conf.validation import read_settings
+from django_pgbroker.domain.schedules.time_zones import DefaultZone
+
+__all__ = [
+    "LONGEST_ATOMIC_SECONDS",
+    "LONGEST_TIMEOUT_SECONDS",
+    "MOST_ATTEMPTS",
+    "MOST_INTERRUPTIONS",
+    "MOST_PARTITIONS",
+    "MOST_SNOOZES",
+    "PARTITION_PERIODS",
+    "Settings",
+    "current_database",
+    "describe_settings",
+    "get_settings",
+    "read_settings",
+    "selected_database",
+]
+
+
+@cache
+def get_settings() -> Settings:
+    """The settings of the broker, read once and again when a test overrides ``PGBROKER``.
+
+    Raises:
+        ConfigurationError: a key is unknown, a value impossible, or two values contradict each other.
+    """
+    return read_settings(getattr(django_settings, "PGBROKER", {}), django_settings.DATABASES)
+
+
+#: The database that the current admin request shows.
+selected_database: ContextVar[str | None] = ContextVar("pgbroker_selected_database", default=None)
+
+
+def current_database() -> str:
+    """Return the alias for code that names no database, queue or ID: the selected one, or the default queue's."""
+    settings = get_settings()
+    return selected_database.get() or settings.database_of(settings.default_queue)
+
+
+def _forget_settings(*, setting: str, **_: object) -> None:
+    if setting in ("PGBROKER", "DATABASES"):
+        get_settings.cache_clear()
+
+
+setting_changed.connect(_forget_settings)
+DefaultZone.read_setting = lambda: django_settings.TIME_ZONE

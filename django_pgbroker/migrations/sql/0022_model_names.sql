@@ -1,0 +1,1 @@
+-- Only the names of models in Django's migration state change.

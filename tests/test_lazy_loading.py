@@ -1,0 +1,123 @@
+"""What ``django.setup()`` imports, and that the lazily loaded names and admin classes behave like ordinary ones."""
+
+import ast
+import json
+import os
+import subprocess
+import sys
+from importlib import import_module
+from pathlib import Path
+
+import pytest
+from django.contrib.admin import AdminSite, ModelAdmin
+
+import django_pgbroker
+from django_pgbroker.admin import JobAdmin, QueueAdmin
+from django_pgbroker.admin.lazy import lazy_admin
+from django_pgbroker.models import Queue
+
+ROOT = Path(__file__).resolve().parents[1]
+
+SCRIPT = """
+import json, re, sys
+from pathlib import Path
+import django
+from django.conf import settings
+
+settings.configure(
+    INSTALLED_APPS=[f"django.contrib.{app}" for app in ("admin", "auth", "contenttypes")] + ["django_pgbroker"],
+    DATABASES={"default": {"ENGINE": "django.db.backends.postgresql", "NAME": "unused"}},
+)
+django.setup()
+from django_pgbroker import job
+
+@job
+def charge(order_id: int): ...
+
+def loaded():
+    return [name.removeprefix("django_pgbroker.") for name in sys.modules if name.startswith("django_pgbroker")]
+
+report = {"setup": loaded(), "chain": type(charge.s(1) | charge.s(2)).__name__}
+from django_pgbroker.management.start import load_lazy_modules
+load_lazy_modules()
+print(json.dumps(report | {"worker": loaded()}))
+"""
+
+
+@pytest.fixture(scope="module")
+def fresh_process():
+    environment = {name: value for name, value in os.environ.items() if name != "DJANGO_SETTINGS_MODULE"}
+    return json.loads(subprocess.check_output([sys.executable, "-c", SCRIPT], cwd=ROOT, env=environment, timeout=120))
+
+
+def test_setup_and_declaring_a_job_load_few_modules(fresh_process):
+    modules = fresh_process["setup"]
+
+    assert len(modules) <= 150
+    assert {name.partition(".")[0] for name in modules}.isdisjoint({"worker", "maintenance", "store", "presenters"})
+    assert [name for name in modules if name.startswith("admin.")] == ["admin.lazy"]
+
+
+def test_signatures_can_be_chained_without_importing_chain(fresh_process):
+    assert fresh_process["chain"] == "Chain"
+
+
+def test_a_worker_imports_the_code_of_the_built_in_jobs_at_startup(fresh_process):
+    calls = ast.walk(ast.parse((ROOT / "django_pgbroker/jobs.py").read_text()))
+    paths = [node.args[0].value for node in calls if isinstance(node, ast.Call) and ast.unparse(node.func) == "_run"]
+
+    assert len(paths) == 4
+    assert {path.removeprefix("django_pgbroker.").rpartition(".")[0] for path in paths} <= set(fresh_process["worker"])
+
+
+def test_type_checkers_see_the_same_public_names_as_python():
+    imports = [
+        node for node in ast.walk(ast.parse(Path(django_pgbroker.__file__).read_text())) if hasattr(node, "level")
+    ]
+    modules = {alias.name: node.module for node in imports for alias in node.names}
+
+    for name in django_pgbroker.__all__:
+        assert getattr(django_pgbroker, name) is getattr(import_module(modules[name]), name)
+    assert set(django_pgbroker.__all__) <= set(dir(django_pgbroker))
+    assert not hasattr(django_pgbroker, "unknown")
+
+
+@pytest.fixture
+def placeholder():
+    site = AdminSite()
+    site.register(Queue, lazy_admin(f"{QueueAdmin.__module__}.QueueAdmin"))
+    return site.get_model_admin(Queue)
+
+
+def test_a_placeholder_becomes_the_real_admin_on_first_use(placeholder):
+    assert type(placeholder) is not QueueAdmin
+
+    assert isinstance(placeholder, QueueAdmin)
+
+    assert placeholder.list_display == QueueAdmin.list_display
+
+    assert type(placeholder) is QueueAdmin
+    assert vars(placeholder).keys() == vars(QueueAdmin(Queue, AdminSite())).keys()
+
+
+def test_an_attribute_set_on_a_placeholder_is_kept(placeholder):
+    placeholder.opts = "changed"
+
+    assert (placeholder.opts, placeholder.model) == ("changed", Queue)
+
+
+def test_the_class_of_a_placeholder_can_be_subclassed_inspected_and_registered_again(placeholder):
+    class Theme(ModelAdmin):
+        pass
+
+    class Custom(type(placeholder)):
+        list_per_page = 7
+
+    site = AdminSite()
+    site.register(Queue, type(placeholder), list_per_page=9)
+
+    assert Custom.__bases__ == (QueueAdmin,)
+    assert type("Themed", (Theme, type(placeholder)), {}).__bases__ == (Theme, QueueAdmin)
+    assert type(placeholder).list_display == QueueAdmin.list_display != JobAdmin.list_display
+    assert isinstance(site.get_model_admin(Queue), QueueAdmin)
+    assert site.get_model_admin(Queue).list_per_page == 9

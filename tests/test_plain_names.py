@@ -1,0 +1,109 @@
+"""Users see plain names, and the names that were released keep working."""
+
+import json
+from datetime import UTC, datetime
+from io import StringIO
+
+import pytest
+from django.contrib.auth.models import Permission
+from django.core.management import call_command, load_command_class
+from django.core.management.commands import shell
+from django.core.management.sql import emit_post_migrate_signal
+
+from django_pgbroker import (
+    ActionReport,
+    Backfill,
+    Linear,
+    Refusal,
+    RefusalKind,
+    cron,
+    preview_delays,
+    preview_schedule,
+    telemetry,
+)
+from django_pgbroker.domain.workflows.group_counts import GroupCounts
+from django_pgbroker.models import Job, RunGroup, Tenant
+from example_project.documents.models import Document
+
+FIRST, SECOND = datetime(2030, 1, 1, tzinfo=UTC), datetime(2030, 1, 2, tzinfo=UTC)
+
+
+@pytest.mark.parametrize(
+    ("value", "names"),
+    [
+        (ActionReport("job.cancel", obstacle="paused"), {"action": "verb", "blocked_reason": "obstacle"}),
+        (Refusal(1, RefusalKind.FINISHED, "completed"), {"reason": "why"}),
+        (
+            Backfill((FIRST, SECOND), (SECOND,), 1),
+            {"times": "instants", "created": "made", "existing": "there_already"},
+        ),
+        (
+            GroupCounts(5, 3, 1, culprit_id=7),
+            {"root_cause_id": "culprit_id", "finished": "ended", "summary": "sentence"},
+        ),
+        (RunGroup(culprit_id=7), {"root_cause_id": "culprit_id"}),
+        (preview_delays(Linear(5), 1)[0], {"min_seconds": "least_seconds", "max_seconds": "most_seconds"}),
+        (preview_schedule(cron("0 7 * * *"), now=FIRST), {"upcoming": "to_come", "description": "words"}),
+    ],
+    ids=lambda value: type(value).__name__,
+)
+def test_attributes_have_both_names(value, names):
+    for name, released in names.items():
+        assert getattr(value, name) == getattr(value, released)
+        assert getattr(value, name)
+
+
+@pytest.mark.parametrize("flag", ["--status", "--standing"])
+def test_schedules_are_filtered_with_either_flag(flag):
+    parser = load_command_class("django_pgbroker", "pgbroker_schedules").create_parser("", "")
+
+    assert parser.parse_args(["list", flag, "late"]).standing == "late"
+
+
+def test_a_renamed_event_keeps_its_released_name_for_handlers_and_searches(caplog):
+    telemetry.warning("worker.commit_recovered", "Recovered.", worker=7)
+
+    [record] = caplog.records
+    assert (record.event, record.fields) == ("turn.settled", {"worker": 7})
+    assert record.getMessage() == "worker.commit_recovered: Recovered. (worker=7 event=turn.settled)"
+
+
+@pytest.mark.django_db(transaction=True)
+def test_the_doctor_shows_plain_names_and_keeps_the_json_topics():
+    def run(*arguments):
+        with pytest.raises(SystemExit):  # No worker is running.
+            call_command("pgbroker_doctor", *arguments, stdout=(output := StringIO()))
+        return output.getvalue()
+
+    names = {finding["topic"]: finding["name"] for finding in json.loads(run("--json"))["findings"]}
+    shown = {line.split()[1] for line in run().splitlines()}
+
+    assert (names["duties"], names["exit_signs"], names["workers"]) == ("maintenance", "scaling", "workers")
+    assert set(names.values()) <= shown
+    assert shown.isdisjoint({"duties", "exit_signs"})
+
+
+@pytest.mark.django_db(transaction=True)
+def test_migrate_renames_existing_permissions_unless_the_project_has_changed_them():
+    permissions = Permission.objects.filter(codename__in=["view_parentending", "view_jobstep"]).order_by("codename")
+    ids = list(permissions.values_list("pk", flat=True))
+    permissions.filter(codename="view_parentending").update(name="Can view ending to be told")
+    permissions.filter(codename="view_jobstep").update(name="Our own name")
+
+    emit_post_migrate_signal(verbosity=0, interactive=False, db="default")
+
+    assert list(permissions.values_list("pk", "name")) == [
+        (ids[0], "Our own name"),
+        (ids[1], "Can view dependency update"),
+    ]
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_the_projects_models_win_in_the_shell(monkeypatch, order):
+    monkeypatch.setattr("example_project.documents.models.Tenant", Document, raising=False)
+    paths = ["example_project.documents.models.Tenant", *(f"{m.__module__}.{m.__name__}" for m in (Tenant, Job))]
+    monkeypatch.setattr(shell.Command, "get_auto_imports", lambda self: paths[::order])
+
+    namespace = load_command_class("django_pgbroker", "shell").get_namespace(verbosity=0)
+
+    assert (namespace["Tenant"], namespace["Job"]) == (Document, Job)
